@@ -95,7 +95,9 @@ class Run:
         self.limits = swarm.limits | (
             draw_snapshot_limits(self.world.rng("chunks"), swarm.kinds) if plan.elastic else {}
         )
-        self._testbed = testbed = Testbed(self.world, swarm, nodes=_NODES, coordinators=plan.coordinators)
+        self._testbed = testbed = Testbed(
+            self.world, swarm, nodes=_NODES, coordinators=plan.coordinators, has_twins=plan.twins
+        )
         self.cluster, self.clients = testbed.cluster, testbed.clients
         self.checkers, self.recorder = testbed.checkers, testbed.recorder
         self.gateways: Gateways | None = None

@@ -22,11 +22,17 @@ _ORDER_MS = 5_000
 class Testbed:
     """A cluster and its clients. `clients`: those whose requests must end, and whose maps must be the newest."""
 
-    def __init__(self, world: World, swarm: Swarm, *, nodes: int, coordinators: int) -> None:
+    def __init__(self, world: World, swarm: Swarm, *, nodes: int, coordinators: int, has_twins: bool = False) -> None:
         self.world = world
         self.swarm = swarm
         self.cluster = Cluster(
-            world, nodes=nodes, disk=swarm.disk, drift=swarm.drift, timing=swarm.timing, coordinators=coordinators
+            world,
+            nodes=nodes,
+            disk=swarm.disk,
+            drift=swarm.drift,
+            timing=swarm.timing,
+            coordinators=coordinators,
+            has_twins=has_twins,
         )
         self.clients: list[SimClient] = []
         self.recorder = Recorder()

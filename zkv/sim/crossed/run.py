@@ -39,7 +39,9 @@ class CrossedRun:
         self._kind, self._uses = draw_load(world.rng("load"), plan)
         self.limits = self._kind.limits(world.rng("limits"), self._uses)
         swarm = replace(_draw_swarm(world, plan), limits=self.limits)
-        self._testbed = testbed = Testbed(world, swarm, nodes=_NODES, coordinators=plan.coordinators)
+        self._testbed = testbed = Testbed(
+            world, swarm, nodes=_NODES, coordinators=plan.coordinators, has_twins=plan.twins
+        )
         self._scene = Scene(testbed, self.report)
         self._injector = FaultInjector(testbed.cluster, swarm, plan.skip, self._join, testbed.order, lambda rng: "")
         self._load: Load | None = None

@@ -39,15 +39,20 @@ _DISK_CALLS_PER_FLUSH = 4  # disk calls of a batch; a checkpoint has more
 _NOTHING = LogBatch(())
 _EMPTY_BODY = msgspec.msgpack.encode(_NOTHING)
 _NEVER_MS = 1 << 62
+_AFTER_ALL_KEYS = b"\xff"  # each key of an engine begins with a letter
 
 
 @dataclass(slots=True)
 class DiskSpeed:
-    """Duration of a flush. With `stall_probability`, a flush takes up to `stall_us_max` instead."""
+    """Duration of a flush. With `stall_probability`, a flush takes up to `stall_us_max` instead.
+
+    A batch whose flush takes less than `inline_us` is flushed within its turn, as on a fast real disk.
+    """
 
     flush_us: int = 500
     stall_probability: float = 0.0
     stall_us_max: int = 0
+    inline_us: int = 0
 
     def draw_us(self, rng: random.Random) -> int:
         """Draw the duration of one flush."""
@@ -101,6 +106,12 @@ class SimulatedDataDir:
                 self.expected_log, self.possible_log = expected, None
                 return log, _copy(expected).replicas
         raise InvariantViolation(f"the log opened without an error, but has other content: {found.replicas}")
+
+    def copies(self) -> tuple[MemoryEngine, dict[ReplicaId, RecoveredReplica]]:
+        """Copies of the rows, and of the content of the log that was just opened."""
+        engine = MemoryEngine()
+        engine.apply(dict(self.engine.scan(b"", _AFTER_ALL_KEYS)))
+        return engine, _copy(self.expected_log).replicas
 
     def keep(self, job: _Job) -> None:
         """Record that the job is on disk."""
@@ -187,6 +198,7 @@ class SimulatedStore:
         self.engine = data_dir.engine
         self.log, self.recovered = data_dir.open()
         self.full = False
+        self.on_drop: Callable[[bytes, bytes], None] = lambda start, end: None  # a range is deleted between turns
         self.checkpoint_bytes = rng.choice([4_000, 30_000, 300_000])
         self._world = world
         self._rng = rng
@@ -216,6 +228,11 @@ class SimulatedStore:
         """Whether the last batch waits for a checkpoint, until `run_background_work`."""
         return self._held_back is not None
 
+    @property
+    def has_flushed(self) -> bool:
+        """What `flushed` would return."""
+        return self._finished
+
     def is_stalled(self, now_ms: int) -> bool:
         """Whether the current batch has been in flight for longer than any flush should take."""
         return self._in_flight and now_ms - self._flushed_ms >= limits.DISK_STALL_MS
@@ -232,6 +249,8 @@ class SimulatedStore:
             self._flushed_ms = now_ms
             if self._is_log_due():
                 self._held_back = effects.log
+            elif self._flushes_inline():
+                self._complete(_Job(Kind.BATCH, effects.log, Log.encode(effects.log)))
             else:
                 self._submit(Kind.BATCH, effects.log)
 
@@ -265,6 +284,13 @@ class SimulatedStore:
         if self._held_back is not None:
             batch, self._held_back = self._held_back, None
             self._submit(Kind.BATCH, batch)
+
+    def _flushes_inline(self) -> bool:
+        """A flush that fails ends the process, which the simulator can do only between turns."""
+        speed = self._speed
+        if not speed.inline_us or self._jobs or self.data_dir.disk.failing:
+            return False
+        return speed.draw_us(self._rng) < speed.inline_us
 
     def _is_log_due(self) -> bool:
         """Whether a checkpoint is due. It needs that no batch is in flight, so the next batch waits for it."""
@@ -338,6 +364,7 @@ class SimulatedStore:
         if not self._closed:
             for start, end in ranges:
                 self.engine.delete_range(start, end)
+                self.on_drop(start, end)
 
     def _flush_for(self, host: Owner) -> None:
         """Flush the engine as the host requested, and report the end of the flush."""
@@ -383,6 +410,11 @@ class SimulatedStore:
         job = self._jobs.popleft()
         if self._jobs:
             self._world.after(self._speed.draw_us(self._rng), self._finish)
+        self._complete(job)
+        if not self._closed:
+            self._wake()
+
+    def _complete(self, job: _Job) -> None:
         try:
             self._put(job)
         except DiskFull:
@@ -391,10 +423,8 @@ class SimulatedStore:
         except FlushFailed:
             self._closed = True
             self._failed()
-            return
         else:
             self._finished = self._finished or job.kind is Kind.BATCH
-        self._wake()
 
     def _put(self, job: _Job) -> None:
         """Write the job to the log, and record it as durable."""

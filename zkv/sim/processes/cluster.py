@@ -1,6 +1,7 @@
 """A simulated cluster: its coordinators, nodes and clients, and their network."""
 
 from collections.abc import Callable
+from dataclasses import replace
 
 from zkv.core.raft.ready import Timing
 from zkv.core.shard.descriptor import ShardState
@@ -19,7 +20,15 @@ class Cluster:
     """All processes of a run. Creates, starts and removes them."""
 
     def __init__(
-        self, world: World, *, nodes: int, disk: DiskSpeed, drift: float, timing: Timing, coordinators: int = 1
+        self,
+        world: World,
+        *,
+        nodes: int,
+        disk: DiskSpeed,
+        drift: float,
+        timing: Timing,
+        coordinators: int = 1,
+        has_twins: bool = False,
     ) -> None:
         self.world = world
         self.network = Network(world, CALM)
@@ -28,6 +37,7 @@ class Cluster:
         self._drift = drift
         self._disk = disk
         self._timing = timing
+        self._has_twins = has_twins
         self.on_coordinator_added: Callable[[SimCoordinator], None] = lambda coordinator: (
             None
         )  # called with each later coordinator
@@ -45,7 +55,16 @@ class Cluster:
         """Add a node with an empty data directory, without starting it."""
         name = f"node{len(self.nodes) + len(self.removed_nodes) + 1}"
         clock, machine = self.clock(name), self._machine()
-        node = SimNode(self.world, self.network, name, clock, machine, zone="", join=self.coordinator_addresses)
+        node = SimNode(
+            self.world,
+            self.network,
+            name,
+            clock,
+            machine,
+            zone="",
+            join=self.coordinator_addresses,
+            has_twin=self._has_twins,
+        )
         self.nodes.append(node)
         return node
 
@@ -226,7 +245,4 @@ class Cluster:
         return SimulatedDataDir(incarnation, self.world.rng(f"folder {incarnation}"))
 
     def _machine(self) -> HostMachine:
-        disk = self._disk
-        return HostMachine(
-            self._new_data_dir(), DiskSpeed(disk.flush_us, disk.stall_probability, disk.stall_us_max), self._timing
-        )
+        return HostMachine(self._new_data_dir(), replace(self._disk), self._timing)

@@ -1,12 +1,15 @@
 """Nodes of a simulated cluster: `core.node.turn`, with the simulator's network, disk and clock."""
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from copy import copy
+from random import Random
 
 from zkv.core.message import Message
+from zkv.core.multiraft.interfaces import RecoveredReplica
 from zkv.core.multiraft.multiraft import LostStateError, MultiRaft, PeerAddress
 from zkv.core.node.conditions import NodeConditions
 from zkv.core.node.node import CoordinatorMessage, Node
-from zkv.core.node.node_io import Received
+from zkv.core.node.node_io import NodeIo, Received
 from zkv.core.node.registration import NodeIdentity
 from zkv.core.node.stats.cpu_reporter import CpuTimes
 from zkv.core.node.steady import SteadyTurns
@@ -17,7 +20,7 @@ from zkv.core.protocol.coordinator_selector import CoordinatorSelector
 from zkv.core.protocol.frames import Forward, ForwardReply, PeerFrame, PeerMessage
 from zkv.core.protocol.messages import HeartbeatAck
 from zkv.core.shard.state_machine import ShardStateMachine
-from zkv.ids import NodeId
+from zkv.ids import NodeId, ReplicaId
 from zkv.sim.environment.network import Network, ReceivedFrame
 from zkv.sim.environment.world import Clock, InvariantViolation, World
 from zkv.sim.processes.client import target_of
@@ -33,7 +36,9 @@ from zkv.sim.processes.process import (
     open_store,
     rng_of,
 )
+from zkv.sim.processes.twin import Twin
 from zkv.storage.errors import CorruptionError, DiskFull, FlushFailed
+from zkv.storage.memory import MemoryEngine
 from zkv.wire import codec
 
 SAMPLED_EVERY = 1  # sample the key of each operation, since a run has few
@@ -46,7 +51,7 @@ _CONTINUATIONS_MAX = 2
 
 
 class SimNode(StatefulProcess):
-    """A simulated node. `join` returns the coordinators that it gets at its start."""
+    """A simulated node. `join` returns the coordinators that it gets at its start. `has_twin`: see `twin.py`."""
 
     node: Node
     steady: SteadyTurns
@@ -62,6 +67,7 @@ class SimNode(StatefulProcess):
         *,
         zone: str,
         join: Callable[[], list[str]],
+        has_twin: bool = False,
     ) -> None:
         super().__init__(world, network, name, clock, machine)
         self.zone = zone
@@ -71,6 +77,9 @@ class SimNode(StatefulProcess):
         self._coordinators: tuple[str, ...] = ()  # from the last shard map
         self.may_be_refused = False  # the node was or will be removed from the cluster
         self.steady_turns = 0
+        self._has_twin = has_twin
+        self._twin: Twin | None = None
+        self._io: NodeIo = self
         self._continues_turns = world.rng("continued turns").random() < _CONTINUING  # in this run
         self._more_rng = world.rng(f"continued turns {name}")
         self._continuations = 0  # of the present turn
@@ -82,11 +91,10 @@ class SimNode(StatefulProcess):
             return
         data_dir = self.machine.data_dir
         rng = self.world.rng(f"core {self.name} {self.starts}")
-        identity = NodeIdentity(NodeId(self.name), data_dir.incarnation, self.address, self.zone, 1.0)
         try:
             self.store = open_store(self, self.machine, rng_of(rng), self._disk_failed)
-            self.node = Node(identity, data_dir.cluster, self.store.engine, rng, self.machine.timing)
-            self.node.load(self.store.recovered, self.clock.now_ms())
+            twins_rng = copy(rng)
+            self.node = self._load(self.store.engine, self.store.recovered, rng)
         except DiskFull as error:
             self._refuse(str(error), permanent=False)
             return
@@ -96,12 +104,23 @@ class SimNode(StatefulProcess):
         except (CorruptionError, LostStateError) as error:
             self._refuse(str(error), permanent=True)
             return
-        self.node.request_sampler.every, self.node.sizes.rates.known_ms = SAMPLED_EVERY, RATES_KNOWN_MS
-        self.node.registration.cpu.read_times = self.cpu_times
-        self.steady = SteadyTurns(self.node, self)
+        if self._has_twin:
+            engine, recovered = data_dir.copies()
+            self._twin = twin = Twin(self, self.store, self.node, self._load(engine, recovered, twins_rng), engine)
+            self._io = twin.recorder
+        self.steady = SteadyTurns(self.node, self._io)
         self._stopping_ms = None
         self.choice, self._coordinators = CoordinatorSelector(self._join()), ()
         self.began()
+
+    def _load(self, engine: MemoryEngine, recovered: Mapping[ReplicaId, RecoveredReplica], rng: Random) -> Node:
+        data_dir = self.machine.data_dir
+        identity = NodeIdentity(NodeId(self.name), data_dir.incarnation, self.address, self.zone, 1.0)
+        node = Node(identity, data_dir.cluster, engine, rng, self.machine.timing)
+        node.load(recovered, self.clock.now_ms())
+        node.request_sampler.every, node.sizes.rates.known_ms = SAMPLED_EVERY, RATES_KNOWN_MS
+        node.registration.cpu.read_times = self.cpu_times
+        return node
 
     @property
     def host(self) -> MultiRaft[ShardStateMachine]:
@@ -130,7 +149,12 @@ class SimNode(StatefulProcess):
 
     def turn(self) -> None:
         """Run the same turn as `server/node.py`. End the process after a clean stop."""
-        transferred = run_turn(self.node, self, self.steady, stopping=self._stopping_ms is not None)
+        stopping = self._stopping_ms is not None
+        transferred = run_turn(self.node, self._io, self.steady, stopping=stopping)
+        if self._twin is not None:
+            self._twin.repeat_turn(stopping=stopping, was_steady=self.steady.count > 0)
+        if self.store.has_flushed:  # the second flush of the turn has ended in it too
+            self.wake()
         self.steady_turns += self.steady.count
         self.steady.count = 0
         if self._stopping_ms is not None and (
@@ -147,21 +171,27 @@ class SimNode(StatefulProcess):
         ]
         if len(messages) < len(arrivals):
             return False
-        self.node.host.tick(now_ms)
-        self.node.is_steady = False
+        for node in (self.node,) if self._twin is None else (self.node, self._twin.node):
+            node.host.tick(now_ms)
+            node.is_steady = False
+            for message in messages:
+                if isinstance(message, PeerFrame):
+                    node.from_peer(message)
+                elif isinstance(message, HeartbeatAck):
+                    node.from_coordinator(message)
         for arrival, message in zip(arrivals, messages, strict=True):
-            if isinstance(message, PeerFrame):
-                self.node.from_peer(message)
-            elif isinstance(message, HeartbeatAck):
+            if isinstance(message, HeartbeatAck):
                 self.choice.reply_received(arrival.sender.decode())
-                self.node.from_coordinator(message)
         return True
 
     def next_ms(self) -> int:
         """Return the next deadline of the core or the disk. While the node stops, its next check."""
         if self._stopping_ms is not None:
             return self.clock.now_ms() + _STOPPING_MS
-        return min(self.node.next_ms(), self.store.next_ms())
+        next_ms = self.node.next_ms()
+        if self._twin is not None:
+            self._twin.check_next_ms(next_ms)
+        return min(next_ms, self.store.next_ms())
 
     # For `run_turn` --------------------------------------------------------------------------------------------------
 

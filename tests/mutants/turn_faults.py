@@ -1,12 +1,58 @@
-"""Faults in the turns of a node that have no timers."""
+"""Faults in the turns of a node that have no timers. Each condition of a steady turn has a mutant that omits it."""
 
-from tests.mutants.mutant import Edit, Mutant
+import re
+from collections.abc import Iterator
+
+from tests.mutants.conditions import conditions_of
+from tests.mutants.mutant import ROOT, Edit, Mutant
 
 _MULTIRAFT = "zkv/core/multiraft/multiraft.py"
 _STEADY = "zkv/core/node/steady.py"
+_NODE = "zkv/core/node/node.py"
+_TURN = "zkv/core/node/turn.py"
+_LEADER = "zkv/core/raft/leader.py"
 _TESTS = ("tests/core/node/test_steady_turns.py",)
+_NODE_TESTS = ("tests/core/node/test_steady_conditions.py",)
+_REPLICA_TESTS = ("tests/core/raft/test_steady_replica.py",)
+_STEADY_NAME = r"(\w+_)?stead(y|ily)"  # a new method with such a name gets its mutants without a change here
+_STEADY_METHOD = re.compile(
+    rf"\.{_STEADY_NAME}|^SteadyTurns\.|\.has_only_entries|\.is_settled|GroupCommit\.is_idle|\.set_time_before"
+)
+
+
+def _omitted(name: str, edit: Edit) -> Mutant:
+    """A steady turn lacks one of its conditions."""
+    tests = _REPLICA_TESTS if edit.file.startswith("zkv/core/raft/") else (*_NODE_TESTS, *_TESTS)
+    breaks = "a rule holds under load, and fails for a single caller"
+    return Mutant(name, "60", breaks, (edit,), seeds=0, tests=tests, why="a test makes only this condition false")
+
+
+def _omitted_conditions() -> Iterator[Mutant]:
+    for path in sorted((ROOT / "zkv/core").rglob("*.py")):
+        if re.search(rf"def {_STEADY_NAME}|class SteadyTurns", path.read_text()):
+            file = path.relative_to(ROOT).as_posix()
+            for condition in conditions_of(file, lambda name: bool(_STEADY_METHOD.search(name))):
+                yield _omitted(f"{condition.function} omits {condition.text}", condition.edit)
+
+
+# The conditions that are not in a steady method: name, file, old and new text.
+_OTHER_CONDITIONS = (
+    ("steady turn after a turn that left work", _TURN, "is_flushed or not node.is_steady:", "is_flushed:"),
+    ("steady turn at the end of a flush", _TURN, "is_flushed or not node.is_steady:", "not node.is_steady:"),
+    ("steady turn for the first of several frames", _TURN, "len(requests) == 1 and ", ""),
+    ("steady turn for frames that are not decoded", _TURN, "type(requests) is list and ", ""),
+    ("turn ends early after a turn that left work", _TURN, "node.is_steady and not node.has", "not node.has"),
+    ("turn ends early with changes to store", _MULTIRAFT, " or turn.effects.changes)", ")"),
+    ("node is steady after background work", _TURN, '"""\n    node.is_steady = False\n', '"""\n'),
+    ("node is steady after the actions of a flush", _TURN, "node.is_steady = False  # what", "pass  # what"),
+    ("node is steady with paused writes", _NODE, "= not self.service.has_writes_or_forwards", "= True"),
+    ("steady commit after a full turn", _LEADER, "self._awaited = None\n        if paused", "if paused"),
+    ("steady commit for a repeated reply", _LEADER, "self._awaited = None\n        peer.last", "peer.last"),
+)
 
 FAULTS = (
+    *_omitted_conditions(),
+    *(_omitted(name, Edit(file, old, new)) for name, file, old, new in _OTHER_CONDITIONS),
     Mutant(
         "turn without timers keeps the time of the turn before",
         "8",

@@ -210,9 +210,9 @@ class MultiRaft(Generic[M]):
 
     @property
     def has_work(self) -> bool:
-        """Whether the turn has activated a replica, or has a message to send or a batch to flush."""
+        """Whether the turn has activated a replica, or has a message to send, a change to store or a batch to flush."""
         turn = self._turn
-        return bool(turn.touched or turn.effects.messages) or self.pipeline.can_flush
+        return bool(turn.touched or turn.effects.messages or turn.effects.changes) or self.pipeline.can_flush
 
     def turn(self, *, has_timers: bool = True) -> tuple[Effects, list[tuple[LocalReplica[M], Member]]]:
         """End the turn. Returns its effects, and each member that needs a snapshot, with the replica that sends it.
@@ -429,8 +429,7 @@ class MultiRaft(Generic[M]):
         peer, request, deferred_until_ms = sent
         turn.touched.clear()
         turn.end_steadily(hosted)
-        if deferred_until_ms:
-            self._defer(hosted, deferred_until_ms)
+        self._defer(hosted, deferred_until_ms)
         self._log_cache_grew = True
         return replica, peer, request
 
@@ -450,8 +449,7 @@ class MultiRaft(Generic[M]):
     def commit_steadily(self, reply: AppendReply) -> WriteBatch | None:
         """The usual case of `step` and `turn` for a reply that commits all entries: apply them, return the changes."""
         hosted = self.lifecycle.by_replica.get(reply.target)
-        machine = None if hosted is None else hosted.machine
-        if hosted is None or machine is None:
+        if hosted is None or hosted.machine is None:
             return None
         entries = hosted.replica.commit_steadily(reply, self.now_ms)
         if not entries:
@@ -460,7 +458,7 @@ class MultiRaft(Generic[M]):
         for entry in entries:
             self._apply(hosted, entry, changes)
         hosted.replica.log.applied_steadily()
-        machine.finish(changes)
+        hosted.machine.finish(changes)
         self._turn.end_steadily(hosted)
         return changes
 

@@ -107,7 +107,9 @@ class ReadService:
     ) -> Values | None:
         """The usual case of `accept`, as the only read of its turn: one small, plain row, under the lease."""
         leader, keys = hosted.replica.leader_state, group.keys
-        if leader is None or len(keys) != 1 or machine.is_guarded or machine.expirations.has_ttls or self._large.sizes:
+        if leader is None or len(keys) != 1 or machine.is_guarded or self._large.sizes:
+            return None
+        if machine.expirations.old.by_key:  # the flags of a row do not show these expiry times
             return None
         rows = machine.read(keys) if leader.takes_lease_read(self._host.now_ms) else None
         if rows is None or ((row := rows[0]) is not None and (row[FLAGS_AT] or len(row) > limits.SMALL_REPLY_BYTES)):

@@ -31,8 +31,8 @@ def run_turn(node: Node, io: NodeIo, steady: SteadyTurns | None = None, *, stopp
     elif steady is not None and type(requests) is list and len(requests) == 1 and steady.handle(requests[0], now_ms):
         io.replies_sent()
         return False
-    if is_flushed:
-        node.host.persisted()
+    if is_flushed and node.host.persisted():
+        node.is_steady = False  # what waited for the flush can have left any effects
     if not node.has_timers:
         node.service.reads.begin()
     _handle(node, io, received)

@@ -66,8 +66,8 @@ class TermState:
         return self._durable_term
 
     def is_steady(self, term: int) -> bool:
-        """Whether `term` is the current one, and term and vote need no write."""
-        return term == self.term == self._durable_term and not self.is_new
+        """Whether `term` is the current one, and is on disk."""
+        return term == self.term == self._durable_term
 
     def advance(self, term: int) -> None:
         """Enter a later term, without a vote."""
@@ -178,7 +178,7 @@ class ElectionTimer:
 
     def is_steady(self, now_ms: int) -> bool:
         """Whether `advance` would only set the clock, because the process was not paused."""
-        return 0 <= now_ms - self.now_ms <= self._timing.election_ms_min // 2
+        return now_ms - self.now_ms <= self._timing.election_ms_min // 2
 
     def heartbeat_received(self) -> None:
         """A leader sent a message."""

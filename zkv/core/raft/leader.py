@@ -425,15 +425,16 @@ class LeaderState:
     def send_steadily(self, now_ms: int) -> tuple[Member, AppendRequest] | None:
         """The usual case of `send`: one append to a peer that has all earlier entries, and nothing else is due.
 
-        The entries count as handed out for the disk.
+        The entries count as handed out for the disk. A term and a leader transfer need no check: each begins with an
+        entry that is not plain, and a transfer allows no later one.
         """
         log, timer, rounds = self._log, self.heartbeat_timer, self.rounds
-        if timer.heartbeat or timer.commit_notice_due or rounds.wanted or self.transfer.target is not None:
+        if timer.heartbeat or timer.commit_notice_due or rounds.wanted:
             return None
         if len(self.peers) != 2 or self._any_disk_full or self.rolled_back or now_ms >= self.thrifty.commit_overdue_ms:
             return None
         peer, after = self.thrifty.steady_peer(), log.applied
-        if peer is None or not self.term_start <= after == peer.match:
+        if peer is None or peer.match != after:
             return None
         entries = log.hand_out_steadily()
         if not entries:
@@ -448,6 +449,7 @@ class LeaderState:
         """The usual case of `tick`, `on_reply` and `committed`: the reply commits the last append. Returns its entries.
 
         A full turn calls `tick` before it changes a leader. So without one, all that `send_steadily` has checked holds.
+        After a pause of the process, a heartbeat is due.
         """
         awaited, log, rounds = self._awaited, self._log, self.rounds
         if awaited is None or now_ms >= self.heartbeat_timer.due_ms:

@@ -280,9 +280,7 @@ class Log:
         index, term, entries = self.last_index, request.term, request.entries
         if not (request.commit <= index == request.previous_index == self.persisted and entries):
             return False
-        if not request.previous_term == self.last_term == term:
-            return False
-        if self.pending_memberships or self.pending_range_changes:
+        if request.previous_term != self.last_term or self.pending_memberships or self.pending_range_changes:
             return False
         for entry in entries:
             index += 1

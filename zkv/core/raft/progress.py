@@ -125,11 +125,6 @@ class Progress:
         else:
             self.paused = True
 
-    @property
-    def is_steady(self) -> bool:
-        """Whether the peer has acknowledged all that it was sent, and may get any later entries."""
-        return self.phase is Phase.REPLICATE and self.next == self.match + 1 and not self.last_index_max
-
     def is_idle(self, log: Log) -> bool:
         """Whether the peer has all entries and knows that they are committed."""
         has_all_entries = self.phase is Phase.REPLICATE and self.match == log.last_index

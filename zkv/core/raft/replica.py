@@ -334,8 +334,8 @@ class Replica:
 
     def send_steadily(self) -> tuple[Member, AppendRequest, int] | None:
         """The usual case of `ready` after a proposal: one append, and `deferred_until_ms`."""
-        leader, out = self.leader_state, self._ready
-        if leader is None or out.messages or out.messages_after_flush:
+        leader = self.leader_state
+        if leader is None or self._ready.messages:  # a leader has none that wait for a flush
             return None
         sent = leader.send_steadily(self._election_timer.now_ms)
         return None if sent is None else (sent[0], sent[1], leader.thrifty.commit_overdue_ms)
@@ -359,12 +359,12 @@ class Replica:
 
     def commit_steadily(self, reply: AppendReply, now_ms: int) -> tuple[Entry, ...]:
         """The usual case of `tick`, `step` and `ready` for the reply to the last append: the committed entries."""
-        leader, timer = self.leader_state, self._election_timer
-        if leader is None or reply.term != self.term or reply.shard != self.shard or not timer.is_steady(now_ms):
+        leader = self.leader_state
+        if leader is None or reply.term != self.term or reply.shard != self.shard:
             return ()
         entries = leader.commit_steadily(reply, now_ms)
         if entries:
-            timer.now_ms = now_ms
+            self._election_timer.now_ms = now_ms
         return entries
 
     # Proposals

@@ -108,18 +108,18 @@ class ThriftyReplication:
         return waits and log.bytes_between(peer.next - 1, log.last_index) < limits.THRIFTY_BYTES_MAX
 
     def steady_peer(self) -> Progress | None:
-        """After a proposal in a group of three voters: the one peer that gets the entries now.
+        """After a proposal in a group of three voters: the one peer that gets the entries now, if it lacks no others.
 
         Those for the other peer are then deferred until `commit_overdue_ms`, or after their commit until the commit
         notice. None: `defers` must decide for each peer.
         """
         if len(self._peers) != 2 or self._replaced_ms:
             return None
-        first, second = self._first_group[0], self._second_group[0]
-        if not (first.is_steady and second.is_steady and self._send_to_all_until <= second.match):
+        second = self._second_group[0]
+        if second.phase is not Phase.REPLICATE or not self._send_to_all_until <= second.match == second.next - 1:
             return None
         size = self._log.bytes_after(second.match)
-        return first if size < limits.THRIFTY_BYTES_MAX and size <= limits.APPEND_BYTES_MAX else None
+        return self._first_group[0] if size < limits.THRIFTY_BYTES_MAX and size <= limits.APPEND_BYTES_MAX else None
 
     def retry_at_ms(self) -> int:
         """When the deferred entries must be sent unless they are committed by then; 0: none are deferred."""

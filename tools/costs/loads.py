@@ -1,0 +1,119 @@
+"""The loads whose costs are stored. Each sends one round of requests and checks the replies.
+
+Gets repeat their keys: the first read of a row costs more if the engine has flushed it. Each find is for another
+document, because the gateway has a read cache.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Any, Final
+
+import bson
+
+import zkv
+from tools.costs.cluster import ADDRESS, NODES, Cluster, Connection
+from tools.costs.counter import uncounted
+from zkv.client.aio import AsyncClient
+from zkv.core.client import admin
+from zkv.gateway.mongo.frames import HEADER, OP_MSG
+
+_VALUE: Final = b"v" * 100
+_SPLITS: Final = [b"1000/", b"2000/", b"3000/"]  # a Redis key begins with its slot, in hexadecimal
+_PREFIXES: Final = (b"0", b"1", b"2", b"3")
+
+Load = Callable[[int], Awaitable[object]]  # gets the number of the round
+
+
+async def prepare(cluster: Cluster) -> dict[str, Load]:
+    """Create the tables, and let one node lead all shards, as the coordinator does under load on one machine."""
+    client = await zkv.connect_async(ADDRESS, timeout_s=60)
+    await client.ask(admin.change_settings(balance=False))
+    await client.create_table("plain", shards=1)
+    await client.create_table("four", "range", splits=_PREFIXES[1:])
+    for table, splits in (("redis-0", []), ("redis-1", []), ("redis-2", _SPLITS)):
+        await client.create_table(table, "range", delimiter=b"/", splits=splits)
+    plain, with_ttl, sharded = [await _redis_database(cluster, number) for number in range(3)]
+    mongo = await cluster.connect("mongo")
+    await _insert(mongo, -1)
+    await client.mput({_key(number): _VALUE for number in range(64)}, table="plain")
+    for info in (await client.shard_map()).shards:
+        await client.ask(admin.transfer_leadership(info.shard, NODES["leader"]))
+
+    def put(number: int) -> Awaitable[object]:
+        return client.put(_key(number), _VALUE, table="plain")
+
+    async def get(number: int) -> None:
+        assert await client.get(_key(number), table="plain") == _VALUE
+
+    return {
+        "put": put,
+        "get": lambda _: get(0),
+        "64 outstanding puts": lambda _: asyncio.gather(*map(put, range(64))),
+        "64 outstanding gets": lambda _: asyncio.gather(*map(get, range(64))),
+        "transaction in one shard": partial(_transact, client, (b"0a", b"0b")),
+        "transaction in two shards": partial(_transact, client, (b"1a", b"2b")),
+        "SET": lambda number: _redis(plain, (b"SET", _key(number), _VALUE)),
+        "SET with a TTL": lambda number: _redis(with_ttl, (b"SET", _key(number), _VALUE, b"EX", b"3600")),
+        "LPUSH": lambda _: _redis(plain, (b"LPUSH", b"list", _VALUE)),
+        "16 pipelined SETs, four shards": partial(_pipeline, sharded),
+        "insert a document": partial(_insert, mongo),
+        "find a document": partial(_find, mongo),
+    }
+
+
+def _key(number: int) -> bytes:
+    return b"key:%012d" % number
+
+
+async def _transact(client: AsyncClient, prefixes: tuple[bytes, ...], number: int) -> None:
+    """Commit two puts."""
+    async with client.transaction() as transaction:
+        for prefix in prefixes:
+            transaction.put(prefix + _key(number), _VALUE, table="four")
+
+
+async def _redis_database(cluster: Cluster, number: int) -> Connection:
+    connection = await cluster.connect("redis")
+    await _redis(connection, (b"SELECT", b"%d" % number))
+    await _redis(connection, (b"SET", b"first", _VALUE))
+    return connection
+
+
+async def _redis(connection: Connection, *commands: tuple[bytes, ...]) -> None:
+    """Send commands whose reply is OK or a number."""
+    reader, writer = connection
+    encoded = [[b"*%d\r\n" % len(words), *(b"$%d\r\n%b\r\n" % (len(one), one) for one in words)] for words in commands]
+    writer.write(b"".join(map(b"".join, encoded)))
+    for _ in commands:
+        reply = await reader.readline()
+        assert reply.startswith((b"+OK", b":")), reply
+
+
+async def _pipeline(connection: Connection, number: int) -> None:
+    await _redis(connection, *[(b"SET", _key(number * 16 + place), _VALUE) for place in range(16)])
+
+
+async def _mongo(connection: Connection, command: dict[str, object]) -> dict[str, Any]:
+    reader, writer = connection
+    with uncounted():
+        body = bytes(5) + bson.encode({**command, "$db": "costs"})  # no flags, and one section
+    writer.write(HEADER.pack(HEADER.size + len(body), 1, 0, OP_MSG) + body)
+    size = HEADER.unpack(await reader.readexactly(HEADER.size))[0]
+    reply = await reader.readexactly(size - HEADER.size)
+    with uncounted():
+        return bson.decode(reply[5:])
+
+
+def _document(number: int) -> dict[str, object]:
+    return {"_id": number, "name": "Ada", "age": 36, "text": _VALUE.decode()}
+
+
+async def _insert(connection: Connection, number: int) -> None:
+    reply = await _mongo(connection, {"insert": "people", "documents": [_document(number)]})
+    assert reply.get("n") == 1, reply
+
+
+async def _find(connection: Connection, number: int) -> None:
+    reply = await _mongo(connection, {"find": "people", "filter": {"_id": number}, "limit": 1, "singleBatch": True})
+    assert reply["cursor"]["firstBatch"] == [_document(number)], reply

@@ -1,0 +1,59 @@
+"""Runs the loads in rounds, and takes the cost of each role from its counts.
+
+A round is the requests of a load and a pause of 2 ms, in which the followers finish. Timers add their work to some
+rounds, and any change of the code can shift them to others. So the rounds come in several bursts, and the cost is that
+of the round at the lower quartile. Only the second of rest shows periodic work.
+"""
+
+import asyncio
+import gc
+import time
+from collections import Counter
+from typing import Final
+
+from tools.costs.cluster import Cluster
+from tools.costs.counter import BytecodeCounter
+from tools.costs.loads import Load, prepare
+from tools.costs.table import Profiles
+
+_PAUSE_S: Final = 0.002
+_BURSTS: Final = 4
+_BURST_PAUSE_S: Final = 0.437  # followers forget the last transactions; no multiple of the interval of a timer
+_WARM_ROUNDS: Final = 2  # of each burst
+_COUNTED_ROUNDS: Final = 4
+_BEFORE_REST_S: Final = 10  # shards hibernate, and the periodic work after writes ends
+_REST_S: Final = 10  # a multiple of the intervals of periodic work
+
+
+async def run_loads(cluster: Cluster, counter: BytecodeCounter) -> Profiles:
+    """Return the bytecodes of one round of each load, and of one second of rest."""
+    loads = await prepare(cluster)
+    gc.disable()  # a collection would run finalizers in any role
+    profiles = {name: await _usual_round(load, counter) for name, load in loads.items()}
+    return {**profiles, "a second of rest": await _rest(counter)}
+
+
+async def _usual_round(load: Load, counter: BytecodeCounter) -> dict[str, dict[str, float]]:
+    await asyncio.sleep(1 - time.monotonic() % 1)  # the duration of one load does not shift the next
+    rounds, burst_size = [], _WARM_ROUNDS + _COUNTED_ROUNDS
+    for burst in range(_BURSTS):
+        await asyncio.sleep(_BURST_PAUSE_S)
+        for place in range(burst_size):
+            counter.is_on = place >= _WARM_ROUNDS - 1  # each process begins a call that is counted
+            await load(burst * burst_size + place)
+            await asyncio.sleep(_PAUSE_S)
+            counts = counter.take()
+            if place >= _WARM_ROUNDS:
+                rounds.append(counts)
+        counter.is_on = False
+    by_cost = {role: sorted([counts[role] for counts in rounds], key=Counter.total) for role in rounds[0]}
+    return {role: dict(ordered[len(ordered) // 4]) for role, ordered in by_cost.items()}
+
+
+async def _rest(counter: BytecodeCounter) -> dict[str, dict[str, float]]:
+    await asyncio.sleep(_BEFORE_REST_S - 1)
+    counter.is_on = True
+    await asyncio.sleep(1)
+    counter.take()
+    await asyncio.sleep(_REST_S)
+    return {role: {name: count / _REST_S for name, count in one.items()} for role, one in counter.take().items()}

@@ -1,5 +1,8 @@
 """The stored bytecodes of each role and load, `python -m tools.costs`."""
 
+import sys
+from types import SimpleNamespace
+
 import pytest
 
 from tools.costs import table
@@ -49,3 +52,8 @@ def test_the_table_has_exactly_the_measured_loads() -> None:
 def test_a_written_table_reads_the_same() -> None:
     costs = {"16 SETs, on 4": costs_of_put(leader=1_234_567, third=8)["put"]}
     assert table.parsed(table.formatted(costs)) == costs
+
+
+def test_another_python_is_not_compared_with_the_table(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(table, "sys", SimpleNamespace(implementation=sys.implementation, version_info=(3, 14, 0)))
+    assert "is for CPython 3.11" in table.obstacle()

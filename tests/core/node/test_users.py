@@ -3,11 +3,12 @@
 import msgspec
 import pytest
 
+from tests.core.node.single_turns import at_rest, put
 from tests.core.node.three_nodes import CLUSTER, NAMES, SHARD, Trio
 from tests.core.node.users import POLICY, REVOKED, TOKEN, adopt, answer, reason_of
 from zkv.core.message import Message
 from zkv.core.protocol.access_messages import PolicyRequest, UserRequest
-from zkv.core.protocol.frames import RequestFrame
+from zkv.core.protocol.frames import Forward, RequestFrame
 from zkv.core.protocol.messages import StatsRequest, StatusAnswer
 from zkv.core.shard.atomic_batch import CheckVersion
 from zkv.core.shard.changefeed.messages import ReadChanges
@@ -34,6 +35,14 @@ def test_the_leader_also_checks_forwarded_requests(trio: Trio) -> None:
     assert isinstance(answer(trio, other, READ), Values)
     adopt(trio, leader, REVOKED)
     assert reason_of(answer(trio, other, READ)) is Reason.ACCESS_DENIED
+
+
+def test_a_later_request_without_a_user_is_forwarded_without_one(trio: Trio) -> None:
+    _, _, follower, _ = at_rest(trio)
+    follower.deliver(UserRequest(TOKEN, RequestFrame(CLUSTER, 1, (put(1, b"1"),))))
+    assert (follower.turn(), list(map(reason_of, follower.replies))) == ("full", [Reason.ACCESS_DENIED])
+    follower.turn(put(2, b"2"))
+    assert list(map(type, follower.sent)) == [Forward]
 
 
 def test_the_status_has_only_hot_keys_that_the_user_may_read(trio: Trio) -> None:

@@ -37,6 +37,7 @@ def run_turn(node: Node, io: NodeIo, steady: SteadyTurns | None = None, *, stopp
         node.service.reads.begin()
     _handle(node, io, received)
     if node.is_steady and not node.has_work:
+        node.frames.users.clear()
         io.replies_sent()
         return False
     if not stopping and io.has_more():

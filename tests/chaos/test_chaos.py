@@ -57,6 +57,7 @@ def kept(tmp_path_factory: pytest.TempPathFactory) -> Path:
     verdict = chaos("--for", "8s", "--seed", "5", "--faults", "kill-leader", "--keep", str(directory))
     assert verdict["passed"] is True
     assert (verdict["lost"], verdict["doubled"], verdict["linearizable"]) == (0, 0, "yes")
+    assert verdict["steady_turns"] != 0
     assert {"transfer", "lock", "expiring row"} <= msgspec.convert(verdict["operations"], dict[str, object]).keys()
     return directory
 

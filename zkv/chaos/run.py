@@ -30,6 +30,7 @@ from zkv.chaos.network import Network
 from zkv.chaos.proxy import SOCKETS
 from zkv.chaos.proxy_network import Proxies
 from zkv.chaos.small_disk import SmallDisk
+from zkv.chaos.steady_turns import SteadyTurnCount
 from zkv.chaos.verdict import RunData, RunVerdict
 from zkv.checkers.history import Call, Verb, from_lines
 from zkv.core.client import admin
@@ -78,6 +79,7 @@ class _Run:
         self._stack = stack
         self._rng = Random(settings.seed)
         self._failures: list[str] = []
+        self._steady_turns = SteadyTurnCount()
         self._network: Network | None = None
         self._disk: SmallDisk | None = None
         self._cluster: Cluster | None = None
@@ -106,7 +108,7 @@ class _Run:
                 network=self._network,
                 disk=self._disk,
             )
-            self._try_step(lambda: self._faults(context))
+            self._try_step(lambda: self._faults(context, client))
             is_recorded = self._try_step(load.stop)
             generations = math.ceil((now_ns() - began_ns) / 1e9 / GENERATION_S)
             run_log.log(f"the load has ended; reading all keys of {generations} generations")
@@ -129,6 +131,7 @@ class _Run:
             records_of(settings.folder),
             read_result(settings.folder / _GATEWAY_RESULT),
             cache_hits_of(settings.folder),
+            self._steady_turns.total,
         )
         result = verdict.judge_run(calls, run_data, shard_of)
         title = f"zkv chaos --seed {settings.seed}: {'passed' if result.passed else 'FAILED'}"
@@ -237,17 +240,19 @@ class _Run:
         shard_map = client.shard_map()
         return [*shard_map.coordinators, *shard_map.publishers, *(node.address for node in shard_map.nodes)]
 
-    def _faults(self, context: FaultContext) -> None:
+    def _faults(self, context: FaultContext, client: zkv.Client) -> None:
         end = time.monotonic() + self._settings.seconds
         context.wait_until_healthy()
         context.sleep(*_QUIET_S)
         for kind in fault_schedule.fault_sequence(self._kinds, self._rng) if self._kinds else ():
             if time.monotonic() > end:
                 break
+            self._steady_turns.read(client)
             context.run_fault(kind, FAULTS[kind].does)
             context.sleep(*_QUIET_S)
         while time.monotonic() < end:
             context.sleep(0.5, 0.5)
+        self._steady_turns.read(client)
 
     def _check_gateway_logs(self) -> None:
         """A gateway survives an unexpected exception in a command, but logs it."""

@@ -46,6 +46,7 @@ class RunVerdict(msgspec.Struct, frozen=True, kw_only=True):
     lost: int
     doubled: int
     cache_hits: int
+    steady_turns: int
     linearizable: Answer
     checks: dict[str, str]
     failures: list[str]
@@ -70,6 +71,7 @@ class RunData:
     applications: Sequence[application_checks.Record] | None = None
     gateways: GatewayResult | None = None
     cache_hits: int = 0
+    steady_turns: int = 0
 
     @property
     def timeline(self) -> Path:
@@ -120,6 +122,7 @@ def judge_run(calls: Sequence[Call], ran: RunData, shard_of: Callable[[Call], in
         lost=lost,
         doubled=doubled,
         cache_hits=ran.cache_hits,
+        steady_turns=ran.steady_turns,
         linearizable=_ANSWERS[by_checker[linearizability.CHECKER]],
         checks={checker: status.value for checker, status in by_checker.items()},
         failures=failures,

@@ -193,6 +193,7 @@ def _show(verdict: "RunVerdict") -> None:
         print(f"skipped: {kind}: {reason}")
     facts: dict[str, object] = {"acknowledged writes lost": verdict.lost, "writes applied twice": verdict.doubled}
     facts["reads from a cache"] = verdict.cache_hits
+    facts["steady turns, at least"] = verdict.steady_turns
     facts |= {"linearizable": verdict.linearizable} | {
         f"checked: {name}": status for name, status in verdict.checks.items()
     }

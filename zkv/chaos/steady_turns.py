@@ -1,0 +1,27 @@
+"""Counts the steady turns of all nodes, so that a verdict shows whether the run has tested them."""
+
+from collections.abc import Mapping
+from contextlib import suppress
+
+import zkv
+from zkv.errors import ZkvError
+
+
+class SteadyTurnCount:
+    """`total` is a lower bound: a node that restarts begins at 0, and its turns since the last reading are lost."""
+
+    def __init__(self) -> None:
+        self.total = 0
+        self._last: dict[str, int] = {}
+
+    def read(self, client: zkv.Client) -> None:
+        """Ask the nodes. If the cluster does not reply, a later reading has the turns."""
+        with suppress(ZkvError):
+            self.add(client.status())
+
+    def add(self, statuses: Mapping[str, Mapping[str, object] | None]) -> None:
+        """Add the turns since the last status of each node."""
+        for name, status in statuses.items():
+            if status is not None and isinstance(count := status.get("steady_turns"), int):
+                last, self._last[name] = self._last.get(name, 0), count
+                self.total += count - last if count >= last else count

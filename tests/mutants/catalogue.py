@@ -23,6 +23,7 @@ from tests.mutants import (
     space_faults,
     transaction_faults,
     turn_faults,
+    twin_faults,
 )
 from tests.mutants.mutant import Mutant
 
@@ -30,6 +31,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *raft_faults.FAULTS,
     *request_faults.FAULTS,
     *turn_faults.FAULTS,
+    *twin_faults.FAULTS,
     *disk_faults.FAULTS,
     *space_faults.FAULTS,
     *cluster_faults.FAULTS,

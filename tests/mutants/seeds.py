@@ -1,10 +1,12 @@
-"""`python -m tests.mutants.seeds FIRST COUNT [elastic] [quiet] [cache] [crossed] [KIND...]`: find a failure in a copy.
+"""`python -m tests.mutants.seeds FIRST COUNT [elastic] [quiet] [cache] [crossed] [lone] [KIND...]`
 
-Prints one line of JSON: the failed seed with its first failure, or null.
+Finds a failure in a copy. Prints one line of JSON: the failed seed with its first failure, or null.
 """
 
 import json
 import sys
+
+from msgspec.structs import replace
 
 from zkv.loads.kinds import LOADS
 from zkv.sim.plan import Plan, for_caches
@@ -22,9 +24,10 @@ def first_failure(first: int, count: int, plan: Plan) -> dict[str, object] | Non
 
 if __name__ == "__main__":
     given = sys.argv[3:]
-    kinds = tuple(kind for kind in given if kind not in ("elastic", "quiet", "cache", "crossed"))
+    kinds = tuple(kind for kind in given if kind not in ("elastic", "quiet", "cache", "crossed", "lone"))
     gateways = 2 if any(kind in LOADS for kind in kinds) else 0
     chosen = Plan(gateways=gateways, elastic="elastic" in given, quiet="quiet" in given, include=kinds)
     chosen = Plan(crossed=True, include=kinds) if "crossed" in given else chosen
     chosen = for_caches(chosen) if "cache" in given else chosen
+    chosen = replace(chosen, lone=True, twins=True) if "lone" in given else chosen
     sys.stdout.write(json.dumps(first_failure(int(sys.argv[1]), int(sys.argv[2]), chosen)))

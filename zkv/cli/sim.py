@@ -39,6 +39,9 @@ def sim(
     coverage: Annotated[
         bool, typer.Option("--coverage", help="Print how often each event hit each use. It implies --crossed.")
     ] = False,
+    lone: Annotated[
+        bool, typer.Option("--lone", help="Lone callers, and a twin of each node that checks its steady turns.")
+    ] = False,
     coordinators: Annotated[
         int | None,
         typer.Option(metavar="N", min=1, max=5, help="Number of coordinators."),
@@ -66,6 +69,7 @@ def sim(
     Example: zkv sim --seed 1 --runs 100 --coordinators 3
     Example: zkv sim --seed 1 --runs 100 --gateways 2
     Example: zkv sim --seed 1 --runs 300 --jobs 2 --coverage
+    Example: zkv sim --seed 1 --runs 100 --crossed --lone
     """
     settings = decode_plan(plan)
     changes: dict[str, object] = {"bursts": bursts, "gateways": gateways}
@@ -76,6 +80,7 @@ def sim(
     settings = for_caches(settings) if cache else settings
     settings = replace(settings, coordinators=coordinators) if coordinators is not None else settings
     settings = replace(settings, crossed=True) if crossed or coverage else settings
+    settings = replace(settings, lone=True, twins=True) if lone else settings
     matrix = Matrix()
     failed = _run(seed, runs, jobs, settings, matrix, keep_going=keep_going, trace=trace, as_json=as_json)
     if coverage and as_json:
@@ -103,11 +108,12 @@ def _run(
     else:
         reports = search(seed, runs, plan, jobs)
     first: Report | None = None
-    done = simulated_ms = not_passed = hits = 0
+    done = simulated_ms = not_passed = hits = steady_turns = 0
     for report in _with_progress(reports, runs):
         done += 1
         simulated_ms += report.simulated_ms
         hits += report.cache_hits
+        steady_turns += report.steady_turns
         matrix.add(report.coverage)
         not_passed += not report.passed
         first = first or (None if report.passed else report)
@@ -121,7 +127,8 @@ def _run(
         minutes = (time.monotonic() - started) / 60
         hours = simulated_ms / _HOUR_MS
         rates = f"{done / minutes:.0f} runs/min, {simulated_ms / 60_000 / minutes:.0f} simulated seconds per second"
-        note(f"{done} runs, {not_passed} not passed, {hours:.2f} simulated cluster hours; {rates}; {hits} cache hits")
+        counts = f"{hits} cache hits, {steady_turns} steady turns"
+        note(f"{done} runs, {not_passed} not passed, {hours:.2f} simulated cluster hours; {rates}; {counts}")
     return first
 
 

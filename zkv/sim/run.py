@@ -39,6 +39,7 @@ from zkv.sim.faults.swarm import BACKUPS, draw, small_limits
 from zkv.sim.gateways.part import Gateways, traced_log
 from zkv.sim.gateways.swarm import with_gateways
 from zkv.sim.load_checks import check_loads
+from zkv.sim.lone_callers import LoneCallers, with_short_delays
 from zkv.sim.machines import draw_machines
 from zkv.sim.plan import Plan
 from zkv.sim.processes.node import SimNode
@@ -51,7 +52,7 @@ CHANGES_COMPLETE_US = 180 * SECOND  # the same, where nodes are added and remove
 _START_US = 20 * SECOND
 _NODES = 3
 _STEPS_MAX = 3_000_000  # half an hour of faults leaves many writes of unknown effect; this bound uses at most 900 MB
-_CACHE_PAUSES_MS = (100, 200, 400)  # between the writes of a client; keys must last long enough for hits
+_LONG_PAUSES_MS = (100, 200, 400)  # between the requests of a client, so that caches have hits and callers are alone
 _READ_INTERVAL_US = 200 * MS
 
 
@@ -92,6 +93,7 @@ class Run:
         if plan.gateways:
             self.swarm = swarm = with_gateways(self.world.rng, swarm, plan.without, plan.include)
         self.swarm = swarm = with_caches(self.world.rng, swarm, plan)
+        self.swarm = swarm = with_short_delays(self.world, swarm) if plan.lone else swarm
         self.limits = swarm.limits | (
             draw_snapshot_limits(self.world.rng("chunks"), swarm.kinds) if plan.elastic else {}
         )
@@ -224,6 +226,7 @@ class Run:
 
     def _create_clients(self) -> None:
         nodes = [node.address for node in self.cluster.nodes]
+        lone_callers = LoneCallers(self.cluster) if self._plan.lone else None
         for number in range(1, 2 if self._plan.gateways else self._plan.clients + 1):
             if number in self._plan.without_clients and not self._plan.gateways:
                 continue
@@ -237,7 +240,7 @@ class Run:
             self.clients.append(client)
             if self._plan.gateways:  # this client only sends admin commands and final reads
                 return
-            pause_us = rng.choice(_CACHE_PAUSES_MS if self._plan.cache else [4, 15, 50]) * MS
+            pause_us = rng.choice(_LONG_PAUSES_MS if self._plan.cache or self._plan.lone else [4, 15, 50]) * MS
             load = ClientWorkload(
                 self.world,
                 client,
@@ -247,6 +250,7 @@ class Run:
                 self._plan.operations,
                 self.swarm,
             )
+            load.lone_callers = lone_callers
             self.loads.append(load)
 
     def _create_tables(self) -> None:

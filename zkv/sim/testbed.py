@@ -1,6 +1,7 @@
 """The processes of one run, with the checkers of their invariants and the check of their recovery."""
 
 from zkv.checkers.history import Recorder
+from zkv.core.protocol.connection_string import Credentials
 from zkv.core.raft.replica import Role
 from zkv.core.shard.descriptor import ShardState
 from zkv.sim.checkers.convergence import leaked_bytes, map_differences, replica_errors
@@ -64,7 +65,9 @@ class Testbed:
         self._register(node)
         return node
 
-    def new_client(self, name: str, addresses: tuple[str, ...], *, direct: bool, has_cache: bool) -> SimClient:
+    def new_client(
+        self, name: str, addresses: tuple[str, ...], *, direct: bool, has_cache: bool, user: Credentials | None = None
+    ) -> SimClient:
         """Start a process with a client that knows these addresses."""
         self.cluster.clients.append(name)
         client = SimClient(
@@ -77,6 +80,7 @@ class Testbed:
             process_at=self._process,
             recorder=self.recorder,
             cache=draw_capacity(self.world.rng(f"cache {name}"), self.swarm) if has_cache else 0,
+            user=user,
         )
         for process in self._processes.values():
             process.on_lifecycle_change(client.wake)

@@ -22,6 +22,7 @@ from zkv.sim.environment.world import MS, SECOND, World
 from zkv.sim.expiry import ExpiryLoad
 from zkv.sim.faults.swarm import READ_CACHE, Swarm
 from zkv.sim.large_values import LargeValueLoad
+from zkv.sim.lone_callers import LoneCallers
 from zkv.sim.mixed_transactions import MixedTransactions
 from zkv.sim.processes.client import PagedScan, RecordedCall, SimClient
 from zkv.sim.queues import QueueLoad
@@ -45,6 +46,7 @@ _SHORT_DEADLINES_MS = (1, 3, 10, 30, 100)  # close to the usual response time, s
 _HOT_READ_US = 12 * MS
 _HOT_WRITE_PROBABILITY = 0.02
 _HOT_MISS_PROBABILITY = 0.3  # the other reads end at a miss, which costs no messages
+_SERIES_POLL_US = 200
 _REST_US = 300 * SECOND
 
 
@@ -71,6 +73,7 @@ class ClientWorkload:
     ) -> None:
         kinds = swarm.kinds
         self.asked = 0
+        self.lone_callers: LoneCallers | None = None
         self._tables = tables
         self._operations_max = operations_max
         self._period = 0  # counts starts and stops: requests scheduled in an earlier period are void
@@ -132,6 +135,9 @@ class ClientWorkload:
     def _next(self) -> None:
         if 0 < self._operations_max <= self.asked:
             return
+        if self.lone_callers is not None and not self._rest and self.lone_callers.continues(self):
+            self._continue_series()
+            return
         if self._client.alive and self._client.pending_calls < _OUTSTANDING:
             self._record_versions()
             # operations sent together become one group for each shard
@@ -144,6 +150,14 @@ class ClientWorkload:
                 send_extra(rng)
         pause_us = _REST_US if self._rest else self._pause_us
         self._later(int(self._rng.expovariate(1.0) * pause_us) + MS // 10)
+
+    def _continue_series(self) -> None:
+        """Send one request, if the last one has ended."""
+        if self._client.alive and not self._client.pending_calls:
+            self._record_versions()
+            self.asked += 1
+            self._client.submit(self._draw(self._rng), self._rng.choice(_DEADLINES_MS))
+        self._later(_SERIES_POLL_US)
 
     def _use_hot_key(self, rng: Random) -> None:
         """A client whose requests get no replies still reads its cache."""

@@ -12,7 +12,10 @@ from zkv.sim.plan import Plan
 
 
 class LoadKind(NamedTuple):
-    """A seed has one kind, by the shares, and `uses_at_once` of its uses. `limits`: see `small_limits`."""
+    """A seed has one kind, by the shares, and `uses_at_once` of its uses; with lone callers, one.
+
+    `limits`: see `small_limits`.
+    """
 
     uses: tuple[str, ...]
     uses_at_once: int
@@ -32,5 +35,7 @@ def draw_load(rng: Random, plan: Plan) -> tuple[LoadKind, list[str]]:
     kinds = [kind for kind in KINDS if set(kind.uses) & set(plan.include)]
     kinds = kinds or [kind for kind in KINDS if set(kind.uses) - set(plan.without)] or list(KINDS)
     (kind,) = rng.choices(kinds, [kind.share for kind in kinds])
-    drawn = [use for use in kind.uses if use in plan.include] or rng.sample(kind.uses, kind.uses_at_once)
+    drawn = [use for use in kind.uses if use in plan.include] or rng.sample(
+        kind.uses, 1 if plan.lone else kind.uses_at_once
+    )
     return kind, [use for use in kind.uses if use in drawn and use not in plan.without]

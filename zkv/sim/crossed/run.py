@@ -14,9 +14,11 @@ from zkv.sim.crossed.aiming import Aiming
 from zkv.sim.crossed.events import EVENTS
 from zkv.sim.crossed.loads import draw_load
 from zkv.sim.crossed.scene import WAIT_US, Load, Scene, persist
+from zkv.sim.crossed.settings import LARGE_QUOTA, USERS, create_user, draw_settings, set_large_quotas
 from zkv.sim.environment.world import MS, SECOND, World
 from zkv.sim.faults.injector import FaultInjector
 from zkv.sim.faults.swarm import FAULT_KINDS, READ_CACHE, Swarm, draw
+from zkv.sim.lone_callers import with_short_delays
 from zkv.sim.plan import Plan
 from zkv.sim.processes.node import SimNode
 from zkv.sim.report import Report
@@ -39,13 +41,17 @@ class CrossedRun:
         self._kind, self._uses = draw_load(world.rng("load"), plan)
         self.limits = self._kind.limits(world.rng("limits"), self._uses)
         swarm = replace(_draw_swarm(world, plan), limits=self.limits)
+        swarm = with_short_delays(world, swarm) if plan.lone else swarm
         self._testbed = testbed = Testbed(
             world, swarm, nodes=_NODES, coordinators=plan.coordinators, has_twins=plan.twins
         )
-        self._scene = Scene(testbed, self.report)
+        self._scene = Scene(testbed, self.report, lone=plan.lone, settings=draw_settings(world, plan))
         self._injector = FaultInjector(testbed.cluster, swarm, plan.skip, self._join, testbed.order, lambda rng: "")
         self._load: Load | None = None
         self._aiming: Aiming | None = None
+
+    def _kinds(self) -> list[str]:
+        return [*self._uses, *self._scene.settings, *self._testbed.swarm.kinds]
 
     def _join(self) -> SimNode:
         node = self._testbed.add_node()
@@ -55,10 +61,14 @@ class CrossedRun:
     def go(self) -> None:
         """Do the whole run. Raises InvariantViolation, or any error of the simulated processes."""
         scene, testbed = self._scene, self._testbed
-        self.world.log(f"seed {self.report.seed}: {', '.join([*self._uses, *testbed.swarm.kinds])}")
+        self.world.log(f"seed {self.report.seed}: {', '.join(self._kinds())}")
         self._start_cluster()
+        if USERS in scene.settings:
+            scene.complete("the creation of a user", create_user())
         self._load = load = self._kind.create(scene, self._uses)
         load.prepare()
+        if LARGE_QUOTA in scene.settings:
+            scene.complete("the creation of quotas", set_large_quotas(scene))
         self._aiming = aiming = Aiming(scene, self._uses, EVENTS | dict(load.events), self._plan)
         load.start()
         for _ in range(self._plan.bursts):
@@ -92,6 +102,8 @@ class CrossedRun:
         self._injector.stop()
         self._scene.wait("an election", self._testbed.all_led)
         self.world.run(self.world.now_us + _LAST_US)
+        if self._scene.lone_callers is not None:
+            self._scene.lone_callers.run_next_series()
 
     @contextmanager
     def ending(self) -> Iterator[None]:
@@ -105,7 +117,7 @@ class CrossedRun:
     def finish(self) -> Report:
         """The report, also after a failure."""
         report, aiming = self.report, self._aiming
-        report.kinds = [*self._uses, *self._testbed.swarm.kinds]
+        report.kinds = self._kinds()
         report.faults = self._injector.counts() | (aiming.counts if aiming is not None else {})
         report.strikes = [*self._injector.injected, *(aiming.fired if aiming is not None else ())]
         report.coverage = self._scene.coverage.hits

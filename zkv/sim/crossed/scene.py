@@ -15,6 +15,7 @@ from zkv.core.shardmap.shard_map import ShardMap
 from zkv.errors import TableExists, ZkvError
 from zkv.sim.crossed.coverage import Coverage, Place, Shard
 from zkv.sim.environment.world import SECOND, InvariantViolation
+from zkv.sim.lone_callers import LoneCallers
 from zkv.sim.processes.operation import SimOperation
 from zkv.sim.report import Report
 from zkv.sim.testbed import Testbed
@@ -100,11 +101,13 @@ class Load(Protocol):
 class Scene:
     """`losses`: of all tables, in the order of their beginnings. `on_moment` is set by what aims the events."""
 
-    def __init__(self, testbed: Testbed, report: Report) -> None:
+    def __init__(self, testbed: Testbed, report: Report, *, lone: bool = False, settings: Sequence[str] = ()) -> None:
         self.testbed = testbed
         self.world = testbed.world
         self.cluster = testbed.cluster
         self.report = report
+        self.settings = settings
+        self.lone_callers = LoneCallers(testbed.cluster) if lone else None
         self.coverage = Coverage()
         self.tables: dict[str, Table] = {}
         self.losses: list[Loss] = []

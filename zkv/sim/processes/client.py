@@ -16,6 +16,7 @@ from zkv.core.client.scan import Scan, ScanPage
 from zkv.core.client.session import SequenceRange
 from zkv.core.client.short_calls import ShortCalls
 from zkv.core.message import Message
+from zkv.core.protocol.connection_string import Credentials
 from zkv.core.shard.commands import ALL, MAJORITY
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.errors import ConditionFailed, Unavailable, ZkvError
@@ -81,6 +82,7 @@ class SimClient(Process):
         process_at: Callable[[str], Process],
         recorder: Recorder,
         cache: int = 0,
+        user: Credentials | None = None,
     ) -> None:
         super().__init__(world, network, name, clock)
         self.outcomes: dict[str, int] = {}
@@ -91,7 +93,9 @@ class SimClient(Process):
         self._links: dict[str, int] = {}  # address -> `starts` of the connected process
         self._calls: dict[Token, RecordedCall] = {}
         self._unrecorded: list[tuple[object, Callable[[object], None]]] = []
-        self._new_router = partial(Router, addresses, direct=direct, rng=world.rng(f"core {name}"), cache=cache)
+        self._new_router = partial(
+            Router, addresses, direct=direct, rng=world.rng(f"core {name}"), cache=cache, credentials=user
+        )
         self._earlier_hits = 0  # of ended processes
         self._lanes_rng = world.rng(f"lanes {name}")
         self.start()
@@ -249,7 +253,7 @@ class SimClient(Process):
         self._lanes.advance(self._send, now_ms)
         router.tick(now_ms)
         for address, message in router.take_messages(now_ms):
-            if not self._send(address, message):
+            if not self._send(address, router.user.wrap(message) if router.user else message):
                 router.send_failed(address, message, now_ms)
         finished = self._lanes.finished()
         short.router_finished(finished, now_ms)

@@ -81,6 +81,7 @@ class SimCoordinator(StatefulProcess):
             new_cluster=not self.machine.lost_data_dirs,
         )
         self.core.driver.search.settings = self.initial_settings
+        self.core.driver.requests.users.has_keys = True  # so it accepts users
         if self.has_fast_balancing:
             _balance_fast(self.core.driver.replica_scheduler.range_balance)
         self.core.load(self.store.recovered, self.clock.now_ms())

@@ -1,14 +1,15 @@
 """Finds the first difference between the states of a node and its twin. It walks all fields, also those of new classes.
 
-Functions and running generators are compared by their type alone. Other fields reach the objects that they use.
+Functions and running generators are not compared. Other fields reach the objects that they use.
 """
 
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Sequence
+from functools import partial
 from itertools import compress, count
 from operator import attrgetter, ne
 from random import Random
-from types import GetSetDescriptorType, MemberDescriptorType
+from types import FunctionType, GetSetDescriptorType, MemberDescriptorType, MethodType
 from typing import Any, Final, NamedTuple
 
 from zkv.storage.memory import MemoryEngine
@@ -21,6 +22,9 @@ SCRATCH: Final = {
     ("ReadService", "_sent_bytes"): "a full turn clears it before its first read, and a steady turn does not use it",
     ("ReadService", "_extra_bytes"): "the same",
 }
+_SEQUENCES: Final = (list, tuple, deque)
+_SLOTS: Final = (MemberDescriptorType, GetSetDescriptorType)
+_FUNCTIONS: Final = (FunctionType, MethodType, partial)
 _IDENTITY: Final[object] = object.__eq__
 _SHOWN: Final = 300  # characters of a value
 
@@ -39,45 +43,62 @@ def first_difference(one: object, other: object) -> str:
 
 
 def _difference(one: Any, other: Any, seen: set[int]) -> str:
-    """`==` skips equal data at the speed of C. So this function sees only objects without it, and what holds them."""
+    """`!=` skips equal data at the speed of C. So this function sees only objects without it, and what holds them."""
     kind = type(one)
     if kind is not type(other):
         return _describe(one, other)
-    names: Iterable[object]
-    if isinstance(one, dict):
-        names, ones, others, form = one, list(one.values()), list(other.values()), "[{!r}]"
+    ones: Sequence[object]
+    others: Sequence[object]
+    if (fields := _fields.get(kind)) is not None:
+        seen.add(id(one))
+        ones, others = fields.values(one), fields.values(other)
+    elif isinstance(one, dict):
         if list(one) != list(other):
             return f" has the keys {_shown(list(one))}, not {_shown(list(other))}"
-    elif isinstance(one, list | tuple | deque):
-        names, ones, others, form = count(), list(one), list(other), "[{}]"
-        if len(ones) != len(others):
-            return _describe(one, other)
-    elif kind is Random:
-        return "" if one.getstate() == other.getstate() else " has drawn other numbers"
-    elif kind is MemoryEngine:  # the twin compares each write to it
-        return ""
+        ones, others = list(one.values()), list(other.values())
+    elif isinstance(one, _SEQUENCES) and len(one) == len(other):
+        ones, others = list(one), list(other)
     else:
-        fields = _fields.get(kind) or _fields.setdefault(kind, _find_fields(one))
-        if not fields.names:
-            return "" if callable(one) or type(one).__eq__ is _IDENTITY else _describe(one, other)
-        seen.add(id(one))
-        names, ones, others, form = fields.names, list(fields.values(one)), list(fields.values(other)), ".{}"
-    for name, own, twins in compress(zip(names, ones, others, strict=False), map(ne, ones, others)):
-        if id(own) not in seen and (found := _difference(own, twins, seen)):
-            return form.format(name) + found
+        return _difference_of_others(one, other, seen)
+    for place in compress(count(), map(ne, ones, others)):
+        own = ones[place]
+        if id(own) not in seen and (found := _difference(own, others[place], seen)):
+            return _name_of(one, place) + found
     return ""
 
 
-def _find_fields(example: object) -> _Fields:
-    """The fields of a class: those of its instances, its slots, and what the compiler has made of either."""
-    kind = type(example)
-    names = list(getattr(example, "__dict__", ()))
-    for base in kind.__mro__:
-        if base.__module__.startswith("zkv."):
-            slots = (MemberDescriptorType, GetSetDescriptorType)
-            names += [name for name, value in vars(base).items() if isinstance(value, slots)]
-    names = [name for name in dict.fromkeys(names) if name[:2] != "__" and (kind.__name__, name) not in SCRATCH]
-    return _Fields(tuple(names), attrgetter(*names, "__class__", "__class__"))
+def _difference_of_others(one: object, other: object, seen: set[int]) -> str:
+    """Values without parts, and the first object of a class."""
+    kind = type(one)
+    if isinstance(one, Random) and isinstance(other, Random):
+        seen.add(id(one))
+        return "" if one.getstate() == other.getstate() else " has drawn other numbers"
+    if kind is MemoryEngine:  # the twin compares each write to it
+        return ""
+    if names := _field_names(one):
+        _fields[kind] = _Fields(names, attrgetter(*names, "__class__"))  # a getter of one name returns no tuple
+        return _difference(one, other, seen)
+    return "" if callable(one) or kind.__eq__ is _IDENTITY else _describe(one, other)
+
+
+def _field_names(example: object) -> tuple[str, ...]:
+    """The fields of a class of zkv: those of its instances, its slots, and what the compiler has made of either."""
+    own = [base for base in type(example).__mro__ if base.__module__.startswith("zkv.")]
+    names = list(getattr(example, "__dict__", ())) if own else []
+    names += [name for base in own for name, value in vars(base).items() if isinstance(value, _SLOTS)]
+    return tuple(
+        name
+        for name in dict.fromkeys(names)
+        if name[:2] != "__"
+        and (type(example).__name__, name) not in SCRATCH
+        and not isinstance(getattr(example, name), _FUNCTIONS)
+    )
+
+
+def _name_of(holder: object, place: int) -> str:
+    if (fields := _fields.get(type(holder))) is not None:
+        return f".{fields.names[place]}"
+    return f"[{list(holder)[place]!r}]" if isinstance(holder, dict) else f"[{place}]"
 
 
 def _describe(one: object, other: object) -> str:

@@ -120,9 +120,13 @@ class Documents(Use, MongoLoad):
         first, second = self.rng.choices("ab", k=2)
         return User(f"{family.number}-{first}", f"{family.number}-{second}@", self.padded(self.unique()))
 
-    async def _write(self) -> None:
+    async def call_alone(self) -> None:
+        """See Use.call_alone."""
+        await self._write((_PLAIN,))
+
+    async def _write(self, collections: Sequence[str] = (_SHARDED, _SHARDED, _SHARDED, _PLAIN)) -> None:
         """Change one document, without a transaction."""
-        family, collection = self.family(), self.rng.choice((_SHARDED, _SHARDED, _SHARDED, _PLAIN))
+        family, collection = self.family(), self.rng.choice(collections)
         user, is_retryable = self._user(family), self.rng.random() < 0.5
         command, change = _deletion(collection, user) if self.rng.random() < 0.3 else _upsert(collection, user)
         operation = self.begin(family.operations, f"{command} succeeded", change)

@@ -68,6 +68,16 @@ class Trees(Use, RedisLoad):
         else:
             await self._send(family, self._writes(family))
 
+    async def call_alone(self) -> None:
+        """See Use.call_alone. It reads a key, or adds or removes one element."""
+        family = self.family()
+        command, draw = self._source(family), self.rng.random()
+        elements = family.guess.get(command.address, Value(())).elements
+        if elements is not None and draw < 0.7:
+            is_long = len(elements) > _ELEMENTS // 2
+            command = _trim(family, command, elements[:1]) if is_long else self._addition(family, command, 1)
+        await self._send(family, [command])
+
     def _source(self, family: Family, tables: Sequence[str] = _TABLES) -> Command:
         """A read of a key in these tables, if possible of one that is believed to exist."""
         reads = [read for read in _reads(family) if read.address[0] in tables]

@@ -1,17 +1,20 @@
 """What the uses of gateways share: families of keys with their histories, and the events that only they have."""
 
+import asyncio
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from functools import partial
 from random import Random
 from typing import Final
 
 from zkv.loads.driver import Driver
-from zkv.loads.load import Load, Scale
+from zkv.loads.load import Load, Scale, Step
 from zkv.sim.backups import State as Rows
 from zkv.sim.crossed.coverage import Place, Shard
 from zkv.sim.crossed.gateways.history import Change, Operation, State, contradiction
 from zkv.sim.crossed.scene import Cause, Loss, Moment, Scene, Table
+from zkv.sim.lone_callers import POLL_S
 
 _FAMILIES: Final = 2  # in use at a time
 _UNKNOWN_MAX: Final = 2  # writes of a family; each further one would double the orders to check
@@ -36,6 +39,30 @@ class Use(Load):
         self.families: list[Family] = []
         self.shared: list[Operation] = []
         self.flushes: dict[str, list[Operation]] = {}  # those of `shared` that can drop a table, by its name
+
+    async def run(self, stopping: asyncio.Event) -> None:
+        """See Load.run. A run with lone callers has one more client."""
+        if (lone := self.scene.lone_callers) is None:
+            await super().run(stopping)
+            return
+
+        async def between_series(step: Step) -> None:
+            while lone.holds_others:
+                await asyncio.sleep(POLL_S)
+            await step()
+
+        async def series() -> None:
+            while not lone.continues(self) and not stopping.is_set():
+                await asyncio.sleep(POLL_S)
+            while lone.continues(self) and not stopping.is_set():
+                await self.call_alone()
+
+        steps: list[Step] = [series, *[partial(between_series, step) for step in self.steps()]]
+        await asyncio.gather(*[self._repeat(step, stopping) for step in steps])
+
+    async def call_alone(self) -> None:
+        """One command that needs only one shard, if possible. Raises Unanswered."""
+        raise NotImplementedError
 
     def tables(self) -> dict[str, Table]:
         """Its tables."""

@@ -1,6 +1,7 @@
 """The crossed load of the native client: some of its uses, all on the same three tables."""
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from random import Random
 from typing import Final
 
@@ -15,6 +16,7 @@ from zkv.sim.crossed.native.tables import TABLES, draw_tables
 from zkv.sim.crossed.native.worker import Worker
 from zkv.sim.crossed.points import Points
 from zkv.sim.crossed.scene import Event, Scene
+from zkv.sim.crossed.settings import USER, USERS
 from zkv.sim.processes.client import SimClient
 
 Round = Callable[[Worker], Steps[None]]
@@ -35,7 +37,10 @@ def native_limits(rng: Random, uses: Sequence[str]) -> dict[str, int]:
 
 
 class NativeLoad:
-    """See `Load`. Two clients share the workers. They have read caches if the run has that use."""
+    """See `Load`. Two clients share the workers. They have read caches if the run has that use.
+
+    A lone caller has a third client, and works on the same rows as the uses.
+    """
 
     def __init__(self, scene: Scene, uses: Sequence[str]) -> None:
         self._scene = scene
@@ -63,18 +68,24 @@ class NativeLoad:
             (Worker(scene, model, clients[number % 2], use, number), one_round)
             for number, (use, one_round) in enumerate(chosen)
         ]
+        if scene.lone_callers is not None:
+            lone = Worker(scene, model, self._new_client(3, has_cache=False), matrix.PLAIN_WRITES, len(chosen))
+            lone.is_lone = True
+            self._workers.append((lone, partial(rows.call_alone, has_ttls=matrix.TTLS in uses)))
 
     def _new_client(self, number: int, *, has_cache: bool) -> SimClient:
         testbed = self._scene.testbed
         addresses = (*testbed.cluster.coordinator_addresses(), *[node.address for node in testbed.cluster.nodes])
         direct = has_cache or self._rng.random() < 0.8
-        testbed.clients.append(testbed.new_client(f"client{number}", addresses, direct=direct, has_cache=has_cache))
-        return testbed.clients[-1]
+        user = USER if USERS in self._scene.settings else None
+        client = testbed.new_client(f"client{number}", addresses, direct=direct, has_cache=has_cache, user=user)
+        testbed.clients.append(client)
+        return client
 
     def prepare(self) -> None:
         """See `Load`."""
         scene = self._scene
-        scene.tables |= draw_tables(self._rng)
+        scene.tables |= draw_tables(self._rng, lone=scene.lone_callers is not None)
         creations = [scene.start(scene.create_table(name, self._rng)) for name in scene.tables]
         scene.wait("the creation of the tables", lambda: not any(creation.is_running for creation in creations))
         scene.wait("an election", scene.testbed.all_led)

@@ -19,7 +19,7 @@ _CACHED_READS: Final = 8  # of one row in a round
 _CACHED_PAUSE_S: Final = 0.025
 
 
-def write_plainly(worker: Worker) -> Steps[None]:
+def write_plainly(worker: Worker, *, reads_after: float = 0.3) -> Steps[None]:
     """Put or delete a row, with or without a condition, and sometimes read it."""
     operation, draw = worker.begin("put"), worker.rng.random()
     table, key = row = worker.own_row(operation) if draw < 0.2 else worker.shared_row()
@@ -34,8 +34,23 @@ def write_plainly(worker: Worker) -> Steps[None]:
         else:
             operation.writes[row] = None
             yield from worker.write(operation, op.delete(key, table=table))
-        if worker.rng.random() < 0.3:
+        if worker.rng.random() < reads_after:
             yield from worker.read(row)
+
+
+def call_alone(worker: Worker, *, has_ttls: bool) -> Steps[None]:
+    """Read a shared row or write a row, by requests that steady turns can serve."""
+    draw = worker.rng.random()
+    if draw < 0.3:
+        yield from worker.read_value(worker.shared_row())
+    elif draw < 0.6 and has_ttls:
+        operation, row, ttl_ms = worker.begin("ttl"), worker.shared_row(), worker.rng.choice(_TTLS_MS)
+        value = operation.writes[row] = operation.value()
+        operation.ttls_ms = {row: ttl_ms}
+        with worker.using([row]):
+            yield from worker.write(operation, op.put(row[1], value, table=row[0], ttl_s=ttl_ms / 1_000))
+    else:
+        yield from write_plainly(worker, reads_after=0)
 
 
 def write_with_ttl(worker: Worker) -> Steps[None]:

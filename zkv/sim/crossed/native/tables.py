@@ -16,9 +16,13 @@ SHARED_KEYS: Final = tuple([prefix + b"shared" for prefix in PREFIXES])
 _SPLIT_KEYS: Final = (b"h/", b"mail/", b"t/")
 
 
-def draw_tables(rng: Random) -> dict[str, Table]:
-    """Each table begins with one shard or two, and a few have a single replica."""
-    ordered, scattered, jobs = [partial(admin.create_table, name, replicas=rng.choice([3, 3, 3, 1])) for name in TABLES]
+def draw_tables(rng: Random, *, lone: bool) -> dict[str, Table]:
+    """Each table begins with one shard or two, and a few have a single replica.
+
+    With `lone` callers, fewer do: the writes of such a table have no steady turns.
+    """
+    replicas = [3] * (15 if lone else 3) + [1]
+    ordered, scattered, jobs = [partial(admin.create_table, name, replicas=rng.choice(replicas)) for name in TABLES]
     splits = rng.choice([(), (b"t/",)])
     return {
         TABLES[0]: Table(partial(ordered, partitioner="range", splits=splits), (*_SPLIT_KEYS, SHARED_KEYS[1])),

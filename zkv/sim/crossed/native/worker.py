@@ -15,6 +15,7 @@ from zkv.sim.crossed.coverage import Place
 from zkv.sim.crossed.native.model import Found, Model, Operation
 from zkv.sim.crossed.native.tables import PREFIXES, SHARED_KEYS, TABLES
 from zkv.sim.crossed.scene import Moment, Scene
+from zkv.sim.lone_callers import POLL_S
 from zkv.sim.processes.client import SimClient
 from zkv.sim.processes.operation import SimOperation
 
@@ -26,7 +27,7 @@ _OUTAGE_PAUSES: Final = 10
 
 
 class Worker:
-    """`is_stopping`: it begins no further round."""
+    """`is_stopping`: it begins no further round. `is_lone`: it runs its rounds in the series of `LoneCallers`."""
 
     def __init__(self, scene: Scene, model: Model, client: SimClient, use: str, number: int) -> None:
         self.scene = scene
@@ -34,6 +35,7 @@ class Worker:
         self.client = client
         self.rng = scene.world.rng(f"worker {use} {number}")
         self.is_stopping = False
+        self.is_lone = False
         self._use = use
         self._operation: SimOperation | None = None
 
@@ -48,9 +50,12 @@ class Worker:
         self._operation = SimOperation(self.scene.world, self.client, steps, lambda: self.rng.choice(_DEADLINES_MS))
 
     def _repeat(self, one_round: Callable[["Worker"], Steps[None]]) -> Steps[None]:
-        outcomes = self.scene.report.outcomes
+        outcomes, lone = self.scene.report.outcomes, self.scene.lone_callers
         while not self.is_stopping:
-            outcome, pause_s = "done", self.rng.random() * 2 * _PAUSE_S
+            if lone is not None and (not lone.continues(self) if self.is_lone else lone.holds_others):
+                yield Pause(POLL_S)
+                continue
+            outcome, pause_s = "done", 0 if self.is_lone else self.rng.random() * 2 * _PAUSE_S
             try:
                 yield from one_round(self)
             except ZkvError as error:
@@ -112,6 +117,13 @@ class Worker:
             result = yield from result_of(request)
         self.reached(Moment.ACKNOWLEDGED, rows or list(operation.writes))
         return result
+
+    def read_value(self, row: Key) -> Steps[None]:
+        """Read a row without its TTL, as `get` does."""
+        operation = self.begin("get")
+        with self.sending(operation):
+            value = yield from result_of(op.get(row[1], table=row[0]))
+        operation.reads[row] = None if value is None else Found(value, None)
 
     def read(self, row: Key) -> Steps[Found | None]:
         """Read a row, from the client's cache if it has one."""

@@ -37,3 +37,11 @@ def test_wait_ends_when_the_timer_is_due() -> None:
     assert delay.wait_ms(20, 10.0) == 20
     assert 100 <= delay.wait_ms(5_000, 10.0) <= 401
     assert delay.wait_ms(5_000, 11.0) == 0
+
+
+def test_idle_loop_measures_the_end_of_its_own_wait() -> None:
+    delay = LoopDelay()
+    delay.woke(10.0)
+    delay.postpone(1_000, 10.0)
+    delay.woke(11.05)
+    assert 0.03 < median_s(delay) < 0.08

@@ -29,3 +29,8 @@ class LoopDelay:
     def wait_ms(self, wait_ms: int, now_s: float) -> int:
         """Return the time that the loop may sleep: `wait_ms`, or less if the timer is due before."""
         return min(wait_ms, max(0, ceil((self.due_s - now_s) * 1_000)))
+
+    def postpone(self, wait_ms: int, now_s: float) -> None:
+        """The loop sleeps for `wait_ms`. A timer that would be due meanwhile is due at the end of that time."""
+        if self.due_s > now_s:
+            self.due_s = max(self.due_s, now_s + wait_ms / 1_000)

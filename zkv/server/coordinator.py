@@ -139,7 +139,7 @@ class CoordinatorProcess:
         """Return the longest wait for the next message."""
         if self._needs_turn:
             return 0
-        is_resting = self.core.is_resting and not self.store.log.has_obsolete_segments
+        is_resting = self.core.is_resting
         if not (idle or is_resting) or self.store.busy or self._interruptions.stopping_since_ms is not None:
             return _ACTIVE_POLL_MS
         return min(max(self.core.next_ms() - self._now_ms, 1), _RESTING_POLL_MS if is_resting else _IDLE_POLL_MS)

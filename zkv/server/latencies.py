@@ -58,9 +58,12 @@ class NodeLatencies:
             SLOW_LOG.write(one.seconds, command=one.kind, table=name, shard=one.shard, outcome=one.outcome)
         self._requests.slow.clear()
 
-    def wait_ms(self, wait_ms: int) -> int:
-        """Return how long the loop may sleep, `wait_ms` at most."""
+    def wait_ms(self, wait_ms: int, *, idle: bool = False) -> int:
+        """Return how long the loop may sleep, `wait_ms` at most. An `idle` loop is not woken only to be measured."""
         if self._loop_delay.due_s - self._requests.turn_began_s > wait_ms / 1_000 + _TURN_S:
+            return wait_ms
+        if idle:
+            self._loop_delay.postpone(wait_ms, time.perf_counter())
             return wait_ms
         return self._loop_delay.wait_ms(wait_ms, time.perf_counter())
 

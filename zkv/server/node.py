@@ -4,11 +4,9 @@ The higher the load, the more messages each turn handles and the larger each bat
 """
 
 import logging
-import signal
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from random import SystemRandom
-from types import FrameType
 
 import msgspec
 
@@ -40,6 +38,7 @@ from zkv.net.send_buffer import ClientSendBuffers
 from zkv.server.audit import AuditLog
 from zkv.server.coordinator_link import CoordinatorLink
 from zkv.server.cpu_meter import CpuMeter
+from zkv.server.interruptions import Interruptions
 from zkv.server.key_migration import KeyMigration
 from zkv.server.latencies import NodeLatencies
 from zkv.server.logs import log_lines
@@ -53,8 +52,7 @@ from zkv.server.store import Store
 from zkv.storage.errors import REJOIN_ADVICE
 from zkv.wire import codec
 
-_ACTIVE_POLL_MS = 20  # the longest wait while messages arrive or the disk is busy
-_IDLE_POLL_MS = 100
+_ACTIVE_POLL_MS = 20  # the longest wait while the store has work
 _MAINTAIN_MS = 10
 _ROW_COUNT_PAUSE_MS = 3  # between two steps of the row counter on an idle node, for other processes
 _BUSY_BACKGROUND_MS = 20  # interval of background work on a node that is never idle
@@ -123,15 +121,17 @@ class NodeProcess:
         self.node.registration.cpu.read_times = CpuMeter(self._run_queue.total_s).read
         self._throttle = SnapshotThrottle(self.node.snapshot_streams, self._run_queue)
         self._map_version: tuple[int, int, tuple[str, ...]] = (-1, -1, ())
-        self._stopping_since: int | None = None
+        self._interruptions = Interruptions()
         self._transferred = False
         self._readiness = Readiness(partial(node_problems, self.node))
         self._needs_turn = self._is_counting_rows = False
         self._poll_ms = 0
+        self._wake_at_ms = 0  # as planned by the last turn with timers
         self._maintain_at_ms = 0
         self._frames_by_client: dict[bytes, int] = {}  # since the active clients were last counted
         self._client_count_at_ms = 0
-        self._has_input = self._is_loaded = self._expects_one = False
+        self._is_busy = False  # a request, a Raft message or the end of a flush has come since the timers last ran
+        self._is_loaded = self._expects_one = False
         self._continuations = 0  # how often the present turn was continued with further messages
         self._conditions = NodeConditions(client_id_birth_max(wall_ms()))
         self._now_ms = 0
@@ -139,13 +139,12 @@ class NodeProcess:
         self._busy_background_at_ms = 0
         self._only_router: set[Source] = {self.router}
         self._frequent_sources: set[Source] = {self.router, self.store.flusher}
-        for source in self._frequent_sources:
+        for source in (*self._frequent_sources, self._interruptions):
             self._poller.add(source)
 
     def run(self, probes: Probes) -> None:
         """Serve until SIGTERM or SIGINT. Then transfer all leaderships and stop."""
-        for number in (signal.SIGTERM, signal.SIGINT):
-            signal.signal(number, self._stop)
+        self._interruptions.handle_signals()
         try:
             self.node.load(self.store.recovered.replicas, now_ms())
         except LostStateError as lost:
@@ -154,7 +153,7 @@ class NodeProcess:
         self._migration.serving()
         self.gauges.restarts = self.store.data_dir.count_start()
         tune_gc()
-        probes.begin()
+        probes.begin(self._interruptions.wake)
         log.info("node %s listens on %s", self.settings.id, self.settings.listen)
         try:
             while not self._stopped():
@@ -168,13 +167,17 @@ class NodeProcess:
 
     def turn(self) -> None:
         """Run one turn, then background work."""
-        self._transferred = run_turn(self.node, self, self._steady, stopping=self._stopping_since is not None)
+        stopping = self._interruptions.stopping_since_ms is not None
+        self._transferred = run_turn(self.node, self, self._steady, stopping=stopping)
         if not (self.node.has_timers or self._needs_turn):
-            wait_ms = self.node.next_ms() - self._now_ms
-            self._poll_ms = self._latencies.wait_ms(wait_ms) if wait_ms > 0 else 0
+            if self._is_busy:
+                wait_ms = self.node.next_ms() - self._now_ms
+                self._poll_ms = self._latencies.wait_ms(wait_ms) if wait_ms > 0 else 0
+            else:
+                self._poll_ms = max(self._wake_at_ms - self._now_ms, 0)
             return
-        now, idle = self._now_ms, not self._has_input
-        if now >= self._maintain_at_ms or idle:
+        now, idle, self._is_busy = self._now_ms, not self._is_busy, False
+        if now >= self._maintain_at_ms:
             self._maintain(now)
         if not idle and now >= self._busy_background_at_ms:
             self._busy_background_at_ms = now + _BUSY_BACKGROUND_MS
@@ -184,7 +187,8 @@ class NodeProcess:
             self._audit.write_events(self.node.access.clients)
         if self.node.snapshot_streams.worked:
             self._throttle.end()
-        self._poll_ms = self._latencies.wait_ms(self._poll_timeout_ms(now, idle=idle))
+        self._poll_ms = self._latencies.wait_ms(self._poll_timeout_ms(now), idle=idle)
+        self._wake_at_ms = now + self._poll_ms
 
     def _maintain(self, now: int) -> None:
         """Do the work that is not needed in each turn."""
@@ -206,15 +210,15 @@ class NodeProcess:
             self.store.flusher.has_other_clients = active > 1
             self._frames_by_client.clear()
 
-    def _poll_timeout_ms(self, now: int, *, idle: bool) -> int:
+    def _poll_timeout_ms(self, now: int) -> int:
         """Return the longest wait for the next message."""
         if self._needs_turn:
             return 0
-        if not idle or self.store.busy or self._stopping_since is not None:
+        if self.store.busy or self.receivers.slow_clients or self._interruptions.stopping_since_ms is not None:
             return self._throttle.poll_timeout_ms(_ACTIVE_POLL_MS)
         if self._is_counting_rows:
             return self._throttle.poll_timeout_ms(_ROW_COUNT_PAUSE_MS)
-        return self._throttle.poll_timeout_ms(min(max(self.node.next_ms() - now, 1), _IDLE_POLL_MS))
+        return self._throttle.poll_timeout_ms(max(self.node.next_ms() - now, 1))
 
     # For `run_turn` --------------------------------------------------------------------------------------------------
 
@@ -224,12 +228,14 @@ class NodeProcess:
         ready = self._poller.ready(self._poll_ms)
         self._turn_started_s = self._latencies.begin_turn()
         if ready == self._only_router:
-            self._has_input = True
             return Received(self._receive_requests(), (), ())
-        self._has_input = bool(ready) or not self.node.has_timers  # the timers between two requests are not idle
+        if self.store.flusher in ready:
+            self._is_busy = True
         self._is_loaded = False
         has_others = not ready <= self._frequent_sources
         if has_others:
+            if self._interruptions in ready:
+                self._interruptions.clear()
             self.log(self._connections.update(ready))
             if self._access is not None:
                 self.log(self._access.answer(ready))
@@ -300,6 +306,9 @@ class NodeProcess:
             self._frames_by_client[peer] = self._frames_by_client.get(peer, 0) + 1
         elif type(message) is PeerFrame:
             self.peers.round_trips.received(message.sender, message.echoed_ms[RAFT_LANE], self._turn_started_s)
+            if not message.messages:  # a keepalive or an acknowledgement
+                return
+        self._is_busy = True
 
     def _note_frames(self, count: int, size: int) -> None:
         gauges = self.gauges
@@ -387,7 +396,7 @@ class NodeProcess:
     def run_background_work(self, now_ms: int) -> None:
         """Let the store flush its engine, shorten the log and check the free space. The turn ends here."""
         self._continuations = 0
-        self._needs_turn = self.store.run_background_work(self.node.host, now_ms, idle=not self._has_input)
+        self._needs_turn = self.store.run_background_work(self.node.host, now_ms, idle=not self._is_busy)
 
     def disk_state(self, now_ms: int) -> tuple[bool, bool]:
         """Whether the disk is full, and whether a flush takes too long."""
@@ -400,21 +409,16 @@ class NodeProcess:
 
     # Stopping --------------------------------------------------------------------------------------------------------
 
-    def _stop(self, number: int, frame: FrameType | None) -> None:
-        del number, frame
-        if self._stopping_since is None:
-            self._stopping_since = now_ms()
-
     def _unready_reason(self) -> str:
-        if self._stopping_since is not None:
+        if self._interruptions.stopping_since_ms is not None:
             return STOPPING
         return self._readiness.unready_reason(self.node.host.now_ms)
 
     def _stopped(self) -> bool:
         """Whether a stop was requested and all leaderships are transferred, or the transfer timed out."""
-        if self._stopping_since is None:
+        if self._interruptions.stopping_since_ms is None:
             return False
-        return self._transferred or now_ms() - self._stopping_since > _TRANSFER_TIMEOUT_MS
+        return self._transferred or self._interruptions.has_stopped_for(_TRANSFER_TIMEOUT_MS)
 
     def close_audit(self) -> None:
         """Write the last events to the audit log, also after an error."""
@@ -427,6 +431,7 @@ class NodeProcess:
         log.info("node %s is stopping", self.settings.id)
         self.peers.close(clean=True)
         self._poller.close()
+        self._interruptions.close()
         self._connections.close()
         self.close_audit()
         if self._access is not None:

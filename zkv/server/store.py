@@ -84,7 +84,8 @@ class Store:
     def busy(self) -> bool:
         """Whether `run_background_work` has unfinished work."""
         has_flush = self._engine_flush is not None or self._host_flush is not None or self._host_wants_flush
-        return self.engine.busy or has_flush or self._found_full is not None or self.space.busy
+        has_space_work = self._found_full is not None or self.space.busy or self.log.has_obsolete_segments
+        return self.engine.busy or has_flush or has_space_work
 
     @property
     def full(self) -> bool:

@@ -371,7 +371,7 @@ class RequestService:
         due_ms = min(due_ms, self.reads.changefeeds.next_ms(), self.grants.due_ms)
         if self._pending.queues:
             return min(due_ms, self._host.now_ms + _WAITING_MS)
-        return min(due_ms, self._host.now_ms + _SWEEP_MS) if self.reads.waiters else due_ms
+        return min(due_ms, max(self.reads.waiters.next_ms(), self._sweep_at_ms))
 
     @property
     def has_writes_or_forwards(self) -> bool:

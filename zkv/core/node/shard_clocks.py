@@ -88,7 +88,7 @@ class ShardClocks:
         """Advance the clocks of led shards that have rows to delete."""
         now_ms = self._host.now_ms
         if now_ms >= self._observe_at_ms:
-            self._observe_at_ms = now_ms + _OBSERVE_MS
+            self._observe_at_ms = now_ms - now_ms % _OBSERVE_MS + _OBSERVE_MS
             self._observe()
         if now_ms < self._advance_at_ms:
             return

@@ -12,7 +12,8 @@ from zkv.core.protocol.messages import Register
 from zkv.core.shardmap.messages import NodeInfo, NodeState
 from zkv.ids import NodeId
 
-TICK_GAP_MS: Final = limits.NODE_DOWN_MS // 3  # after a longer gap between two ticks, the coordinator itself was paused
+# After a longer gap between two ticks, the coordinator itself was paused. At rest it ticks once a heartbeat.
+TICK_GAP_MS: Final = limits.REGISTER_MS + limits.NODE_DOWN_MS // 3
 REGISTRATION_MS: Final = 200  # for the repeated registrations of the replicas of 1,000 shards
 CONFLICT_MS: Final = 2 * limits.REGISTER_MS  # earlier heartbeats of the current node may have waited in a queue
 

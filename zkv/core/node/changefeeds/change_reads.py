@@ -83,7 +83,7 @@ class ChangeReads:
         """Begin a turn while reads wait, and serve them: the engine has the changes of the last turn."""
         is_check = self._host.now_ms >= self._check_at_ms
         if is_check:
-            self._check_at_ms = self._host.now_ms + _CHECK_MS
+            self._check_at_ms = (self._host.now_ms // _CHECK_MS + 1) * _CHECK_MS  # together with the heartbeats
         for shard in list(self.waiting):
             state = self._state(shard)
             if self._seen.get(shard) != state:

@@ -126,6 +126,10 @@ class ChangeWaiters:
             if first.next_ms != NEVER_MS:
                 self._clocks.awaited(waiter.hosted, waiter.machine, first.next_key, first.next_ms, waiter.deadline_ms)
 
+    def next_ms(self) -> int:
+        """The earliest deadline. It may be that of a waiter that has ended."""
+        return self._deadlines[0][0] if self._waiting else NEVER_MS
+
     def expired(
         self, hosted: Mapping[ShardId, LocalReplica[ShardStateMachine]], now_ms: int
     ) -> Iterator[tuple[ReplyRoute, GroupReply]]:

@@ -6,7 +6,6 @@ from contextlib import contextmanager
 from functools import partial
 from random import Random
 
-from zkv import limits
 from zkv.checkers.check_all import check_all
 from zkv.checkers.verdict import Status
 from zkv.core.client.admin import create_table, drop_table, set_load_split
@@ -53,7 +52,6 @@ _START_US = 20 * SECOND
 _NODES = 3
 _STEPS_MAX = 3_000_000  # half an hour of faults leaves many writes of unknown effect; this bound uses at most 900 MB
 _LONG_PAUSES_MS = (100, 200, 400)  # between the requests of a client, so that caches have hits and callers are alone
-_READ_INTERVAL_US = 200 * MS
 
 
 def simulate(seed: int, plan: Plan | None = None, *, story: Callable[[str], None] | None = None) -> Report:
@@ -282,7 +280,7 @@ class Run:
         if self._plan.elastic:  # a node that joined last gets its fair share of replicas only after a stable period
             self.world.run(began_us + STABLE_MS * MS + SECOND)
         settle_us = CHANGES_COMPLETE_US if self._plan.elastic else SETTLE_US
-        if not self.world.run(began_us + settle_us, self._has_recovered) and not self._recovers_when_awake():
+        if not self.world.run(began_us + settle_us, self._has_recovered):
             self._report_unrecovered()
             return
         self.report.healed_ms = (self.world.now_us - began_us) // MS
@@ -306,22 +304,6 @@ class Run:
             failure := check_backups(self.world, self._testbed.admin_client(), self.backups)
         ):
             self.report.fail(failure)
-
-    def _recovers_when_awake(self) -> bool:
-        """Whether the cluster recovers while reads keep its shards awake. For shards that hibernate sooner than usual.
-
-        A hibernating leader has no recent contact with its voters, so it refuses a membership change. The command wakes
-        it and is retried after a second. By then a shard of a run with "doze" may hibernate again.
-        """
-        if self.swarm.timing.hibernate_after_ms >= limits.HIBERNATE_AFTER_MS:
-            return False
-        until_us = self.world.now_us + SETTLE_US
-        while self.world.now_us < until_us:
-            for call in final_reads(self._tables):
-                self._testbed.admin_client().submit(call, 10_000)
-            if self.world.run(self.world.now_us + _READ_INTERVAL_US, self._has_recovered):
-                return True
-        return False
 
     def _availability_tests(self) -> list[AvailabilityScenario]:
         is_tested = not (self._plan.quiet or self._plan.gateways or self._plan.cache)

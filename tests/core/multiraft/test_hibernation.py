@@ -55,8 +55,39 @@ def test_read_of_hibernating_shard_needs_no_election(trio: Trio) -> None:
     trio.run(lambda: len(trio.answers[leader]) > 1, ms_max=100)
     assert isinstance(trio.answers[leader][1], Values)
     assert trio.machines[leader].node.host.hosted[SHARD].replica.term == term
-    trio.pass_ms(200)
-    assert not any(trio.machines[name].node.host.hosted[SHARD].replica.is_hibernating for name in NAMES)
+    assert not trio.machines[leader].node.host.hosted[SHARD].replica.is_hibernating
+
+
+def test_a_request_every_two_seconds_lets_the_shard_hibernate_between(trio: Trio) -> None:
+    leader = sleeping_leader(trio)
+    for _ in range(3):
+        trio.pass_ms(1_600)
+        assert isinstance(trio.answer(leader, read(b"k"))[-1], Values)
+        trio.pass_ms(400)
+        assert asleep(trio)
+
+
+def test_two_requests_a_second_keep_the_shard_awake(trio: Trio) -> None:
+    leader = sleeping_leader(trio)
+    trio.pass_ms(2_000)
+    was_asleep = []
+    for _ in range(6):
+        was_asleep.append(trio.machines[leader].node.host.hosted[SHARD].replica.is_hibernating)
+        assert isinstance(trio.answer(leader, read(b"k"))[-1], Values)
+        trio.pass_ms(500)
+    assert was_asleep[0]
+    assert not any(was_asleep[3:])
+
+
+def test_a_refused_change_of_members_keeps_the_shard_awake_for_its_repetition(trio: Trio) -> None:
+    trio.pass_ms(2_000)
+    host = trio.machines[sleeping_leader(trio)].node.host
+    hosted = host.hosted[SHARD]
+    membership = hosted.replica.membership
+    other = next(voter for voter in membership.voters if voter.replica != hosted.replica.id)
+    assert "too few live" in str(host.activate(hosted).propose_membership("remove", other, membership.version))
+    trio.pass_ms(2_000)
+    assert host.activate(hosted).propose_membership("remove", other, membership.version) is None
 
 
 def test_hibernating_follower_serves_no_stale_reads(trio: Trio) -> None:

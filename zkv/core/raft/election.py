@@ -150,9 +150,11 @@ class ElectionTimer:
     def hibernating_deadline_ms(self) -> int:
         """When `tick` is needed next while no heartbeat is expected.
 
-        The checks go on until the leader's lease has surely expired, and then end.
+        The checks go on until the leader's lease has surely expired, and then end. Every second one shares the turn of
+        the node's keepalives.
         """
-        return self.now_ms + self._timing.election_ms_min // 4 if self.has_leader_contact else FOREVER_MS
+        interval_ms = self._timing.keepalive_ms // 2
+        return (self.now_ms // interval_ms + 1) * interval_ms if self.has_leader_contact else FOREVER_MS
 
     def advance(self, now_ms: int) -> bool:
         """Set the clock to `now_ms`; it never goes back. Returns whether the process was paused in between.

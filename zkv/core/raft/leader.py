@@ -57,7 +57,7 @@ class LeaderState:
         self.rolled_back: dict[Member, int] = {}  # peers that lack entries up to this index, which they acknowledged
         self.thrifty = ThriftyReplication(log, timing.thrifty_timeout_ms)
         self.heartbeat_timer = HeartbeatTimer(timing, now_ms)
-        self.hibernation = Hibernation(now_ms)
+        self.hibernation = Hibernation(now_ms, timing.hibernate_after_ms)
         self.transfer = LeaderTransfer()
         self._check_quorum_from_ms = now_ms
         self._any_disk_full = False
@@ -150,8 +150,8 @@ class LeaderState:
 
     def _may_hibernate(self, now_ms: int) -> bool:
         """Whether the group is idle: no requests, and no message left to send."""
-        sleep_after_ms, log = self._timing.hibernate_after_ms, self._log
-        if not sleep_after_ms or now_ms - self.hibernation.last_request_ms < sleep_after_ms:
+        log = self._log
+        if not self.hibernation.is_due(now_ms):
             return False
         if self.transfer.target is not None or self.rounds.wanted or not log.is_idle:
             return False

@@ -398,6 +398,7 @@ class Replica:
         if self.membership.version != expected:
             return f"the membership has version {self.membership.version}, not {expected}"
         self.wake()
+        leader.hibernation.hold(self._election_timer.now_ms)
         reason = leader.reject_reason(change, member.replica, kept, self._election_timer.now_ms)
         if reason is None:
             leader.append(EntryKind.MEMBERSHIP, encode_membership(wanted), self._election_timer.now_ms)

@@ -182,7 +182,7 @@ def _draw_history(rng: Callable[[str], Random], kinds: tuple[str, ...]) -> dict[
 
 def _draw_timing(rng: Callable[[str], Random], kinds: tuple[str, ...]) -> Timing:
     """With "doze", shards hibernate between requests."""
-    sleep_after_ms = rng("doze").choice([1, 200, 1_000]) if "doze" in kinds else limits.HIBERNATE_AFTER_MS
+    sleep_after_ms = rng("doze").choice([1, 200, 600]) if "doze" in kinds else limits.HIBERNATE_AFTER_MS
     return Timing(*rng("timing").choice(_TIMINGS), sleep_after_ms)
 
 

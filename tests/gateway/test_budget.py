@@ -9,6 +9,7 @@ import pytest
 
 from tests.gateway.connections.clients import PROTOCOLS, MemoryGateway, settle, upload
 from tests.gateway.redis.conftest import loop, redis, rows, server  # noqa: F401
+from tests.gateway.redis.shortcut_client import REPLY
 from zkv import budget
 from zkv.documents.errors import DocumentError
 from zkv.documents.meter import Hold
@@ -67,7 +68,7 @@ def test_a_redis_load_ends_when_its_rows_do_not_fit():
 
     async def ask(request, timeout_s):
         for _ in request.items:  # a reply of the cluster for each row
-            kept.extend(request.convert([bytes(300_000)], None))
+            kept.extend(request.convert([bytes(300_000)], REPLY))
         return dict(zip(request.items, kept, strict=True))
 
     with pytest.raises(Overloaded):

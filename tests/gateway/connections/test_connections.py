@@ -291,6 +291,7 @@ def delay_commands(monkeypatch, gateway, wait):
     gateway.handle = http
 
 
+@pytest.mark.interpreted
 @each_protocol
 @in_loop
 async def test_a_stop_finishes_running_commands(monkeypatch, protocol):
@@ -306,6 +307,7 @@ async def test_a_stop_finishes_running_commands(monkeypatch, protocol):
     assert (busy.is_closed, PONG[protocol] in busy.written) == (True, True)
 
 
+@pytest.mark.interpreted
 @each_protocol
 @in_loop
 async def test_a_stop_does_not_wait_for_ever(monkeypatch, protocol):
@@ -327,6 +329,7 @@ async def test_a_stop_ends_a_blocked_command_at_once():
     assert (client.is_closed, client.written) == (True, b"")
 
 
+@pytest.mark.interpreted
 @each_protocol
 @in_loop
 async def test_an_unexpected_error_gives_a_reply_and_one_line(monkeypatch, caplog, protocol):
@@ -350,6 +353,7 @@ async def test_an_unexpected_error_gives_a_reply_and_one_line(monkeypatch, caplo
     assert PONG[protocol] in client.written
 
 
+@pytest.mark.interpreted
 @each_protocol
 @in_loop
 async def test_a_reply_that_cannot_be_encoded_gives_an_error(monkeypatch, protocol):

@@ -14,6 +14,7 @@ import pytest
 
 from tests.gateway.redis.conftest import RedisClient
 from tests.gateway.redis.random_commands import FILLING, random_command
+from tests.gateway.redis.shortcut_client import REPLY
 from zkv.gateway.redis.cluster.cluster_rows import ClusterRows
 from zkv.gateway.redis.commands.flags import BLOCKS, RUNS_SCRIPT
 from zkv.gateway.redis.commands.registry import COMMANDS
@@ -187,7 +188,7 @@ def test_a_load_keeps_no_rows_above_the_limit(loop, monkeypatch):
 
     async def ask(request, timeout_s):
         for _ in request.items:  # a reply of the cluster for each row
-            kept.extend(request.convert([bytes(MB)], None))
+            kept.extend(request.convert([bytes(MB)], REPLY))
         return dict(zip(request.items, kept, strict=True))
 
     monkeypatch.setattr(limits, "EXECUTION_BYTES_MAX", 3 * MB)
@@ -346,6 +347,7 @@ def test_a_paused_command_sees_its_keys_at_one_moment(redis, other, loop):
     assert {loop.run_until_complete(interleave(turns)) for turns in range(0, 200, 7)} == {b"000000", b"111111"}
 
 
+@pytest.mark.interpreted
 @pytest.mark.usefixtures("slow_machine")
 def test_a_long_reply_is_encoded_in_turns(redis, other, loop, monkeypatch):
     reply = [[*range(50_000)]]
@@ -365,6 +367,7 @@ def test_a_cancelled_long_command_leaves_its_place_to_the_next(redis, other, loo
     assert (redis("SCARD", "set"), other("SCARD", "other")) == (0, 3)
 
 
+@pytest.mark.interpreted
 @pytest.mark.parametrize(
     "words", [["MSET", *map(str, range(6_000))], ["EVAL", "for i = 1, 1e9 do redis.call('MSET', i, i) end", 0]], ids=len
 )
@@ -377,6 +380,7 @@ def test_a_write_of_too_many_keys_is_refused_at_the_first_one_above_the_limit(re
     assert (next(written), rows.commits) == (1_001, 0)
 
 
+@pytest.mark.interpreted
 def test_other_clients_are_served_while_many_rows_are_chosen_and_kept(redis, loop, monkeypatch):
     turn, calls = [0], Counter()
 

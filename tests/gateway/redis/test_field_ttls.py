@@ -234,6 +234,7 @@ def test_files_and_comparisons_have_the_ttls():
     assert difference(record((b"c", b"3", 5_000)), Record(0, b"h", None), 5_000) is None
 
 
+@pytest.mark.interpreted
 @pytest.mark.parametrize("command", ["HLEN {}", "HSET {} new 1"])
 def test_many_hashes_need_no_more_executions_than_one(redis, remote, clock, monkeypatch, command):
     monkeypatch.setattr(limits, "PAGE_BYTES", 100)

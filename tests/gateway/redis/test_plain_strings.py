@@ -103,6 +103,7 @@ def test_a_set_is_executed_again_only_if_it_had_no_effect(pipeline, error, code)
     assert (replies and [reply[:8] for reply in replies]) == (code and [code] * count)
 
 
+@pytest.mark.interpreted
 def test_pipeline_of_sets_with_a_ttl_is_one_commit(monkeypatch):
     monkeypatch.setattr(rows, "now_ms", lambda: 1_000)
     client = ShortcutClient()

@@ -171,6 +171,7 @@ def small_executions(monkeypatch):
     return "j" * 10_000
 
 
+@pytest.mark.interpreted
 def test_copies_that_exceed_one_commit_are_deleted(worker, redis, clock, monkeypatch, small_executions):
     one, execute = worker(), Executor.execute
     for _ in range(20):

@@ -181,6 +181,7 @@ def test_watch_sees_a_plain_set_and_a_del_but_no_flush_of_an_absent_key(on_shard
     assert loop.run_until_complete(run("SET b 1", "DEL b")) is None
 
 
+@pytest.mark.interpreted
 def test_one_pass_of_the_sweeper_leaves_only_the_rows_of_keys(on_shards, loop, monkeypatch):
     one, _, client, table = on_shards
     monkeypatch.setattr("zkv.gateway.redis.engine.sweeper._RESTORE_S", 0)
@@ -204,6 +205,7 @@ def test_one_pass_of_the_sweeper_leaves_only_the_rows_of_keys(on_shards, loop, m
     loop.run_until_complete(run())
 
 
+@pytest.mark.interpreted
 def test_a_gateway_deletes_the_pages_that_its_writes_leave_without_a_pass(on_shards, loop, monkeypatch):
     one, other, client, table = on_shards
     monkeypatch.setattr(limits, "DELETED_PAGES_MAX", 1)
@@ -223,6 +225,7 @@ def test_a_gateway_deletes_the_pages_that_its_writes_leave_without_a_pass(on_sha
     loop.run_until_complete(run())
 
 
+@pytest.mark.interpreted
 def test_pipelined_sets_with_a_ttl_equal_single_ones(on_shards, loop, monkeypatch):
     one, other, client, table = on_shards
     now_s, plain, write = int(machine.wall_s()), [], WriteGroups.write

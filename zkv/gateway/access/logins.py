@@ -118,13 +118,15 @@ class Logins:
         await self._require_turn(host, conversation.user)
         try:
             reply = conversation.verify(proof)
-        except LoginRefused:
-            self.count_failure(conversation.user, host)
-            self._refuse(conversation.user, host)
-            await asyncio.sleep(FAILED_S)
-            raise
-        self._record("login", conversation.user, host)
-        return Login(conversation.user, conversation.verifier.stored_key), reply
+        except LoginRefused as error:
+            refusal = error
+        else:
+            self._record("login", conversation.user, host)
+            return Login(conversation.user, conversation.verifier.stored_key), reply
+        self.count_failure(conversation.user, host)
+        self._refuse(conversation.user, host)
+        await asyncio.sleep(FAILED_S)
+        raise refusal
 
     async def _login(self, user: str, password: str, rules: AccessRules, host: str) -> Login | None:
         """None: the password is wrong, and the failure is counted. Attempts with one password share a check."""

@@ -12,8 +12,7 @@ from zkv.client.runners import run_async
 from zkv.core.client import admin
 from zkv.core.client import operations as ops
 from zkv.core.client.key_counts import count_keys
-from zkv.core.client.large_values.reads import with_headers
-from zkv.core.client.request import LINEARIZABLE, READ, WRITE, CommitRequest, KeyRequest, ReplyInfo
+from zkv.core.client.request import WRITE, CommitRequest, KeyRequest, ReplyInfo
 from zkv.core.client.several_shards import SeveralShards
 from zkv.core.client.transactions.open_snapshot import OpenSnapshot
 from zkv.core.client.transactions.snapshot_requests import SnapshotEntry, TableReader
@@ -31,6 +30,7 @@ from zkv.gateway.read_cache import ask_cached
 from zkv.gateway.redis.cluster.absent_rows import AbsentRows
 from zkv.gateway.redis.cluster.events.first_changes import FirstChanges
 from zkv.gateway.redis.cluster.large_rows import LargeRows
+from zkv.gateway.redis.cluster.row_readers import LimitedReader
 from zkv.gateway.redis.cluster.small_commits import SmallCommits
 from zkv.gateway.redis.cluster.table_drops import TableDrops
 from zkv.gateway.redis.model import rows as r
@@ -60,66 +60,13 @@ from zkv.gateway.redis.model.used_rows import NAME_BYTES, ROW_BYTES
 from zkv.gateway.redis.model.view import too_much_data
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.turns import on_rows, slices_of
-from zkv.limits import BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX, SMALL_WORK_BYTES
+from zkv.limits import BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX
 from zkv.net import machine
 
 T = TypeVar("T")
 _REQUESTS_MAX: Final = 4  # of one load at a time, so that each has its own time limit
 _LEFT_S_MIN: Final = 0.1  # for a transaction after a batch that has met several shards
 _PAUSE_S: Final = 0.01  # after a conflict of a flush
-
-
-class RowReader:
-    """Makes a request that returns stored rows by key. `replies` counts the replies: each shows one moment."""
-
-    def __init__(self) -> None:
-        self.replies = 0
-
-    def request(self, database: int, keys: tuple[bytes, ...]) -> KeyRequest[dict[bytes, bytes | None]]:
-        """The request for these rows."""
-        size = sum(map(len, keys)) + OPERATION_BYTES * len(keys)
-        return with_headers(KeyRequest(READ, table_name(database), LINEARIZABLE, keys, self._count, size, single=False))
-
-    def _count(self, rows: Any, reply: ReplyInfo) -> Any:
-        self.replies += 1
-        return rows
-
-
-class _LimitedReader(RowReader):
-    """Ends its requests when their rows exceed the limit of an execution, or the budget. Then `is_full` is set."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self.size = 0
-        self.is_full = False
-        self._charge = Charge()
-        self._requests: list[KeyRequest[dict[bytes, bytes | None]]] = []
-
-    def request(self, database: int, keys: tuple[bytes, ...]) -> KeyRequest[dict[bytes, bytes | None]]:
-        """The request for these rows."""
-        self._requests.append(super().request(database, keys))
-        return self._requests[-1]
-
-    def close(self) -> None:
-        """The load has ended, or was cancelled."""
-        self._charge.set(0)
-        self._end_requests()
-
-    def _end_requests(self) -> None:
-        self.is_full = True
-        while self._requests:
-            request = self._requests.pop()
-            request.deadline_ms = request.submitted_ms  # its other parts are not sent again
-
-    def _count(self, rows: Any, reply: ReplyInfo) -> Any:
-        self.replies += 1
-        self.size += sum([len(row) for row in rows if isinstance(row, bytes)]) + ROW_BYTES * len(rows)
-        if self.size > SMALL_WORK_BYTES or self.is_full:
-            if self.is_full or self.size > limits.EXECUTION_BYTES_MAX or not self._charge.fits(self.size):
-                self._end_requests()
-                return [None] * len(rows)
-            self._charge.set(self.size)
-        return rows
 
 
 class ClusterRows:
@@ -160,7 +107,7 @@ class ClusterRows:
     async def load(self, addresses: Sequence[RowAddress], *, is_cached: bool = False) -> Loaded:
         """See Rows.load."""
         parts = await on_rows(len(addresses), partial(_parts, keys_max=limits.LOAD_ROWS_MAX), addresses)
-        reader = _LimitedReader()
+        reader = LimitedReader()
         rows: dict[RowAddress, StoredRow | None] = {}
         try:
             if len(parts) == 1:
@@ -175,7 +122,7 @@ class ClusterRows:
             reader.close()
 
     async def _load(
-        self, reader: _LimitedReader, database: int, keys: Sequence[bytes], *, is_cached: bool = False
+        self, reader: LimitedReader, database: int, keys: Sequence[bytes], *, is_cached: bool = False
     ) -> RowsByAddress:
         request = reader.request(database, tuple(keys))
         ask = partial(ask_cached, self._client) if is_cached else self._client.ask

@@ -9,7 +9,7 @@ from zkv.gateway.redis.commands.needs import READ, WRITE
 from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.commands.registry import Context, command, first_key, from_place
 from zkv.gateway.redis.model.collections import HashValue
-from zkv.gateway.redis.model.large_strings import Received
+from zkv.gateway.redis.model.large_strings import Received, String
 from zkv.gateway.redis.model.missing import together
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol import numbers as n
@@ -193,7 +193,7 @@ def hgetdel(c: Context, key: bytes, *words: bytes) -> Reply:
 
 
 def _take(c: Context, value: HashValue, fields: Sequence[bytes]) -> Reply:
-    def take(field: bytes) -> bytes | None:
+    def take(field: bytes) -> String | None:
         text = value.get(field)
         value.remove(field)
         return text

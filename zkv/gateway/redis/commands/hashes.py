@@ -7,6 +7,7 @@ from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.commands.registry import Context, command, first_key, from_place, wrong_arity
 from zkv.gateway.redis.commands.sampling import sample, sample_live, scan_page
 from zkv.gateway.redis.model.collections import HashValue
+from zkv.gateway.redis.model.large_strings import String
 from zkv.gateway.redis.model.missing import together
 from zkv.gateway.redis.protocol import numbers as n
 from zkv.gateway.redis.protocol.replies import OK, SYNTAX_ERROR, RedisError, Reply
@@ -72,7 +73,7 @@ def hvals(c: Context, key: bytes) -> Reply:
     return [text for _, text in _items(c, key)]
 
 
-def _items(c: Context, key: bytes) -> Sequence[tuple[bytes, bytes]]:
+def _items(c: Context, key: bytes) -> Sequence[tuple[bytes, String]]:
     value = c.read(key, HashValue)
     return [] if value is None else list(value.items())
 

@@ -19,6 +19,7 @@ from zkv.gateway.redis.commands.registry import (
 from zkv.gateway.redis.model.collections import ListValue
 from zkv.gateway.redis.model.keys import C
 from zkv.gateway.redis.model.large_elements import loaded_bytes_max
+from zkv.gateway.redis.model.large_strings import String
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol import numbers as n
 from zkv.gateway.redis.protocol.replies import NULL_ARRAY, OK, SYNTAX_ERROR, RedisError, Reply, above_limit
@@ -76,7 +77,7 @@ def _pop_command(c: Context, name: str, key: bytes, count: Sequence[bytes]) -> R
     return popped if count else popped[0]
 
 
-def _pop(value: ListValue, count: int, *, is_left: bool) -> list[bytes]:
+def _pop(value: ListValue, count: int, *, is_left: bool) -> list[String]:
     if count == 1:
         return [value.elements.pop(0 if is_left else len(value) - 1)]
     start, stop = (0, count) if is_left else (len(value) - count, len(value))

@@ -9,8 +9,9 @@ from zkv.gateway.redis.commands.flags import RUNS_SCRIPT
 from zkv.gateway.redis.commands.needs import READ, WRITE, WRITE_FUNCTIONS
 from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.commands.registry import Context, command, counted_keys, no_keys
+from zkv.gateway.redis.commands.scripts.context import ScriptContext
 from zkv.gateway.redis.commands.scripts.messages import Function
-from zkv.gateway.redis.commands.scripts.runner import READ_ONLY, Code, Library, ScriptContext, code_of
+from zkv.gateway.redis.commands.scripts.runner import READ_ONLY, Code, Library, code_of
 from zkv.gateway.redis.commands.scripts.values import one_line
 from zkv.gateway.redis.model.dump import dump_functions, load_functions
 from zkv.gateway.redis.model.known_scripts import FLUSHED, STORED, Scripts

@@ -113,7 +113,7 @@ def getex(c: Context, key: bytes, *words: bytes) -> Reply:
     options = Options(words)
     unit = options.word() if options else ""
     time = options.value() if unit in _EXPIRY else b""
-    if options or (words and unit not in ("PERSIST", *_EXPIRY)):
+    if options or (words and unit != "PERSIST" and unit not in _EXPIRY):
         raise RedisError(SYNTAX_ERROR)
     value = c.any_string(key)
     if value is not None and unit:

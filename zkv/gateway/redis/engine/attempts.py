@@ -130,7 +130,7 @@ class Attempts(Generic[T]):
         if error is not None:
             self._used.restart()
         while error is not None:
-            error = error.with_traceback(None).__context__
+            error = error.with_traceback(None).__cause__ or error.__context__
 
     @property
     def has_conflicted(self) -> bool:
@@ -197,16 +197,20 @@ class Attempts(Generic[T]):
         except NotBrief:
             self._is_long = True
             return None
-        except (Missing, MissingNames) as missing:
-            await self._want(view, missing)
-            return None
         except Exception as error:
-            if not await self._confirm_refusal(view):
-                return None
-            raise _refusal(error) from error
-        has_writes = bool(writes or view.flushed or view.large_writes)
-        self._may_only_read |= not (has_writes or view.guessed)
-        return _Run(view, result, writes if has_writes else None)
+            failure = error
+        else:
+            has_writes = bool(writes or view.flushed or view.large_writes)
+            self._may_only_read |= not (has_writes or view.guessed)
+            return _Run(view, result, writes if has_writes else None)
+        try:
+            if isinstance(failure, Missing | MissingNames):
+                await self._want(view, failure)
+            elif await self._confirm_refusal(view):
+                raise _refusal(failure) from failure
+        finally:
+            del failure  # its traceback refers to this frame, which would keep the view until a garbage collection
+        return None
 
     async def _run_long(self, view: View) -> T | Coroutine[Any, Any, T]:
         async with self._long_executions:
@@ -253,11 +257,12 @@ class Attempts(Generic[T]):
         except (TooLarge, NotPossible) as error:
             if error.effect != "none":
                 raise
-            if self._used.assumed:  # loaded pages need no check, which makes the commit smaller
-                self._used.restart()
-            elif await self._confirm_refusal(run.view):
-                raise RedisError(f"ERR zkv: {error.what}") from error
-            return False
+            what = error.what
+        if self._used.assumed:  # loaded pages need no check, which makes the commit smaller
+            self._used.restart()
+        elif await self._confirm_refusal(run.view):
+            raise RedisError(f"ERR zkv: {what}")
+        return False
 
     async def _confirm(self, view: View, writes: Sequence[Placed] | None) -> bool:
         """Write if the rows are still as the view has them, or without writes only check that. False: they are not."""

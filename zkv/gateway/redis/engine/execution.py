@@ -6,9 +6,9 @@ queue of exactly these keys, in which they share commits: the workers of a job q
 """
 
 import asyncio
-from collections.abc import Callable, Collection, Coroutine, Hashable, Sequence
+from collections.abc import Callable, Collection, Coroutine, Hashable, Iterator, Sequence
 from functools import partial
-from itertools import chain, takewhile
+from itertools import chain
 from typing import NamedTuple, TypeVar
 from zlib import crc32
 
@@ -19,8 +19,9 @@ from zkv.gateway.redis.cluster.pubsub import Relay
 from zkv.gateway.redis.commands.flags import BLIND, RUNS_SCRIPT
 from zkv.gateway.redis.commands.registry import Blocked, Context, Message
 from zkv.gateway.redis.commands.scripting import named_scripts
+from zkv.gateway.redis.commands.scripts.context import ScriptContext
 from zkv.gateway.redis.commands.scripts.memory import ViewMemory
-from zkv.gateway.redis.commands.scripts.runner import Lua, Runner, ScriptContext, ScriptEnded
+from zkv.gateway.redis.commands.scripts.runner import Lua, Runner, ScriptEnded
 from zkv.gateway.redis.engine.attempts import Attempts, is_full_disk, lacks_room
 from zkv.gateway.redis.engine.blocked_clients import BlockedClients
 from zkv.gateway.redis.engine.busy_keys import BusyKeys
@@ -181,10 +182,12 @@ class Executor:
             is_shared=len(batches) > 1,
         )
         try:
-            outcomes = await attempts.result()
+            outcomes: list[_Outcome] | RedisError | ZkvError = await attempts.result()
         except (RedisError, ZkvError) as error:
-            attempts.release(error)
-            return await self._after_refusal(batches, locks, error)
+            outcomes = error
+        if not isinstance(outcomes, list):
+            attempts.release(outcomes)
+            return await self._after_refusal(batches, locks, outcomes)
         attempts.release()
         if attempts.written and (len(batches) > 1 or key in self._busy.turns):
             self._busy.committed(key, began_s, machine.monotonic_s(), has_conflicted=attempts.has_conflicted)
@@ -283,18 +286,14 @@ class Executor:
         if batch.watched and _has_changed(view, batch.watched):
             return _Outcome([NULL_ARRAY], {}, {}, is_refused=True)
         outcome = _Outcome([], {}, {**batch.memory})  # a copy, because the view can be outdated
-
-        def run(call: Call) -> None:
-            tick()
-            self._run(call, self._context(Context, view, batch, call, outcome), outcome)
-            view.count_reply(outcome.replies[-1])
-
-        def has_room(_: Call) -> bool:
-            return view.reply_bytes <= limits.PIPELINE_REPLY_BYTES or batch.is_transaction or not outcome.replies
-
         before = view.reply_bytes
-        together(run, takewhile(has_room, batch.calls))
+        together(partial(self._add_reply, view, batch, outcome), _calls_with_room(view, batch, outcome))
         return _Outcome(outcome.replies, outcome.messages, outcome.memory, reply_bytes=view.reply_bytes - before)
+
+    def _add_reply(self, view: View, batch: CommandBatch, outcome: _Outcome, call: Call) -> None:
+        tick()
+        self._run(call, self._context(Context, view, batch, call, outcome), outcome)
+        view.count_reply(outcome.replies[-1])
 
     async def _script_outcomes(self, batches: Sequence[CommandBatch], locks: ScriptLocks, view: View) -> list[_Outcome]:
         used = ViewMemory(view)
@@ -358,6 +357,14 @@ async def _commit_locked(
     finally:
         for key in locked:
             queues.release(key, batches[-1].outage)
+
+
+def _calls_with_room(view: View, batch: CommandBatch, outcome: _Outcome) -> Iterator[Call]:
+    """The commands of a batch. Those of a pipeline end when the replies so far are too large."""
+    for call in batch.calls:
+        if view.reply_bytes > limits.PIPELINE_REPLY_BYTES and not batch.is_transaction and outcome.replies:
+            return
+        yield call
 
 
 def _lock_order(keys: Collection[RowAddress]) -> list[RowAddress]:

@@ -6,7 +6,7 @@ from operator import itemgetter
 from typing import Any, ClassVar, Final, cast
 
 from zkv.gateway.redis.model.field_times import NO_TIMES, FieldTimes, earliest
-from zkv.gateway.redis.model.large_strings import LargeString
+from zkv.gateway.redis.model.large_strings import LargeString, String
 from zkv.gateway.redis.model.missing import UnrecordedExpiry, together
 from zkv.gateway.redis.model.store import PagesOfKey
 from zkv.gateway.redis.model.tree_writes import PagedList
@@ -97,7 +97,7 @@ class ListValue(Collection):
     keys = (None,)
 
     @property
-    def elements(self) -> PagedList[bytes]:
+    def elements(self) -> PagedList[String]:
         """The elements in order."""
         return self.lists[0]
 
@@ -154,7 +154,7 @@ class HashValue(Collection):
         """See Collection.live."""
         return [*items] if len(self.lists) == 1 else [*filter(self.is_live, items)]
 
-    def get(self, field: bytes) -> bytes | None:
+    def get(self, field: bytes) -> String | None:
         """The value of a field, or None."""
         found = self.lists[0].get(field)
         return found[1] if found is not None and (len(found) == 2 or self.is_live(found)) else None
@@ -164,7 +164,7 @@ class HashValue(Collection):
         found = self.lists[0].get(field) if len(self.lists) > 1 else None
         return found[2] if found is not None and len(found) > 2 and self.is_live(found) else 0
 
-    def put(self, field: bytes, value: bytes, expires_ms: int = 0) -> bool:
+    def put(self, field: bytes, value: String, expires_ms: int = 0) -> bool:
         """Set a field and its expiry time, which must be after `times.expired_ms`. Returns whether it is new."""
         old = self.lists[0].put((field, value, expires_ms) if expires_ms else (field, value))
         is_new = old is None or (len(old) > 2 and not self._forget_expiry(old))
@@ -172,7 +172,7 @@ class HashValue(Collection):
             self.paged_list(1).put((expires_ms, field))
         return is_new
 
-    def update(self, field: bytes, value: bytes) -> bool:
+    def update(self, field: bytes, value: String) -> bool:
         """As `put`, but the field keeps its expiry time."""
         if expires_ms := self.expires_ms(field):
             return self.lists[0].put((field, value, expires_ms)) is None
@@ -191,7 +191,7 @@ class HashValue(Collection):
             self.times = self.times._replace(expired=self.times.expired - 1)
         return is_live
 
-    def items(self) -> Iterator[tuple[bytes, bytes]]:
+    def items(self) -> Iterator[tuple[bytes, String]]:
         """All fields with their values."""
         self._require_recorded()
         for item in self.lists[0] if len(self.lists) == 1 else filter(self.is_live, self.lists[0]):

@@ -8,9 +8,9 @@ from typing import Any, Final, NamedTuple
 
 from zkv.gateway import client_log
 from zkv.gateway.redis.commands.flags import NOT_IN_SCRIPTS, PUBLISHES, RUNS_SCRIPT
-from zkv.gateway.redis.commands.registry import SUBCOMMANDS, Blocked, Context, find_command
+from zkv.gateway.redis.commands.registry import SUBCOMMANDS, Blocked, find_command
 from zkv.gateway.redis.commands.scripts import messages as m
-from zkv.gateway.redis.commands.scripts.memory import ViewMemory
+from zkv.gateway.redis.commands.scripts.context import ScriptContext
 from zkv.gateway.redis.commands.scripts.pool import Job, Pool, TooMuchWaits
 from zkv.gateway.redis.commands.scripts.running import RunningScripts
 from zkv.gateway.redis.commands.scripts.values import LuaValues, TooLargeForLua, one_line, reply_of
@@ -80,18 +80,6 @@ class Lua:
             self.running.end(worker)
             worker.interrupt(_Killed())
         return bool(busy)
-
-
-class ScriptContext(Context):
-    """The context of a command with the flag RUNS_SCRIPT. `scripts`: see KnownScripts.current.
-
-    `function_call`: the words of FCALL.
-    """
-
-    runner: "Runner"
-    scripts: Scripts
-    used: ViewMemory
-    function_call: Sequence[bytes] = ()
 
 
 class Runner:

@@ -17,7 +17,7 @@ from zkv.core.shard.large_values.rows import has_header
 from zkv.errors import NoSuchTable, ZkvError
 from zkv.gateway.large_replies import LARGE_BYTES, LargeReplies
 from zkv.gateway.read_cache import ask_cached
-from zkv.gateway.redis.cluster.cluster_rows import RowReader
+from zkv.gateway.redis.cluster.row_readers import RowReader
 from zkv.gateway.redis.engine.execution import Executor
 from zkv.gateway.redis.engine.shortcut.caller import Caller, Done, pass_outcome, reply_after
 from zkv.gateway.redis.model import rows as r

@@ -21,7 +21,6 @@ from zkv.gateway.redis.engine.rights import Rights
 from zkv.gateway.redis.model.large_strings import Received
 from zkv.gateway.redis.model.rows import head_key
 from zkv.gateway.redis.model.store import Versions
-from zkv.gateway.redis.model.streamed_replies import large_strings_of
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.replies import EventPush, Push, RedisError, Reply, above_limit, encode, limited
 from zkv.gateway.redis.protocol.turns import computed, in_slices
@@ -314,16 +313,7 @@ class Session:
     async def _streamed(self, replies: Sequence[Reply]) -> list[bytes]:
         """Write the replies. Returns what is left to write of each."""
         self._is_streamed = False
-        try:
-            await transfers.send(self, replies)
-        except RedisError as error:
-            if self.deliveries is not None:
-                self.deliveries.taken.clear()
-            return [encode(error if any(large_strings_of(reply)) else reply, self.version) for reply in replies]
-        finally:
-            self._replies.set(0)
-            await transfers.end_copies(self, replies)
-        return [b""] * len(replies)
+        return await transfers.stream(self, replies, self._replies)
 
     def _encoded(self, replies: Sequence[Reply]) -> list[bytes]:
         encoded = [encode(reply, self.version) for reply in replies]

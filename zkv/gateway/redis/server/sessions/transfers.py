@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Final
 
+from zkv.budget import Charge
 from zkv.core.shard.large_values.messages import LargeValue
 from zkv.errors import ZkvError
 from zkv.gateway.connections.incoming import Incoming, transfer_charge
@@ -15,7 +16,7 @@ from zkv.gateway.redis.model.large_elements import loaded_bytes_max
 from zkv.gateway.redis.model.large_strings import CopiedString, LargeString, Received, Span, String, stored_string
 from zkv.gateway.redis.model.store import RowAddress
 from zkv.gateway.redis.model.streamed_replies import encode_parts, large_strings_of
-from zkv.gateway.redis.protocol.replies import RedisError, Reply
+from zkv.gateway.redis.protocol.replies import RedisError, Reply, encode
 
 if TYPE_CHECKING:
     from zkv.gateway.redis.server.sessions.session import Session
@@ -64,14 +65,28 @@ async def end_uploads(session: "Session", calls: Sequence[Call]) -> None:
             await session.executor.rows.large.discard_parts(word.string.parts)
 
 
-async def end_copies(session: "Session", replies: Sequence[Reply]) -> None:
+async def stream(session: "Session", replies: Sequence[Reply], charge: Charge) -> list[bytes]:
+    """Write replies with large strings, and release their `charge`. Returns what is left to write of each."""
+    try:
+        await _send(session, replies)
+    except RedisError as error:
+        if session.deliveries is not None:
+            session.deliveries.taken.clear()
+        return [encode(error if any(large_strings_of(reply)) else reply, session.version) for reply in replies]
+    finally:
+        charge.set(0)
+        await _end_copies(session, replies)
+    return [b""] * len(replies)
+
+
+async def _end_copies(session: "Session", replies: Sequence[Reply]) -> None:
     """These replies are sent. See ReplyCopies."""
     for string in large_strings_of(replies):
         if isinstance(string, CopiedString):
             await session.executor.rows.large.discard_parts(string.parts)
 
 
-async def send(session: "Session", replies: Sequence[Reply]) -> None:
+async def _send(session: "Session", replies: Sequence[Reply]) -> None:
     """Write replies with large strings, no faster than the client reads them. Raises RedisError before the first byte.
 
     A bulk string cannot end early. So after a later error, the connection is closed. Replies with copies are those of

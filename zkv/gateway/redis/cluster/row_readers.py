@@ -1,0 +1,65 @@
+"""Requests that return stored rows by key, and count their replies."""
+
+from typing import Any
+
+from zkv.budget import Charge
+from zkv.core.client.large_values.reads import with_headers
+from zkv.core.client.request import LINEARIZABLE, READ, KeyRequest, ReplyInfo
+from zkv.core.shard.commands import OPERATION_BYTES
+from zkv.gateway.redis.model.tables import table_name
+from zkv.gateway.redis.model.used_rows import ROW_BYTES
+from zkv.gateway.redis.protocol import limits
+from zkv.limits import SMALL_WORK_BYTES
+
+
+class RowReader:
+    """Makes a request that returns stored rows by key. `replies` counts the replies: each shows one moment."""
+
+    def __init__(self) -> None:
+        self.replies = 0
+
+    def request(self, database: int, keys: tuple[bytes, ...]) -> KeyRequest[dict[bytes, bytes | None]]:
+        """The request for these rows."""
+        size = sum(map(len, keys)) + OPERATION_BYTES * len(keys)
+        return with_headers(KeyRequest(READ, table_name(database), LINEARIZABLE, keys, self._count, size, single=False))
+
+    def _count(self, rows: Any, reply: ReplyInfo) -> Any:
+        self.replies += 1
+        return rows
+
+
+class LimitedReader(RowReader):
+    """Ends its requests when their rows exceed the limit of an execution, or the budget. Then `is_full` is set."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.size = 0
+        self.is_full = False
+        self._charge = Charge()
+        self._requests: list[KeyRequest[dict[bytes, bytes | None]]] = []
+
+    def request(self, database: int, keys: tuple[bytes, ...]) -> KeyRequest[dict[bytes, bytes | None]]:
+        """The request for these rows."""
+        self._requests.append(super().request(database, keys))
+        return self._requests[-1]
+
+    def close(self) -> None:
+        """The load has ended, or was cancelled."""
+        self._charge.set(0)
+        self._end_requests()
+
+    def _end_requests(self) -> None:
+        self.is_full = True
+        while self._requests:
+            request = self._requests.pop()
+            request.deadline_ms = request.submitted_ms  # its other parts are not sent again
+
+    def _count(self, rows: Any, reply: ReplyInfo) -> Any:
+        self.replies += 1
+        self.size += sum([len(row) for row in rows if isinstance(row, bytes)]) + ROW_BYTES * len(rows)
+        if self.size > SMALL_WORK_BYTES or self.is_full:
+            if self.is_full or self.size > limits.EXECUTION_BYTES_MAX or not self._charge.fits(self.size):
+                self._end_requests()
+                return [None] * len(rows)
+            self._charge.set(self.size)
+        return rows

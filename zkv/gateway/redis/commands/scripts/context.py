@@ -1,0 +1,23 @@
+"""The context of scripts. It is compiled with its base class, and the runner is not."""
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from zkv.gateway.redis.commands.registry import Context
+from zkv.gateway.redis.commands.scripts.memory import ViewMemory
+from zkv.gateway.redis.model.known_scripts import Scripts
+
+if TYPE_CHECKING:
+    from zkv.gateway.redis.commands.scripts.runner import Runner
+
+
+class ScriptContext(Context):
+    """The context of a command with the flag RUNS_SCRIPT. `scripts`: see KnownScripts.current.
+
+    `function_call`: the words of FCALL.
+    """
+
+    runner: "Runner"
+    scripts: Scripts
+    used: ViewMemory
+    function_call: Sequence[bytes] = ()

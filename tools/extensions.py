@@ -3,6 +3,10 @@
 Compiled code raises TypeError for a value that does not have its declared type. Compiled tuples have no identity, so
 `is` must not compare tuples. A `Final` tuple of floats cannot be read. After `if self.x is not None`, reading `self.x`
 raises TypeError if a call has set it to None meanwhile: test a local variable.
+
+A compiled coroutine must not wait in an `except` or `finally` block: other tasks would see its exception as theirs.
+Generator expressions are evaluated at once. A nested function keeps the variables that it uses until a garbage
+collection, so it must not use large ones.
 """
 
 import ast
@@ -24,11 +28,22 @@ _COPY: Final = "build/mypyc"
 _HOT: Final = (
     *("zkv/core/client", "zkv/core/node", "zkv/core/multiraft", "zkv/core/raft", "zkv/core/shard", "zkv/core/shardmap"),
     *("zkv/core/latency_histogram.py", "zkv/core/loop_delay.py", "zkv/wire", "zkv/storage", "zkv/net"),
-    *("zkv/client", "zkv/server", "zkv/gateway/redis/protocol/parser.py"),
+    *("zkv/client", "zkv/server"),
+)
+# What the Redis gateway runs for the commands of strings, lists and hashes. Each module adds to the time of a build.
+HOT_IN_REDIS: Final = (
+    *("protocol/parser", "protocol/numbers"),
+    *("server/command_queue", "server/sessions/session"),
+    *("engine/shortcut/shortcut", "engine/shortcut/reads", "engine/shortcut/writes", "engine/shortcut/write_groups"),
+    *("engine/execution", "engine/attempts", "engine/command_batch", "engine/key_queues", "engine/statistics"),
+    *("commands/registry", "commands/options", "commands/strings", "commands/lists", "commands/hashes"),
+    *("model/view", "model/rows", "model/keys", "model/recent_rows", "model/used_rows", "model/collections"),
+    *("model/pages", "model/page_tree", "model/tree_writes", "model/stored_pages"),
+    *("cluster/row_readers", "cluster/small_commits"),
 )
 # Parts of these that do not run for each request.
 _COLD: Final = re.compile(
-    r"node/merge/|/(changefeeds|users|read_views)/|^zkv/client/async_"
+    r"node/merge/|/(changefeeds|users|read_views)/|^zkv/client/async_(?!io)"
     r"|/(admin_calls|key_migration|key_rotation|metrics_endpoint|probes|readiness|reloads)\.py"
     r"|/(replica_lifecycle|restart|settings|snapshot_requests)\.py"
 )
@@ -110,6 +125,7 @@ def compilable(tree: Path, *, everything: bool = False) -> list[str]:
     packages = (*_HOT, "zkv/core", "zkv/sim") if everything else _HOT
     files = {name for name in able if name.startswith(packages) and (everything or not _COLD.search(name))}
     files = {name for name in files if not name.startswith(_WITH_ASYNCIO)}
+    files |= able & {f"zkv/gateway/redis/{name}.py" for name in HOT_IN_REDIS}
     while heirs := {name for name in able - files if bases[name] & files}:
         files |= heirs
     while inherited := files & {base for name in texts.keys() - files for base in bases[name]}:

@@ -1,5 +1,6 @@
 """Compiled wheels: which sources can be compiled, and that the compiled build passes the conformance tests."""
 
+import ast
 import importlib
 import subprocess
 import sys
@@ -8,7 +9,7 @@ import msgspec
 import pytest
 
 from tools import wheels
-from tools.extensions import compilable
+from tools.extensions import HOT_IN_REDIS, compilable
 from tools.with_build import missing_for_compiler
 
 
@@ -39,17 +40,30 @@ def test_no_compiled_exception_inherits_from_an_interpreted_one():
     assert {one for one in errors if one.__base__.__module__ not in {*names, "builtins"}} == set()
 
 
+def test_no_compiled_coroutine_waits_while_it_handles_an_exception():
+    """mypyc leaves the exception in the state of the thread, and a `finally` block that waits raises any from there."""
+    found = []
+    for name in compilable(wheels.TREE, everything=True):
+        text = (wheels.TREE / name).read_text()
+        tries = [one for one in ast.walk(ast.parse(text)) if isinstance(one, ast.Try)] if "async def" in text else []
+        inside = [node for one in tries for block in (*one.handlers, *one.finalbody) for node in ast.walk(block)]
+        found += [f"{name}:{one.lineno}" for one in inside if isinstance(one, ast.Await | ast.AsyncWith | ast.AsyncFor)]
+    assert found == []
+
+
 def test_hot_modules_are_compiled():
     """One interpreted heir of a class silently takes the module of that class, and its other heirs, off the list."""
     hot = {"core/client/request", "core/client/router", "core/client/short_path", "core/client/cache/read_cache"}
     hot |= {
+        "client/async_io",
         "client/future",
         "client/lanes",
+        "core/node/steady",
         "core/node/turn",
         "core/raft/replica",
-        "gateway/redis/protocol/parser",
         "wire/codec",
     }
+    hot |= {f"gateway/redis/{name}" for name in HOT_IN_REDIS}
     assert {f"zkv/{name}.py" for name in hot} - set(compilable(wheels.TREE)) == set()
 
 

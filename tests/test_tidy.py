@@ -43,6 +43,8 @@ TOP_LEVEL = {"zkv/server/run.py", "zkv/sim/run.py", "zkv/gateway/redis/commands/
 # Top level of a client's command: every error becomes its reply and a line of the log.
 TOP_LEVEL |= {f"zkv/gateway/{folder}/connection.py" for folder in ("connections", "http", "mongo", "redis/server")}
 TOP_LEVEL |= {"zkv/gateway/redis/server/command_queue.py"}
+# Top level of a run of Redis commands: the error is raised again if the rows of the run were current.
+TOP_LEVEL |= {"zkv/gateway/redis/engine/attempts.py"}
 # Top level of a task of a gateway: the commands that wait for it get the error, or it is logged.
 TOP_LEVEL |= {
     "zkv/gateway/background.py",

@@ -94,6 +94,7 @@ def test_pipeline_has_the_methods_that_the_client_names() -> None:
     assert set(re.findall(r"`(\w+)`", zkv.Client.pipeline.__doc__ or "")) == set(pipelined)
 
 
+@pytest.mark.interpreted  # compiled classes have no docstrings
 def test_each_public_name_has_a_docstring_of_its_own() -> None:
     public = EXPORTS | {f"requests.{name}": getattr(zkv.requests, name) for name in zkv.requests.__all__}
     public |= {f"{name}.{member}": one for name, kind in CLASSES.items() for member, one in members(kind).items()}

@@ -227,8 +227,8 @@ FAULTS = (
         (
             Edit(
                 _ATTEMPTS,
-                "if not await self._confirm_refusal(view):\n                return None",
-                "if False:\n                return None",
+                "elif await self._confirm_refusal(view):",
+                "else:",
             ),
         ),
         include=("redis queue", "quiet"),

@@ -9,7 +9,7 @@ from functools import partial
 from itertools import compress, count
 from operator import attrgetter, ne
 from random import Random
-from types import FunctionType, GetSetDescriptorType, MemberDescriptorType, MethodType
+from types import FunctionType, MemberDescriptorType, MethodType
 from typing import Any, Final, NamedTuple
 
 from zkv.storage.memory import MemoryEngine
@@ -23,7 +23,6 @@ SCRATCH: Final = {
     ("ReadService", "_extra_bytes"): "the same",
 }
 _SEQUENCES: Final = (list, tuple, deque)
-_SLOTS: Final = (MemberDescriptorType, GetSetDescriptorType)
 _FUNCTIONS: Final = (FunctionType, MethodType, partial)
 _IDENTITY: Final[object] = object.__eq__
 _SHOWN: Final = 300  # characters of a value
@@ -85,7 +84,9 @@ def _field_names(example: object) -> tuple[str, ...]:
     """The fields of a class of zkv: those of its instances, its slots, and what the compiler has made of either."""
     own = [base for base in type(example).__mro__ if base.__module__.startswith("zkv.")]
     names = list(getattr(example, "__dict__", ())) if own else []
-    names += [name for base in own for name, value in vars(base).items() if isinstance(value, _SLOTS)]
+    for members in map(vars, own):
+        names += members.get("__mypyc_attrs__", ())
+        names += [name for name, value in members.items() if isinstance(value, MemberDescriptorType)]
     return tuple(
         name
         for name in dict.fromkeys(names)

@@ -57,9 +57,14 @@ def kept(tmp_path_factory: pytest.TempPathFactory) -> Path:
     verdict = chaos("--for", "8s", "--seed", "5", "--faults", "kill-leader", "--keep", str(directory))
     assert verdict["passed"] is True
     assert (verdict["lost"], verdict["doubled"], verdict["linearizable"]) == (0, 0, "yes")
-    assert verdict["steady_turns"] != 0
     assert {"transfer", "lock", "expiring row"} <= msgspec.convert(verdict["operations"], dict[str, object]).keys()
     return directory
+
+
+@pytest.mark.release
+def test_lone_callers_get_steady_turns(tmp_path: Path) -> None:
+    verdict = chaos("--for", "5s", "--seed", "5", "--lone", "--faults", "pause-node", "--keep", str(tmp_path / "kept"))
+    assert verdict["steady_turns"] != 0
 
 
 @pytest.mark.release

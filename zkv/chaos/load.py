@@ -48,6 +48,7 @@ class LoadSettings(msgspec.Struct, frozen=True):
     began_ns: int
     timeouts_s: tuple[float, ...] = (0.5, 2.0, 10.0)  # each request uses one of these
     cache: int = 0  # bytes of its read cache
+    series: int = 1  # operations of a task that follow each other without a pause
 
 
 class Load:
@@ -86,10 +87,12 @@ class Load:
         Path(settings.history).with_name(f"cache-hits-{settings.name}.txt").write_text(str(hits))
 
     async def _task(self, me: str) -> None:
-        pause_s = self._settings.tasks / self._settings.rate_per_s
+        pause_s = self._settings.tasks * self._settings.series / self._settings.rate_per_s
         while not self._stopping.is_set():
             keys = keys_of(self._rng.choice(self._settings.tables), generation_at(now_ns(), self._settings.began_ns))
-            await self._step(me, keys)
+            for _ in range(self._settings.series):
+                if not self._stopping.is_set():
+                    await self._step(me, keys)
             try:
                 await asyncio.wait_for(self._stopping.wait(), self._rng.expovariate(1.0) * pause_s)
             except TimeoutError:

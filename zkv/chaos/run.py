@@ -41,6 +41,7 @@ from zkv.errors import ZkvError
 from zkv.testing.cluster import Cluster, coordinator_names
 
 _PROCESSES, _TASKS = 3, 8
+_LONE_SERIES = 30  # operations; only those that follow within 20 ms can have steady turns
 _CACHES = (0, 8_192, 1_048_576)  # of each process; the small one evicts
 _QUIET_S = (1.0, 3.0)  # time between two faults
 _REPLICAS = 3
@@ -63,6 +64,7 @@ class RunSettings(msgspec.Struct, frozen=True, kw_only=True):
     kinds: tuple[str, ...] = ()
     address: str = ""
     rate_per_s: float = 400.0
+    lone: bool = False
     not_isolated: str = ""
 
 
@@ -216,7 +218,8 @@ class _Run:
                 history=str(settings.folder / f"history-p{number}.jsonl"),
                 seed=settings.seed,
                 rate_per_s=settings.rate_per_s / _PROCESSES,
-                tasks=_TASKS,
+                tasks=1 if settings.lone else _TASKS,
+                series=_LONE_SERIES if settings.lone else 1,
                 began_ns=began_ns,
                 cache=_CACHES[number - 1],
             )

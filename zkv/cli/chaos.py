@@ -51,6 +51,7 @@ def chaos(
     rate: Annotated[
         float, typer.Option(metavar="N", min=1, callback=finite, help="Operations per second, over all load processes.")
     ] = 400.0,
+    lone: Annotated[bool, typer.Option("--lone", help="Send series of single requests, for steady turns.")] = False,
     namespaces: Annotated[bool, typer.Option(help="Use network namespaces if the system permits it.")] = True,
     keep: Annotated[
         Path | None, typer.Option(metavar="DIR", help="Directory for the history and the logs; it must be empty.")
@@ -90,17 +91,22 @@ def chaos(
         kinds=tuple(kind.strip() for kind in faults.split(",") if kind.strip()),
         address=address,
         rate_per_s=rate,
+        lone=lone,
         not_isolated=_isolate(isolation.enter, address, namespaces=namespaces),
     )
     note(f"chaos for {seconds:g} s with seed {seed}; history and logs: {folder}")
     with _Screen(seconds) as screen:
         verdict = run(settings, screen)
+    _report(verdict, folder, as_json=as_json)
+    raise typer.Exit(0 if verdict.passed else FAILED)
+
+
+def _report(verdict: "RunVerdict", folder: Path, *, as_json: bool) -> None:
     (folder / "verdict.json").write_bytes(msgspec.json.format(msgspec.json.encode(verdict)))
     if as_json:
         print_json(msgspec.to_builtins(verdict))
     else:
         _show(verdict)
-    raise typer.Exit(0 if verdict.passed else FAILED)
 
 
 def _check_options(coordinators: int, address: str, keep: Path | None, *, yes: bool) -> None:

@@ -44,14 +44,14 @@ class LeaderScheduler:
     _next_ms: int = 0
     _paused_until_ms: dict[ShardId, int] = field(default_factory=dict)
     _pinned_until_ms: dict[ShardId, int] = field(default_factory=dict)
-    _basis: object = None  # the inputs of the last search
+    _basis: tuple[object, ...] = ()  # the inputs of the last search
     _search: SlicedWork[list[Transfer]] = field(default_factory=SlicedWork)
     _found: list[Transfer] = field(default_factory=list)
 
     def nodes_changed(self, now_ms: int) -> None:
         """Wait CALM_MS before the next transfer, because a node joined, left or returned."""
         self._stable_from_ms = now_ms + STABLE_MS
-        self._basis = self._search.steps = None
+        self._basis, self._search.steps = (), None
 
     def pin(self, shard: ShardId, now_ms: int) -> None:
         """Balance without this shard for PIN_MS, because an administrator has chosen its leader."""

@@ -9,15 +9,16 @@ from raft_group import Group, Packet, Process, member
 from raft_invariants import Invariants
 
 from zkv.core.raft.messages import EntryKind
+from zkv.core.raft.ready import Timing
 from zkv.core.raft.replica import ReadState, Role
 
 
 class Schedule:
     """The run of one seed on one group. `members_change`: learners are added and promoted, and voters are removed."""
 
-    def __init__(self, seed: int, voters: int, *, members_change: bool) -> None:
+    def __init__(self, seed: int, voters: int, *, members_change: bool, timing: Timing | None = None) -> None:
         self.random = random.Random(seed)
-        self.group = Group(range(1, voters + 1), seed=seed)
+        self.group = Group(range(1, voters + 1), timing=timing, seed=seed)
         self.invariants = Invariants(self.group)
         self.members_change = members_change
         self.next_number = voters + 1
@@ -183,7 +184,8 @@ def test_random_faults_keep_invariants_and_group_recovers(seed: int, voters: int
 @pytest.mark.parametrize("ordered", [False, True], ids=["restart", "transfer"])
 @pytest.mark.parametrize("seed", range(8))
 def test_lease_excludes_other_leaders_under_faults(seed: int, ordered: bool) -> None:
-    schedule = Schedule(seed, 3, members_change=False)
+    awake = Timing(commit_notify_ms=10, thrifty_timeout_ms=0, hibernate_after_ms=0)  # so it keeps its lease
+    schedule = Schedule(seed, 3, members_change=False, timing=awake)
     schedule.heal(150)
     reads = schedule.invariants.lease_reads
     assert reads >= 50

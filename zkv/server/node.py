@@ -125,9 +125,8 @@ class NodeProcess:
         self._transferred = False
         self._readiness = Readiness(partial(node_problems, self.node))
         self._needs_turn = self._is_counting_rows = False
-        self._poll_ms = 0
+        self._poll_ms = self._maintain_at_ms = self._busy_background_at_ms = 0
         self._wake_at_ms = 0  # as planned by the last turn with timers
-        self._maintain_at_ms = 0
         self._frames_by_client: dict[bytes, int] = {}  # since the active clients were last counted
         self._client_count_at_ms = 0
         self._is_busy = False  # a request, a Raft message or the end of a flush has come since the timers last ran
@@ -136,7 +135,6 @@ class NodeProcess:
         self._conditions = NodeConditions(client_id_birth_max(wall_ms()))
         self._now_ms = 0
         self._turn_started_s = 0.0
-        self._busy_background_at_ms = 0
         self._only_router: set[Source] = {self.router}
         self._frequent_sources: set[Source] = {self.router, self.store.flusher}
         for source in (*self._frequent_sources, self._interruptions):

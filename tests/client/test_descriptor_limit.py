@@ -131,6 +131,7 @@ def test_async_call_ends_by_deadline_after_failed_turn(server: FakeServer, monke
 
             asyncio.get_running_loop().set_exception_handler(lambda loop, context: None)
             monkeypatch.setattr(client._io._sockets, "send", fail)
+            monkeypatch.setattr(client._io._sockets, "send_short", lambda *_: False)  # it would need no turn
             with pytest.raises(zkv.ZkvError):
                 await client.put("k", "v", timeout_s=0.2)
 

@@ -163,6 +163,22 @@ def test_the_attempts_of_a_script_share_a_budget(ada, monkeypatch):
     assert "ran for too long" in ada("EVAL", names_a_new_key_in_each_attempt, 0)
 
 
+def test_the_attempts_of_a_script_share_the_time_by_the_clock(ada, monkeypatch, patient):
+    assert ada("EVAL", "return 1", 0) == 1
+    monkeypatch.setattr(limits, "SCRIPT_WALL_S_MAX", 0.2)
+    names_a_new_key_in_each_attempt = "for i = 1, 1e6 do end return redis.call('GET', os.clock())"
+    assert "too long by the clock" in ada("EVAL", names_a_new_key_in_each_attempt, 0)
+
+
+def test_a_stopped_worker_ends_its_script(ada, monkeypatch, workers):
+    assert ada("EVAL", "return 1", 0) == 1
+    workers[0]._process.send_signal(signal.SIGSTOP)
+    with monkeypatch.context() as patch:
+        patch.setattr(limits, "SCRIPT_WALL_S_MAX", 0.05)
+        assert "too long by the clock" in ada("EVAL", WRITE, 1, "k")
+    assert ada("EVAL", "return redis.call('GET', KEYS[1])", 1, "k") is None
+
+
 # Other clients -------------------------------------------------------------------------------------------------------
 
 

@@ -87,7 +87,8 @@ SCRIPT_COMMANDS_S_MAX = 4.0
 # The CPU time of all scripts of one command or transaction, with their commands and their repetitions after a conflict
 # or a missing key. Above it, the script is killed and writes nothing.
 SCRIPT_ATTEMPTS_S_MAX = 10.0
-# The time by the clock for one run of a script, in case its worker process is stopped. Then the script is killed.
+# The time by the clock for which the scripts of one command or transaction have a worker, with their repetitions. It
+# matters if the machine is busy or the worker is stopped. Above it, the script is killed and writes nothing.
 SCRIPT_WALL_S_MAX = 60.0
 # The memory of the Lua values of a script, with garbage. Above it, the script is killed and writes nothing.
 SCRIPT_MEMORY_BYTES_MAX = 256 * 1024 * 1024

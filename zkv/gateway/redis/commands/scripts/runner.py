@@ -1,5 +1,6 @@
 """Runs the scripts of a client on workers, executes their commands on a view, and keeps their budget."""
 
+import asyncio
 from collections.abc import Callable, Sequence
 from functools import cache
 from hashlib import sha1
@@ -64,6 +65,10 @@ class _Killed(Exception):
     """By SCRIPT KILL or FUNCTION KILL."""
 
 
+class _Late(Exception):
+    """The scripts of a runner have had their workers for SCRIPT_WALL_S_MAX."""
+
+
 class Lua:
     """The workers of a gateway, and the libraries that they have loaded, by their source."""
 
@@ -94,6 +99,7 @@ class Runner:
         self.scripts = scripts
         self.ending: ScriptEnded | None = None
         self._left_s = limits.SCRIPT_ATTEMPTS_S_MAX
+        self._wall_left_s = limits.SCRIPT_WALL_S_MAX
         self._first_seed = int(machine.random() * 2**32)
         self._runs = 0
 
@@ -156,6 +162,9 @@ class Runner:
         except _Killed:
             self.ending = ScriptEnded(f" by user with {'FUNCTION' if is_function else 'SCRIPT'} KILL", self)
             raise self.ending from None
+        except _Late:
+            self.ending = ScriptEnded(": it ran for too long by the clock, which a busy machine can cause", self)
+            raise self.ending from None
         except TooMuchWaits:
             raise Abandoned("LOADING zkv: too many scripts of this user wait for a worker") from None
         except WorkerFailed as error:
@@ -173,6 +182,8 @@ class Runner:
 
     async def _on_worker(self, job: Job, request: m.Request, calls: "_Calls") -> object:
         worker, is_intact = await self.lua.pool.take(job, calls.held_bytes), False
+        loop = asyncio.get_running_loop()
+        timer = loop.call_later(self._wall_left_s, worker.interrupt, _Late())
         try:
             if isinstance(request, m.Run):
                 self.lua.running.begin(worker, self.user, calls.function_call)
@@ -181,6 +192,8 @@ class Runner:
             is_intact = not isinstance(outcome, m.Exceeded) or outcome.limit == "message"
             return result
         finally:
+            timer.cancel()
+            self._wall_left_s = timer.when() - loop.time()
             self.lua.running.end(worker)
             self._left_s -= worker.used_s
             try:

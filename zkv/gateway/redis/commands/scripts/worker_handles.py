@@ -79,17 +79,14 @@ class WorkerProcess(asyncio.Protocol):
         """See Worker."""
         if not self._is_usable:
             raise WorkerFailed("it has ended")
-        loop = asyncio.get_running_loop()
         self.used_s, self._ask, self._left_s = 0.0, ask, left_s
-        waiting = self._outcome = loop.create_future()
-        timer = loop.call_later(limits.SCRIPT_WALL_S_MAX, self._fail, "it has not replied")
+        waiting = self._outcome = asyncio.get_running_loop().create_future()
         try:
             if self._process is None:
                 await self._start()
             self._send(request, min(left_s, limits.SCRIPT_S_MAX))
             outcome = await waiting
         finally:
-            timer.cancel()
             self._ask = self._outcome = None
         return await self._cause_of_exit() if outcome is None else outcome
 

@@ -1,6 +1,7 @@
 """An idle shard hibernates. It wakes for a request, and if the node of its leader fails."""
 
 from collections import Counter
+from statistics import fmean
 
 import pytest
 
@@ -118,6 +119,31 @@ def test_failure_of_hibernating_leader_wakes_followers(trio: Trio, how: str) -> 
     # It wakes by a message, and hibernates again with the others without requests.
     trio.run(lambda: asleep(trio))
     assert sleeping_leader(trio) != leader
+
+
+def failovers_ms(*, hibernates: bool) -> list[int]:
+    """The times without a leader, for pauses of its node at ten points between two keepalives."""
+    trio, times_ms = Trio(), []
+    leader = trio.leader()
+    for offset_ms in range(0, PING_MS, 25):
+        trio.run(lambda: asleep(trio))
+        trio.pass_ms(PING_MS - trio.now_ms % PING_MS)
+        for _ in range(0 if hibernates else 3):
+            trio.pass_ms(PING_MS)
+            trio.answer(leader, read(b"k"))
+        trio.pass_ms(offset_ms)
+        assert asleep(trio) == hibernates
+        failed, failed_ms = trio.machines[leader], trio.now_ms
+        failed.paused = True
+        trio.run(lambda: any(trio.leads(name) for name in NAMES if not trio.machines[name].paused))
+        times_ms.append(trio.now_ms - failed_ms)
+        leader = sleeping_leader(trio)
+        failed.paused = False
+    return times_ms
+
+
+def test_hibernation_does_not_delay_a_failover() -> None:
+    assert fmean(failovers_ms(hibernates=True)) < 1.25 * fmean(failovers_ms(hibernates=False))
 
 
 def test_lost_data_directory_wakes_hibernating_peers(trio: Trio) -> None:

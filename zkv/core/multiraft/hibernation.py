@@ -63,5 +63,5 @@ def _wake_orphans(host: MultiRaft[ShardStateMachine], healthy: Container[PeerAdd
             continue
         leader = replica.leader_member
         if leader is None or (leader.node, leader.incarnation) not in healthy:
-            host.activate(hosted).wake()
+            host.activate(hosted).wake(is_leader_silent=True)
     return listeners

@@ -202,13 +202,16 @@ class ElectionTimer:
         else:
             self.retry_soon()
 
-    def retry_soon(self) -> None:
+    def retry_soon(self, *, has_waited: bool = False) -> None:
         """Campaign after half to one minimum timeout, because the group already lacks a leader.
 
+        `has_waited`: the leader's node has been silent for a timeout, so only the random half of that wait remains.
         The replica still waits a full timeout after its last contact with a leader: its own vote counts too (rule 9).
         """
         timeout_ms_min = self._timing.election_ms_min
         wait_ms = self._rng.randrange(timeout_ms_min // 2, timeout_ms_min)
+        if has_waited:
+            wait_ms -= timeout_ms_min // 2
         self.deadline_ms = max(self.now_ms + wait_ms, self.last_contact_ms + timeout_ms_min)
 
     def restart(self) -> None:

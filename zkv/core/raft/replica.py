@@ -264,8 +264,8 @@ class Replica:
         for entry in self.log.applied_to(index):
             self._apply_membership(decode_membership(entry.payload))
 
-    def wake(self) -> None:
-        """End hibernation, or postpone it.
+    def wake(self, *, is_leader_silent: bool = False) -> None:
+        """End hibernation, or postpone it. `is_leader_silent`: its node has sent nothing for an election timeout.
 
         A leader wakes its group. A follower expects heartbeats again, and campaigns soon if none arrives.
         """
@@ -273,7 +273,7 @@ class Replica:
             self.leader_state.wake(self._election_timer.now_ms)
         elif self._is_hibernating:
             self._is_hibernating = False
-            self._election_timer.retry_soon()
+            self._election_timer.retry_soon(has_waited=is_leader_silent)
 
     # Output
 

@@ -2,18 +2,13 @@
 
 import gc
 from collections.abc import Callable
-from hashlib import sha1
 from importlib import import_module
 from pathlib import Path
 from typing import Any, Final
 
 from zkv.gateway.redis.commands.scripts import messages as m
-from zkv.gateway.redis.commands.scripts.libraries.bit_library import BitLibrary
-from zkv.gateway.redis.commands.scripts.libraries.json_library import JsonLibrary
-from zkv.gateway.redis.commands.scripts.libraries.message_pack_library import MessagePackLibrary
-from zkv.gateway.redis.commands.scripts.libraries.state import LuaState
-from zkv.gateway.redis.commands.scripts.libraries.struct_library import StructLibrary
-from zkv.gateway.redis.protocol.replies import RedisError
+from zkv.gateway.redis.commands.scripts.libraries.arguments import command_word
+from zkv.gateway.redis.commands.scripts.libraries.host import library_host
 
 _PRELUDE: Final = Path(__file__).with_name("prelude.lua").read_bytes()
 
@@ -58,30 +53,23 @@ class _State:
             register_builtins=False,
             attribute_filter=_no_attributes,
         )
-        state = LuaState(lupa, lua, lua.eval("newproxy()"))
-        self._json_settings: dict[str, Any] = {}
         host = {
             b"execute": _asking(lua, ask, m.Command),
             b"permits": _asking(lua, ask, lambda words, _: m.Permits(words)),
             b"log": lambda text: ask(m.Log(text)).value,
-            b"sha1hex": lambda text: sha1(_argument(text)).hexdigest().encode(),
             b"error_text": _error_text,
             b"is_late": is_late,
             b"exit_status": m.OUT_OF_MEMORY_STATUS if is_late is None else None,
             b"message_bytes": settings.message_bytes,
             b"item_bytes": m.ITEM_BYTES,
             b"depth_max": m.DEPTH_MAX,
-            b"null": state.null,
-            b"cjson": _functions(JsonLibrary(state, self._json_settings)),
-            b"cmsgpack": _functions(MessagePackLibrary(state)),
-            b"bit": _functions(BitLibrary()),
-            b"struct": _functions(StructLibrary()),
+            **library_host(lupa, lua),
         }
-        self._is_loaded, self._load, self._run = lua.execute(_PRELUDE, lua.table_from(host, recursive=True))
+        prelude = lua.compile(_PRELUDE, name="=zkv")
+        self._is_loaded, self._load, self._run = prelude(lua.table_from(host, recursive=True))
 
     def handle(self, request: m.Request) -> m.Outcome:
         """See Engine.handle."""
-        self._json_settings.clear()
         is_library = request.is_library if isinstance(request, m.Load) else request.name is not None
         code = (b"library " if is_library else b"script ") + request.digest
         if isinstance(request, m.Load) or not self._is_loaded(code):
@@ -100,8 +88,6 @@ class _State:
             return m.Exceeded(limit.decode())
         if error is not None:
             return m.NotLoaded(error)
-        if self._json_settings:
-            return m.NotLoaded(b"ERR a setting of cjson lasts for one call, so change it in the function")
         functions = [m.Function(one[1], one[2], _items(one[3])) for one in _items(found[b"listed"])]
         return m.Loaded(functions, found[b"objection"])
 
@@ -118,15 +104,12 @@ def _asking(
 ) -> Callable[..., tuple[bool, Any]]:
     def execute(version: int, words: Any) -> tuple[bool, Any]:
         """(whether the script must end, the reply of the command)."""
-        answer = ask(question([word if type(word) is bytes else _argument(word) for word in words.values()], version))
+        texts = [word if type(word) is bytes else command_word(word) for word in words.values()]
+        answer = ask(question(texts, version))
         value = answer.value
         return answer.is_aborted, lua.table_from(value, recursive=True) if isinstance(value, (list, dict)) else value
 
     return execute
-
-
-def _functions(library: object) -> dict[bytes, Any]:
-    return {name.encode(): getattr(library, name) for name in dir(library) if name[0] != "_"}
 
 
 def _items(table: Any) -> list[Any]:
@@ -141,11 +124,3 @@ def _no_attributes(value: object, name: object, is_setting: bool) -> object:
 def _error_text(error: BaseException) -> bytes:
     """What a script sees of an exception. A MemoryError has the text of Lua's own error."""
     return b"not enough memory" if isinstance(error, MemoryError) else str(error).encode(errors="replace")
-
-
-def _argument(word: Any) -> bytes:
-    if isinstance(word, bytes):
-        return word
-    if isinstance(word, int | float) and not isinstance(word, bool):
-        return b"%d" % word if abs(word) < 2**63 and word == int(word) else b"%.17g" % word
-    raise RedisError("ERR Lua redis lib command arguments must be strings or integers")

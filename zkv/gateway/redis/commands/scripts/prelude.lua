@@ -339,6 +339,7 @@ local loaded = {} -- scripts, and the functions of libraries by name
 local function guarded(handle)
   return function(...)
     ending, version, registered = nil, 2, nil
+    host.reset_json()
     if host.is_late then sethook(function() if host.is_late() then stop('time') end end, '', 100000) end
     local is_done, first, second = pcall(handle, ...)
     sethook()
@@ -364,6 +365,7 @@ local function load(code, source, is_library)
   math.randomseed(0) -- each worker must get the same functions
   local is_done, failure = unless_ending(pcall(run))
   if not is_done then return error_text(registered.objection or failure) end
+  if host.has_json_settings() then return 'ERR a setting of cjson lasts for one call, so change it in the function' end
   loaded[code] = registered.by_name
   return nil, registered
 end

@@ -1,4 +1,4 @@
-"""Transactions and commands on the same keys that share a commit behave as if each had its own."""
+"""Transactions, scripts and commands on the same keys that share a commit behave as if each had its own."""
 
 import asyncio
 from random import Random
@@ -21,6 +21,14 @@ STEPS = (
     *("LRANGE X 0 -1", "HSET X field 1", "HGETALL X", "PEXPIREAT X 1", "FLUSHDB", "FLUSHALL", "DBSIZE"),
     *("MOVE X 1", "COPY X Y DB 1 REPLACE"),
 )
+
+
+TAKE = """
+local number = redis.call('INCR', KEYS[1])
+redis.call('SET', KEYS[2], number)
+redis.call('RPUSH', 'taken', KEYS[2])
+return number
+"""
 
 
 def new_server(rows):
@@ -114,3 +122,34 @@ def test_each_client_of_a_commit_is_charged_for_its_own_reply(redis, rows, loop)
     loop.run_until_complete(run())
     assert rows.commits - before == 2
     assert [batch.reply_bytes // 1_000 for batch in batches] == [0] * 5 + [500] + [0] * 4
+
+
+def run_together(loop, commands):
+    """The replies to (server, words), each from a client of its own."""
+    tasks = [loop.create_task(RedisClient(server, loop).ask(*words)) for server, words in commands]
+    return loop.run_until_complete(asyncio.gather(*tasks))
+
+
+@pytest.mark.parametrize(("further_keys", "commits"), [(200, 2), (3, 4)])
+def test_scripts_with_the_same_first_key_share_commits(server, redis, rows, loop, monkeypatch, further_keys, commits):
+    monkeypatch.setattr(limits, "FURTHER_KEYS_MAX", further_keys)
+    assert redis("EVAL", TAKE, 2, "count", "job:1") == 1
+    before, jobs = rows.commits, [f"job:{number}" for number in range(2, 12)]
+    replies = run_together(loop, [(server, ("EVAL", TAKE, 2, "count", job)) for job in jobs])
+    assert (replies, rows.commits - before) == ([*range(2, 12)], commits)
+    assert redis("MGET", *jobs) == [b"%d" % number for number in replies]
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_scripts_of_two_gateways_contend_for_keys_and_each_counts_once(server, redis, rows, loop, monkeypatch, seed):
+    monkeypatch.setattr(limits, "PAGE_BYTES", 40)
+    random, servers = Random(seed), (server, new_server(rows))
+    counters = {f"job:{number}": random.choice("ab") for number in range(24)}
+    commands = [("EVAL", TAKE, 3, counter, job, random.choice("ab")) for job, counter in counters.items()]
+    replies = dict(zip(counters, run_together(loop, [(random.choice(servers), one) for one in commands]), strict=True))
+    taken = [job.decode() for job in redis("LRANGE", "taken", 0, -1)]
+    assert sorted(taken) == sorted(counters)
+    for counter in "ab":
+        numbers = [replies[job] for job in taken if counters[job] == counter]
+        assert numbers == [*range(1, int(redis("GET", counter)) + 1)]
+    assert redis("MGET", *replies) == [b"%d" % number for number in replies.values()]

@@ -1,8 +1,10 @@
 """Executes commands: loads the keys that they use, runs them in memory, and commits what they have changed.
 
-Commands that write wait for their keys in queues. Scripts first wait in queues of their user, so that the queue of all
-commands has at most one script of a user for each key. Transactions and commands with several keys first wait in a
-queue of exactly these keys, in which they share commits: the workers of a job queue all send the same ones.
+Commands that write wait for their keys in queues. Transactions and commands with several keys first wait in a queue of
+exactly these keys, in which they share commits: the workers of a job queue all send the same ones.
+
+The scripts of a user share commits if their first key is the same, since the others often name one job. They then wait
+in queues of their user, so that the queue of all commands has at most one commit with scripts of a user for each key.
 """
 
 import asyncio
@@ -85,6 +87,7 @@ class Executor:
         self._busy = BusyKeys()
         self.queues = KeyQueues(self._commit)
         self._script_queues = KeyQueues(self._commit_scripts)
+        self._first_key_queues = KeyQueues(self._commit_scripts_of_user)
         self._key_set_queues = KeyQueues(self._commit_with_keys)
 
     async def names(self, database: int, start: int, limit: int) -> tuple[list[tuple[bytes, str]], int]:
@@ -129,7 +132,8 @@ class Executor:
             return batch.refuse(error_reply(error))
         user = "" if batch.rights is None else batch.rights.owner
         batch.runner = Runner(self._lua, user, scripts)
-        replies = await self._wait_for_keys(self._script_queues, [(user, key) for key in keys], batch)
+        first = [(user, next(iter(batch.keys)))] if keys else []
+        replies = await self._wait_for_keys(self._first_key_queues, first, batch)
         if any(call.command.name == "script|flush" for call in batch.calls):
             await self._scripts.flushed()
         return replies
@@ -150,9 +154,15 @@ class Executor:
         """Commit batches that have the same keys when no other command changes these."""
         return await _commit_locked(self.queues, _lock_order(batches[0].keys), batches)
 
+    async def _commit_scripts_of_user(self, batches: Sequence[CommandBatch]) -> list[list[Reply]]:
+        """Commit batches with scripts of one user when no other script of the user changes their keys."""
+        assert batches[0].runner is not None
+        user = batches[0].runner.user
+        return await _commit_locked(self._script_queues, [(user, key) for key in _written_keys(batches)], batches)
+
     async def _commit_scripts(self, batches: Sequence[CommandBatch]) -> list[list[Reply]]:
         """Commit batches with scripts when no other command changes their keys."""
-        locks = ScriptLocks(self.queues, _lock_order({key for one in batches if one.writes for key in one.keys}))
+        locks = ScriptLocks(self.queues, _written_keys(batches))
         try:
             await locks.lock()
             return await self._commit(batches, locks)
@@ -370,6 +380,10 @@ def _calls_with_room(view: View, batch: CommandBatch, outcome: _Outcome) -> Iter
 def _lock_order(keys: Collection[RowAddress]) -> list[RowAddress]:
     """The keys to wait for. With more than one batch can have, the versions alone order the commit."""
     return sorted(keys) if len(keys) <= BATCH_OPERATIONS_MAX else []
+
+
+def _written_keys(batches: Sequence[CommandBatch]) -> list[RowAddress]:
+    return _lock_order({key for one in batches if one.writes for key in one.keys})
 
 
 def _has_changed(view: View, watched: Versions) -> bool:

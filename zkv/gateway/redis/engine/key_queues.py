@@ -67,7 +67,12 @@ class KeyQueues:
             if not result.cancelled():
                 result.set_exception(Unavailable(outage.what))
         together: list[_Waiter] = []
-        while waiting and len(together) < limits.COMMANDS_OF_KEY_MAX and not (together and waiting[0].batch is None):
+        further_keys = 0
+        while waiting and len(together) < limits.COMMANDS_OF_KEY_MAX:
+            if together:
+                further_keys += _further_keys(together[0].batch, waiting[0].batch)
+                if waiting[0].batch is None or further_keys > limits.FURTHER_KEYS_MAX:
+                    break
             waiter = waiting.popleft()
             if waiter.result.cancelled():
                 continue
@@ -96,6 +101,11 @@ class KeyQueues:
             for waiter in waiting:
                 waiter.result.cancel()
             self.release(key, batches[-1].outage)
+
+
+def _further_keys(first: CommandBatch | None, other: CommandBatch | None) -> int:
+    """The number of keys that another batch adds to the commit of the first."""
+    return 0 if first is None or other is None else len(other.keys.keys() - first.keys.keys())
 
 
 class ScriptLocks:

@@ -34,6 +34,7 @@ LOAD_ROWS_MAX = 1_000  # in one request
 CHECKED_ROWS_MAX = 1_000  # absent rows of different commands in one transaction
 SCAN_ROWS_MAX = 1_000  # in one request
 COMMANDS_OF_KEY_MAX = 200  # commands of different clients on one key, in one commit
+FURTHER_KEYS_MAX = 200  # that the scripts of other clients add to the commit of a script
 PIPELINE_COMMANDS_MAX = 100  # commands of a pipeline in one commit
 PIPELINE_BYTES_MAX = 256 * 1024  # of the commands of a pipeline in one commit
 PLAIN_COMMANDS_MAX = 1_000  # GETs or SETs of a pipeline in one request

@@ -15,8 +15,10 @@ from tests.gateway.redis.conftest import RedisClient
 from zkv.core.access.rules import Right
 from zkv.gateway.redis.cluster.pubsub import Channels
 from zkv.gateway.redis.commands.scripts import messages as m
+from zkv.gateway.redis.commands.scripts import runner
 from zkv.gateway.redis.commands.scripts.worker_handles import WorkerProcess
 from zkv.gateway.redis.protocol import limits
+from zkv.gateway.redis.protocol.turns import Turn
 from zkv.gateway.redis.server.service import RedisServer
 
 POLICY = rules_of(ada=(Right.WRITE, "redis-*"), bob=(Right.WRITE, "redis-*"), admin=(Right.ADMIN, "*"))
@@ -99,6 +101,7 @@ def has_ended(pid):
     [
         "return string.find(string.rep('a', 300), '.-.-.-.-.-.-.-b')",
         "while true do redis.pcall('GET', KEYS[1]) end",
+        "while true do redis.call('GET', KEYS[1]) end",
         slow("repeat until pcall(function() while true do end end)"),
         slow("coroutine.wrap(function() while true do end end)()"),
         slow("local t = {1} for i = 1, 100 do t = {t, t} end return cjson.encode(t)"),
@@ -291,6 +294,29 @@ def test_a_worker_outlives_a_script_that_must_run_again_or_has_a_wrong_result(ad
     assert len(workers) == 1
 
 
+def test_statements_come_together_and_other_clients_run_between_them(ada, loop, monkeypatch):
+    script = "for i = 1, 300 do redis.call('RPUSH', KEYS[1], i) end\nreturn redis.call('LLEN', KEYS[1])"
+    assert ada("EVAL", script, 1, "k") == 300
+    sent, send, turns, answer = [], WorkerProcess._send, [], runner._Calls.answer
+    monkeypatch.setattr(WorkerProcess, "_send", lambda worker, *arguments: sent.append(send(worker, *arguments)))
+    monkeypatch.setattr(Turn, "is_over", lambda _: True)
+
+    def answer_after_a_turn(calls, question):
+        assert not turns
+        turns.append(loop.call_soon(turns.clear))
+        return answer(calls, question)
+
+    monkeypatch.setattr(runner._Calls, "answer", answer_after_a_turn)
+    assert (ada("EVAL", script, 1, "other"), len(sent)) == (300, 6)
+    assert ada("LRANGE", "other", 0, -1) == [b"%d" % number for number in range(1, 301)]
+
+
+def test_a_worker_goes_on_after_a_failed_statement(ada, workers):
+    script = WRITE + "redis.call('LPOP', KEYS[1]) redis.call('DEL', KEYS[1]) return 1"
+    assert ada("EVAL", script, 1, "k").startswith("WRONGTYPE")
+    assert (ada("EVAL", "return redis.call('GET', KEYS[1])", 1, "k"), len(workers)) == (b"written", 1)
+
+
 def framed(data):
     return m.HEADER.pack(len(data), 0) + data
 
@@ -306,8 +332,9 @@ def framed(data):
         framed(m.encode(m.Returned(b"$", [1]))),
         framed(m.encode(m.Returned(b"%*_", [2, 0, 0]))),
         framed(m.encode(m.Returned(b"*" * 5_000, [1] * 5_000))),
+        framed(m.encode(m.Command([b"PING"], 2))) * 2,
     ],
-    ids=range(8),
+    ids=range(9),
 )
 def test_a_wrong_message_of_a_worker_fails_its_script(ada, loop, monkeypatch, workers, data):
     monkeypatch.setattr(WorkerProcess, "_send", lambda worker, *_: loop.call_soon(worker.data_received, data))
@@ -324,7 +351,7 @@ from zkv.gateway.redis.commands.scripts import worker_handles
 def answer(question):
     if isinstance(question, m.Command):
         asyncio.get_running_loop().call_soon(lambda: print(worker._process.pid, flush=True))
-    return m.Answer(b"redis.call('PING') while true do end")
+    return m.Answer(b"local reply = redis.call('PING') while true do end")
 
 worker = worker_handles.WorkerProcess()
 asyncio.run(worker.run(m.Run("", b"", None, [], [], 0), answer, 100))

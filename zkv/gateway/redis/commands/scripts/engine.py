@@ -9,6 +9,7 @@ from typing import Any, Final
 from zkv.gateway.redis.commands.scripts import messages as m
 from zkv.gateway.redis.commands.scripts.libraries.arguments import command_word
 from zkv.gateway.redis.commands.scripts.libraries.host import library_host
+from zkv.gateway.redis.commands.scripts.statements import statement_lines
 
 _PRELUDE: Final = Path(__file__).with_name("prelude.lua").read_bytes()
 
@@ -55,6 +56,9 @@ class _State:
         )
         host = {
             b"execute": _asking(lua, ask, m.Command),
+            b"tell": _asking(lua, ask, m.Statement),
+            b"statement_lines": lambda compiled: lua.table_from(dict.fromkeys(statement_lines(compiled), True)),
+            b"statements_bytes": m.STATEMENTS_BYTES_MAX,
             b"permits": _asking(lua, ask, lambda words, _: m.Permits(words)),
             b"log": lambda text: ask(m.Log(text)).value,
             b"error_text": _error_text,

@@ -1,7 +1,8 @@
 """The messages between a gateway and a worker.
 
-The gateway sends a request. The worker asks questions, each of which gets an answer, and then sends an outcome. A
-worker runs the code of clients, so the gateway checks the size and the types of its messages.
+The gateway sends a request. The worker asks questions, each of which gets an answer, and then sends an outcome. Only a
+Statement gets no answer, and is sent together with the next other message. A worker runs the code of clients, so the
+gateway checks the size and the types of its messages.
 """
 
 import struct
@@ -12,6 +13,7 @@ import msgspec
 
 HEADER: Final = struct.Struct("<If")  # bytes of the message; seconds of CPU time that it grants or reports
 ITEM_BYTES: Final = 64  # what a word of a command or an item of a result counts besides its text
+STATEMENTS_BYTES_MAX: Final = 16 * 1024  # in a row, with ITEM_BYTES for each and for each word; then a Command follows
 DEPTH_MAX: Final = 100  # of the tables of a result; an error stands for a deeper one
 OUT_OF_MEMORY_STATUS: Final = 12  # the exit status of a worker whose script has used too much memory
 
@@ -54,6 +56,13 @@ class Command(_Message, tag=3):
 
     words: list[bytes]
     version: int
+
+
+class Statement(Command, tag=12):
+    """A redis.call whose reply the script discards, and whose error it cannot catch.
+
+    The script goes on at once. After an error, the gateway runs no further command, and the error is the result.
+    """
 
 
 class NeedSource(_Message, tag=4):
@@ -117,10 +126,11 @@ class Exceeded(_Message, tag=9):
 
 
 Request = Run | Load
-Question = Command | NeedSource | Permits | Log
+Question = Command | Statement | NeedSource | Permits | Log
 Outcome = Returned | NotLoaded | Loaded | Exceeded
 Ask = Callable[[Question], Answer]
 
+NO_ANSWER: Final = Answer(None)  # for a Statement
 encode: Final = msgspec.msgpack.Encoder().encode
 decode_in_worker: Final = msgspec.msgpack.Decoder(Request | Answer).decode
 decode_in_gateway: Final = msgspec.msgpack.Decoder(Question | Outcome).decode

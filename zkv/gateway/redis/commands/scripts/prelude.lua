@@ -4,12 +4,14 @@ local host = ...
 local error, type, pcall, xpcall, next, select, unpack = error, type, pcall, xpcall, next, select, unpack
 local rawget, rawset, setmetatable, loadstring, setfenv = rawget, rawset, setmetatable, loadstring, setfenv
 local concat, insert, floor, create, resume = table.concat, table.insert, math.floor, coroutine.create, coroutine.resume
-local sethook, exit = debug.sethook, os.exit
+local sethook, getinfo, exit, dump, running = debug.sethook, debug.getinfo, os.exit, string.dump, coroutine.running
 local message_bytes, item_bytes = host.message_bytes, host.item_bytes
 
 local ending      -- why the running script must end: the name of a limit, or 'aborted'
 local version     -- of the protocol, for the replies that the script sees
 local registered  -- the functions of the library that is being loaded
+local statements  -- the lines on which redis.call need not wait (statements.py); nil once the script can catch errors
+local unanswered  -- the bytes of the statements since the last answer
 
 -- Errors ---------------------------------------------------------------------------------------------------------------
 
@@ -104,6 +106,8 @@ local function asked(ask, ...)
     end
   end
   if ending or bytes > message_bytes then stop('message') end
+  unanswered = ask == host.tell and unanswered + item_bytes + bytes or 0
+  if unanswered > host.statements_bytes then ask, unanswered = host.execute, 0 end
   local is_aborted, reply = of_python(pcall(ask, version, words)) -- a table: lupa fails with 8,000 arguments
   if is_aborted then stop('aborted') end
   return reply
@@ -119,6 +123,14 @@ local function call(...)
   if not registered then return asked(execute, ...) end
   object(nonexistent('call'))
   return {err = 'ERR redis.call can only be called inside a script invocation'}
+end
+
+local function call_or_raise(...)
+  local caller = statements and not running() and getinfo(2, 'Sl')
+  if caller and caller.source == '@user_script' and statements[caller.currentline] then
+    return unless_error(asked(host.tell, ...))
+  end
+  return unless_error(call(...))
 end
 
 local function log(level, ...)
@@ -188,7 +200,7 @@ local redis = read_only({
   REPL_ALL = 3, REPL_AOF = 1, REPL_SLAVE = 2, REPL_REPLICA = 2, REPL_NONE = 0, REDIS_VERSION = '7.4.0',
   REDIS_VERSION_NUM = 0x00070400,
   pcall = call,
-  call = function(...) return unless_error(call(...)) end,
+  call = call_or_raise,
   log = log,
   sha1hex = function(...)
     if select('#', ...) ~= 1 then error('wrong number of arguments', 0) end
@@ -247,8 +259,12 @@ local globals = {
   bit = library(host.bit, {}), struct = library(host.struct, {}), os = read_only({clock = os.clock, time = os.time}),
   string = read_only(string), table = read_only(table), math = read_only(math), coroutine = read_only(coroutine),
   rawset = raw_writer(rawset), setmetatable = raw_writer(setmetatable),
-  pcall = function(...) return with_error_text(unless_ending(pcall(...))) end,
+  pcall = function(...)
+    statements = nil
+    return with_error_text(unless_ending(pcall(...)))
+  end,
   xpcall = function(run, handle)
+    statements = nil
     return unless_ending(xpcall(run, function(failure) return ending or handle(failure) end))
   end,
 }
@@ -263,6 +279,7 @@ globals._G = environment
 local function load_text(text, name) -- only text: damaged bytecode could do anything
   if type(text) ~= 'string' then error("bad argument #1 to 'loadstring' (string expected)", 2) end
   if text:byte() == 27 then return nil, 'bytecode is not allowed' end
+  statements = nil -- the text can have the name of the script, and other lines
   local run, message = loadstring(text, name)
   if not run then return nil, select(2, unless_ending(false, message)) end
   return setfenv(run, environment)
@@ -335,10 +352,12 @@ end
 -- Requests. Each returns the name of an exceeded limit or nil, and two results. -------------------------------------------
 
 local loaded = {} -- scripts, and the functions of libraries by name
+local statements_of = {} -- of scripts. A function always waits, because its variables outlast an error.
+local find_statements, SEARCHED_BYTES_MAX = wrapped(host.statement_lines), 64 * 1024
 
 local function guarded(handle)
   return function(...)
-    ending, version, registered = nil, 2, nil
+    ending, version, registered, statements, unanswered = nil, 2, nil, nil, 0
     host.reset_json()
     if host.is_late then sethook(function() if host.is_late() then stop('time') end end, '', 100000) end
     local is_done, first, second = pcall(handle, ...)
@@ -357,7 +376,7 @@ local function load(code, source, is_library)
     return error_text('ERR Error compiling ' .. (is_library and 'function: ' or 'script (new function): ') .. message)
   end
   if not is_library then
-    loaded[code] = run
+    loaded[code], statements_of[code] = run, #text <= SEARCHED_BYTES_MAX and find_statements(dump(run)) or nil
     return nil, {listed = {}}
   end
   registered = {by_name = {}, listed = {}, bytes = 0}
@@ -373,7 +392,7 @@ end
 local function run(code, name, keys, arguments, seed)
   local callback = loaded[code]
   if name then callback = callback[name] else globals.KEYS, globals.ARGV = keys, arguments end
-  globals.redis, globals.server = redis, redis
+  globals.redis, globals.server, statements = redis, redis, statements_of[code]
   math.randomseed(seed)
   local is_done, result = unless_ending(pcall(callback, keys, arguments))
   kinds, values, count, bytes = {}, {}, 0, 0

@@ -31,6 +31,7 @@ _REASONS: Final = {  # by Exceeded.limit
 READ_ONLY: Final = "ERR Write commands are not allowed from read-only scripts."
 _NOT_ALLOWED: Final = "ERR This Redis command is not allowed from script"
 _DAMAGED: Final = "it has sent a damaged message"
+_ABORTED: Final = m.Answer(None, is_aborted=True)
 
 
 class Code(NamedTuple):
@@ -188,6 +189,8 @@ class Runner:
             if isinstance(request, m.Run):
                 self.lua.running.begin(worker, self.user, calls.function_call)
             outcome = await worker.run(request, calls.answer, self._left_s)
+            if calls.failure is not None and isinstance(outcome, m.Returned):
+                outcome = m.Returned(b"-", [calls.failure])
             result = _checked(request, outcome)
             is_intact = not isinstance(outcome, m.Exceeded) or outcome.limit == "message"
             return result
@@ -204,7 +207,11 @@ class Runner:
 
 
 class _Calls:
-    """Answers the questions of one request. `interruption`: why the script was aborted."""
+    """Answers the questions of one request.
+
+    `interruption`: why the script was aborted. `failure`: the error of a statement, which is the result of the script.
+    After either, no command runs, whatever the worker sends.
+    """
 
     def __init__(self, c: ScriptContext, code: Code, write_error: str | None, *, is_loading: bool = False) -> None:
         self._c = c
@@ -214,9 +221,12 @@ class _Calls:
         self._write_error = write_error
         self._is_loading = is_loading
         self.interruption: Exception | None = None
+        self.failure: bytes | None = None
 
     def answer(self, question: m.Question) -> m.Answer:
         """The source, or the reply of a command."""
+        if self.interruption is not None or self.failure is not None:
+            return _ABORTED
         if isinstance(question, m.NeedSource):
             return m.Answer(self._code.source)
         if isinstance(question, m.Log):
@@ -227,13 +237,17 @@ class _Calls:
         if isinstance(question, m.Permits):
             return m.Answer(LuaValues(2).value(self._permits(question.words)))
         try:
-            if self.interruption is None:
-                return m.Answer(LuaValues(question.version).value(self._reply(question)))
+            reply = self._reply(question)
+            if type(question) is not m.Statement:
+                return m.Answer(LuaValues(question.version).value(reply))
+            if not isinstance(reply, RedisError):
+                return m.NO_ANSWER
+            self.failure = str(reply).encode(errors="replace")
         except (Missing, MissingNames, MissingPage, OutdatedPage, ScriptEnded) as interruption:
             self.interruption = interruption
         except TooLargeForLua:
             self.interruption = ScriptEnded(f": {_REASONS['message']}", self._c.runner)
-        return m.Answer(None, is_aborted=True)
+        return _ABORTED
 
     def _permits(self, words: list[bytes]) -> bool | RedisError:
         command, arguments = find_command(words) if words else (None, ())

@@ -14,11 +14,13 @@ import msgspec
 import zkv
 from zkv.gateway.redis.commands.scripts import messages as m
 from zkv.gateway.redis.protocol import limits
+from zkv.gateway.redis.protocol.turns import Turn
 from zkv.net import machine
 
 _MAIN: Final = "zkv.gateway.redis.commands.scripts.worker_main"
 _INHERITED: Final = ("PYTHONHOME", "PYTHONDONTWRITEBYTECODE", "LD_LIBRARY_PATH", "DYLD_LIBRARY_PATH")
 _EXIT_POLL_S: Final = 0.005
+_UNEXPECTED: Final = "it has sent an unexpected message"
 
 
 class WorkerFailed(Exception):
@@ -131,37 +133,51 @@ class WorkerProcess(asyncio.Protocol):
             self._outcome.set_result(None)
 
     def data_received(self, data: bytes) -> None:
-        """Handle a message when it is complete. Questions are answered here, which saves a turn of the loop."""
+        """Handle the messages that are complete. Questions are answered here, which saves a turn of the loop."""
         self._input += data
-        if len(self._input) < m.HEADER.size:
-            return
-        size, reported_s = m.HEADER.unpack_from(self._input)
-        missing = m.HEADER.size + size - len(self._input)
-        is_expected = self._outcome is not None and not self._outcome.done()
-        if not is_expected or missing < 0 or size > limits.SCRIPT_MESSAGE_BYTES_MAX + m.ITEM_BYTES:
-            self._fail("it has sent an unexpected message")
-        elif not missing:
-            try:
-                self._handle(reported_s)
-            except Exception as error:  # `run` raises it
-                self.interrupt(error)
-
-    def _handle(self, reported_s: float) -> None:
-        assert self._ask is not None
-        assert self._outcome is not None
-        began_s, data, self._input = machine.thread_cpu_s(), self._input, bytearray()
+        turn = Turn()
         try:
-            message = m.decode_in_gateway(memoryview(data)[m.HEADER.size :])
-        except (ValueError, msgspec.DecodeError, RecursionError):
-            raise WorkerFailed("it has sent a damaged message") from None
+            while self._handle_next() and self._input:
+                if turn.is_over():
+                    asyncio.get_running_loop().call_soon(self.data_received, b"")
+                    return
+        except Exception as error:  # `run` raises it
+            self.interrupt(error)
+
+    def _handle_next(self) -> bool:
+        """Returns whether the input had a complete message. Raises WorkerFailed."""
+        if len(self._input) < m.HEADER.size:
+            return False
+        size, reported_s = m.HEADER.unpack_from(self._input)
+        end, room = m.HEADER.size + size, limits.SCRIPT_MESSAGE_BYTES_MAX + m.ITEM_BYTES
+        is_too_much = size > room or len(self._input) > m.STATEMENTS_BYTES_MAX + m.HEADER.size + room
+        if self._outcome is None or self._outcome.done() or self._ask is None or is_too_much:
+            raise WorkerFailed(_UNEXPECTED)
+        if len(self._input) < end:
+            return False
+        began_s = machine.thread_cpu_s()
+        message = self._take_message(end)
         if not isinstance(message, m.Question):
             self.used_s += reported_s if reported_s >= 0 else self._left_s  # also for nan
             self._outcome.set_result(message)
         elif self.used_s > min(self._left_s, limits.SCRIPT_COMMANDS_S_MAX):
             self._outcome.set_result(m.Exceeded("time"))
         else:
-            self._send(self._ask(message), 0)
+            answer = self._ask(message)
+            if type(message) is not m.Statement:
+                self._send(answer, 0)
             self.used_s += machine.thread_cpu_s() - began_s
+        return True
+
+    def _take_message(self, end: int) -> m.Question | m.Outcome:
+        try:
+            message: m.Question | m.Outcome = m.decode_in_gateway(memoryview(self._input)[m.HEADER.size : end])
+        except (ValueError, msgspec.DecodeError, RecursionError):
+            raise WorkerFailed("it has sent a damaged message") from None
+        del self._input[:end]
+        if self._input and type(message) is not m.Statement:
+            raise WorkerFailed(_UNEXPECTED)
+        return message
 
     def _send(self, message: m.Request | m.Answer, seconds: float) -> None:
         assert self._transport is not None
@@ -170,9 +186,6 @@ class WorkerProcess(asyncio.Protocol):
         if not self._transport.is_closing():
             data = m.encode(message)
             self._transport.write(m.HEADER.pack(len(data), seconds) + data)
-
-    def _fail(self, reason: str) -> None:
-        self.interrupt(WorkerFailed(reason))
 
     def interrupt(self, error: Exception) -> None:
         """See Worker."""
@@ -188,7 +201,7 @@ class WorkerProcess(asyncio.Protocol):
 
     def close(self) -> None:
         """See Worker."""
-        self._fail("the gateway is stopping")
+        self.interrupt(WorkerFailed("the gateway is stopping"))
         if self._process is not None:
             self._process.wait()
 
@@ -228,10 +241,11 @@ class LocalWorker:
     def _answer(self, question: m.Question) -> m.Answer:
         assert self._ask is not None
         try:
-            return cast(m.Answer, m.decode_in_worker(m.encode(self._ask(m.decode_in_gateway(m.encode(question))))))
+            answer: m.Answer = m.decode_in_worker(m.encode(self._ask(m.decode_in_gateway(m.encode(question)))))
         except Exception as error:  # `run` raises it
             self._error = error
             return m.Answer(None, is_aborted=True)
+        return m.NO_ANSWER if type(question) is m.Statement else answer
 
     def interrupt(self, error: Exception) -> None:
         """See Worker."""

@@ -52,6 +52,7 @@ class _Gateway:
     def __init__(self) -> None:
         self._socket = socket.socket(fileno=1)
         self._input = open(1, "rb", closefd=False)  # noqa: SIM115
+        self._unsent = b""
         self.timer = _Timer(0)
 
     def receive(self) -> tuple[Any, float]:
@@ -63,12 +64,20 @@ class _Gateway:
         return m.decode_in_worker(self._input.read(size)), seconds
 
     def send(self, message: m.Question | m.Outcome, used_s: float) -> None:
-        """Send a message."""
+        """Send a message, after the statements that are not sent yet."""
+        self._add(message, used_s)
+        self._socket.sendall(self._unsent)
+        self._unsent = b""
+
+    def _add(self, message: m.Question | m.Outcome, used_s: float) -> None:
         data = m.encode(message)
-        self._socket.sendall(m.HEADER.pack(len(data), used_s) + data)
+        self._unsent += m.HEADER.pack(len(data), used_s) + data
 
     def ask(self, question: m.Question) -> m.Answer:
-        """Send a question and wait for its answer."""
+        """Send a question and wait for its answer. A statement is only kept."""
+        if type(question) is m.Statement:
+            self._add(question, 0)
+            return m.NO_ANSWER
         since_s = machine.thread_cpu_s()
         self.send(question, 0)
         answer: m.Answer = self.receive()[0]

@@ -2,6 +2,7 @@
 
 import gzip
 import io
+import itertools
 import os
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -29,6 +30,7 @@ class ConnectedError(Exception):
 @pytest.fixture(params=["file", "pipe", pytest.param("s3", marks=pytest.mark.release)])
 def restore(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Restore:
     place = request.getfixturevalue("s3") if request.param == "s3" else f"{tmp_path}/"
+    numbers = itertools.count()
 
     def connect(*arguments: object, **options: object) -> None:
         raise ConnectedError
@@ -44,9 +46,10 @@ def restore(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.
         return errors.getvalue()
 
     def from_location(data: bytes, key: bytes | None) -> str:
-        with open_location(place).writing("a.zkv") as file:
+        name = f"{next(numbers)}.zkv"  # S3 can complete an abandoned upload late, and so replace a newer one
+        with open_location(place).writing(name) as file:
             file.write(data)
-        return command(f"{place}a.zkv", key)
+        return command(place + name, key)
 
     def from_pipe(data: bytes, key: bytes | None) -> str:
         reading, writing = os.pipe()
@@ -79,7 +82,8 @@ def test_foreign_file_and_wrong_key(restore: Restore) -> None:
         (plain[:-1], None, "incomplete"),
         (encrypted[:-1], KEY, "incomplete"),
     ]
-    assert [expected for data, key, expected in cases if expected not in restore(data, key)] == []
+    for data, key, expected in cases:
+        assert expected in restore(data, key)
 
 
 @pytest.mark.release

@@ -345,6 +345,15 @@ FAULTS = (
         include=("redis pipelines", "resharding", "quiet"),
     ),
     Mutant(
+        "scan leaves a slot when the key of its cursor is gone",
+        "69",
+        "a pass of SCAN that changes its gateway misses keys",
+        (Edit(_REDIS + "model/key_cursors.py", '(r.slot_prefix(slot), b"") if', '(r.slot_prefix(slot + 1), b"") if'),),
+        seeds=0,
+        tests=("tests/gateway/redis/test_scan.py",),
+        why="few steps of a load delete the key of a cursor and then change the gateway",
+    ),
+    Mutant(
         "rename of a large key writes no owner row",
         "66",
         "the sweeper deletes the pages of a renamed key",

@@ -16,6 +16,7 @@ _ITEMS: Final = 60  # of a new key
 _COUNTS_MAX: Final = 30
 _CUTS_MAX: Final = 3
 _SCAN_CALLS_MAX: Final = 500
+_SCANNED_KEYS: Final = 25
 _RESTORE: Final = "return redis.call('RESTORE', KEYS[1], 0, redis.call('DUMP', KEYS[1]), 'REPLACE')"
 
 
@@ -106,6 +107,27 @@ class Trees(RedisLoad):
             await self.call("EVAL", _RESTORE, 1, self._board)
 
     async def _scan(self) -> None:
+        await self.rng.choice((self._scan_members, self._scan_keys))()
+
+    async def _scan_keys(self) -> None:
+        """A pass over the keys of one hash tag. The key that its cursor names is often deleted."""
+        prefix = f"{{scanned}}{self.unique()}:"
+        left = [f"{prefix}{number:02}" for number in range(_SCANNED_KEYS)]
+        await self.call("MSET", *[word for key in left for word in (key, "")])
+        cursor, missed = "0", set(left)
+        for _ in range(_SCAN_CALLS_MAX):
+            words = ("SCAN", cursor, "MATCH", prefix + "*", "COUNT", 4)
+            cursor, found = await self.call(*words) if self.rng.random() < 0.7 else (await self.multi([words]))[0]
+            missed -= set(found)
+            if cursor == "0":
+                break
+            if missed and self.rng.random() < 0.3:
+                await self.call("DEL", min(missed))
+                missed.remove(min(missed))
+        expect((cursor, sorted(missed)), ("0", []), "the last cursor of SCAN, and the keys that it has missed")
+        await self.call("DEL", *left)
+
+    async def _scan_members(self) -> None:
         cursor, missed = "0", set(self._scores)
         for _ in range(_SCAN_CALLS_MAX):
             cursor, found = await self.call("ZSCAN", self._board, cursor, "COUNT", 15)

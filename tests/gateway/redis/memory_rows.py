@@ -1,6 +1,7 @@
 """The rows of a gateway in memory, so that many commands run in a short test."""
 
 import asyncio
+from bisect import bisect_left
 
 from zkv.core.protocol.quotas import Quota
 from zkv.core.shard.atomic_batch import PutLarge, PutWithTtl
@@ -11,6 +12,8 @@ from zkv.errors import TooLarge, ValueReplaced
 from zkv.gateway.redis.cluster.large_rows import LargeRows
 from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.model.event_setting import EventSetting
+from zkv.gateway.redis.model.key_cursors import Places
+from zkv.gateway.redis.model.key_heads import ALL_NAMES
 from zkv.gateway.redis.model.store import Loaded, RowAddress, stored_row, version_of
 from zkv.gateway.redis.protocol import limits
 from zkv.limits import BATCH_OPERATIONS_MAX
@@ -52,6 +55,7 @@ class MemoryRows:
     """Implements `zkv.gateway.redis.model.store.Rows`. `now_ms`, the clock of the shards, moves on by hand.
 
     A load of more than LOAD_ROWS_MAX rows takes several requests. `between` is awaited before each request.
+    `listed` counts the head rows that were read for their names.
     """
 
     def __init__(self):
@@ -63,7 +67,9 @@ class MemoryRows:
         self.allows_trees = True
         self.events = EventSetting()
         self.quota = Quota("redis-0")
-        self.commits = self.loads = self.snapshots = 0
+        self.commits = self.loads = self.snapshots = self.listed = 0
+        self.places = Places()
+        self._sorted = None, []
 
     async def between(self):
         """Tests replace it, to let other clients write."""
@@ -127,9 +133,29 @@ class MemoryRows:
     def sweep_at(self, pages):
         """There is no sweeper."""
 
-    async def names(self, database, start, limit):
-        rows = sorted((one.key, row.value) for one in self.rows if one.database == database and (row := self._get(one)))
-        return [name for key, row in rows if (name := r.name_of(key, row, r.now_ms()))], 0
+    def _heads(self, database):
+        heads = [one for one in self.rows if one.database == database and r.is_head(one.key)]
+        return sorted((one.key, row.value) for one in heads if (row := self._get(one)))
+
+    async def heads(self, database, start, end, limit, *, reverse=False):
+        await self.between()
+        if self._sorted[0] != (database, self.version, len(self.rows), self.now_ms):
+            self._sorted = (database, self.version, len(self.rows), self.now_ms), self._heads(database)
+        heads = self._sorted[1]
+        first, stop = bisect_left(heads, (start,)), bisect_left(heads, (end,))
+        found = heads[max(first, stop - limit) : stop][::-1] if reverse else heads[first : min(first + limit, stop)]
+        self.listed += len(found)
+        return found, None if stop - first <= limit else found[-1][0] + (b"" if reverse else b"\0")
+
+    async def names(self, database, names=ALL_NAMES):
+        heads = self._heads(database)
+        heads = heads if names == ALL_NAMES else [one for one in heads if names.first_from(one[0]) == one[0]]
+        self.listed += len(heads)
+        return [name for key, row in heads if (name := r.name_of(key, row, r.now_ms()))]
+
+    async def large_count(self, database):
+        keys = [row for _, row in self._heads(database) if not r.is_marker(row)]
+        return len(keys) if len(self.rows) > limits.COUNTED_ROWS_MAX else None
 
     async def quotas(self, timeout_s):
         return [(self.quota, 0)]
@@ -143,12 +169,12 @@ class MemoryRows:
         return sorted({one.database for one in self.rows} - {16})
 
     async def key_counts(self, database):
-        names = (await self.names(database, 0, 0))[0]
+        names = await self.names(database)
         expiring = [r.expiry_of(self.rows[database, r.head_key(key)].value) > 0 for key, _ in names]
         return KeyCounts(len(names), sum(expiring), len(names))
 
     async def count(self, database):
-        return len((await self.names(database, 0, 0))[0])
+        return len(await self.names(database))
 
     async def flush(self, databases):
         for address in [one for one in self.rows if one.database in databases] if databases else ():

@@ -165,7 +165,7 @@ def ended(sent, end):
         await transport.is_closed.wait()
         while connection.is_busy or connection._is_scheduled:
             await asyncio.sleep(0)
-        return transport.written, len((await rows.names(0, 0, 0))[0])
+        return transport.written, len(await rows.names(0))
 
     return asyncio.run(run())
 

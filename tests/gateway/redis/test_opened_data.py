@@ -46,9 +46,9 @@ class WatchedRows(MemoryRows):
         self.read.add(address.database)
         return super()._get(address)
 
-    async def names(self, database, start, limit):
+    def _heads(self, database):
         self.read.add(database)
-        return await super().names(database, start, limit)
+        return super()._heads(database)
 
     async def commit(self, required, writes, flushed=(), in_parts=False):
         self.changed |= {database for database, _ in writes}

@@ -2,13 +2,15 @@
 
 import asyncio
 from contextlib import asynccontextmanager
-from itertools import count
+from itertools import count, cycle
 
 import pytest
 
 import zkv
 from tests.gateway.redis.direct_client import Connection
 from zkv.core.client import admin
+from zkv.core.client.request import SCAN
+from zkv.core.client.scan import ScanPage
 from zkv.errors import Unavailable
 from zkv.gateway.redis.cluster.cluster_rows import ClusterRows
 from zkv.gateway.redis.cluster.table_drops import TableDrops
@@ -332,7 +334,7 @@ def test_leaders_keep_the_number_of_keys(on_shards, loop, monkeypatch):
 
     async def run():
         await one("MSET", *[word for number in range(4_500) for word in (number, 1)])
-        monkeypatch.setattr("zkv.gateway.redis.cluster.cluster_rows.scan_pages", None)
+        monkeypatch.setattr("zkv.gateway.redis.cluster.cluster_rows.scan_heads", None)
         async with repeated(lambda number: one("MSET", f"{{a}}{number}", 1, f"{{b}}{number}", 1)) as written:
             for _ in range(10):
                 assert 4_500 + 2 * len(written) <= await other("DBSIZE") <= 4_502 + 2 * len(written)
@@ -368,5 +370,41 @@ def test_a_client_cannot_take_back_an_element_for_which_a_pop_of_its_gateway_wai
             pass
         assert await one("RPUSH", "a", "job") == 1
         assert (await one("LPOP", "a"), await one("LLEN", "b"), await moved) == (None, 1, b"job")
+
+    loop.run_until_complete(run())
+
+
+@pytest.mark.parametrize("is_older", [False, True], ids=["protocol 5", "protocol 4"])
+def test_a_scan_over_shards_and_gateways_gets_few_rows_and_no_values(on_shards, loop, monkeypatch, is_older):
+    one, other, client, _ = on_shards
+    names = [*[f"{{a}}{number}" for number in range(150)], *[f"key{number}" for number in range(100)]]
+    received, ask = [], type(client).ask
+
+    async def counted(reply):
+        received.extend(page.rows if isinstance(page := await reply, ScanPage) else ())
+        return page
+
+    def counting_ask(self, request, **options):
+        if not (getattr(request, "kind", 0) == SCAN and request.items[0].only_keys):
+            return ask(self, request, **options)
+        request.items = (request.items[0]._replace(only_keys=not is_older),)
+        return counted(ask(self, request, **options))
+
+    async def run():
+        await one("MSET", *[word for name in names for word in (name, "x" * 1_000)])
+        await one("RPUSH", "b", *LONG * 10)
+        await one("SETRANGE", "large", 1_100_000, "x")
+        monkeypatch.setattr(type(client), "ask", counting_ask)
+        cursor, found, gateways = 0, [], cycle([one, one, other])
+        while not found or cursor != b"0":
+            cursor, page = await next(gateways)("SCAN", int(cursor))
+            assert len(page) <= 20
+            found += page
+        assert sorted(found) == sorted(name.encode() for name in (*names, "b", "large"))
+        assert len(received) < 4 * len(found)
+        assert is_older or {len(value) for _, _, value in received} == {r.HEADER_BYTES}
+        assert len(await other("KEYS", "{a}1*")) == 61
+        monkeypatch.setattr(limits, "SCAN_ROWS_MAX", 7)
+        assert (len(await other("KEYS", "{a}1*")), len(await other("KEYS", "*y1*"))) == (61, 11)
 
     loop.run_until_complete(run())

@@ -46,6 +46,7 @@ class ScanWindow(NamedTuple):
     position: bytes | None
     page_size: int = limits.SCAN_PAGE_ROWS_MAX
     is_count: bool = False  # see CountKeys
+    only_keys: bool = False  # see ScanKeys
 
 
 class ScanPage(NamedTuple):

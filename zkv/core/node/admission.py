@@ -6,6 +6,7 @@ from zkv import limits
 from zkv.core.multiraft.multiraft import LocalReplica
 from zkv.core.protocol.versions import (
     INCREMENT_TTL_SINCE,
+    KEYS_ONLY_SINCE,
     LARGE_VALUES_SINCE,
     PARTS_SINCE,
     POINT_CLOCKS_SINCE,
@@ -33,6 +34,7 @@ from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import ALL, MAJORITY, Delete, WriteGroup, invalid_write_level
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.groups import Group, WritingGroup
+from zkv.core.shard.key_scans import ScanKeys
 from zkv.core.shard.large_values.read_groups import KnowsHeaders
 from zkv.core.shard.read_views.messages import PinChanges, PinChangesAndClock
 from zkv.core.shard.state_machine import ShardStateMachine
@@ -135,6 +137,8 @@ def protocol_needed(group: Group) -> int:
         return POINTS_SINCE
     if type(group) is PinChangesAndClock:
         return POINT_CLOCKS_SINCE
+    if type(group) is ScanKeys:
+        return KEYS_ONLY_SINCE
     if isinstance(group, KnowsHeaders):
         return LARGE_VALUES_SINCE
     is_newer = isinstance(group, AtomicGroup) and not OF_PROTOCOL_4.isdisjoint(map(type, group.operations))

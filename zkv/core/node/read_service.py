@@ -15,6 +15,7 @@ from zkv.core.node.grants.grant_service import GrantService
 from zkv.core.node.large_rows import LARGE_ROW_BYTES, LargeRows
 from zkv.core.node.pending_requests import PendingRead, ReplyRoute, ShardRequestQueue
 from zkv.core.node.pending_writes import PendingWrites
+from zkv.core.node.redis_heads import scan_past_pages, type_and_expiry
 from zkv.core.node.shard_clocks import ShardClocks
 from zkv.core.node.stats.key_counter import KeyCounter
 from zkv.core.node.transactions.locked_reads import LockedReads
@@ -37,12 +38,14 @@ from zkv.core.shard.grants.messages import CachedRead
 from zkv.core.shard.groups import ReadingGroup
 from zkv.core.shard.key_counts import CountKeys
 from zkv.core.shard.key_layout import FLAGS_AT, LARGE_HEADER, ROW_HEADER_BYTES, SPACE_BYTES, KvReader, WriteBatch
+from zkv.core.shard.key_scans import ScanKeys
 from zkv.core.shard.large_values.messages import StoredValue, decode_header
 from zkv.core.shard.large_values.read_groups import KnowsHeaders, ReadPiece, in_pieces
 from zkv.core.shard.large_values.rows import USER_ENGINE_KEY_BYTES_MAX, has_header, piece_key, pieces_around
 from zkv.core.shard.large_values.scans import scan_past_pieces
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shard.waiting.messages import Changed, WaitForChange
+from zkv.core.shardmap.known_tables import is_redis_key
 
 _NEXT_TURN_MS = 5
 _VERSION = Struct(">Q").unpack_from  # of a stored row
@@ -361,7 +364,12 @@ def read_page(
     bytes_read, last = 0, b""
     more, is_plain = False, view is None or not view.has_old_records
     stop = end if group.reverse else machine.rows.expired.slice_end(start, end)
-    for key, stored in scan_past_pieces(stored_rows, machine.spaces, start, stop, reverse=group.reverse):
+    only_keys = type(group) is ScanKeys
+    if only_keys and not group.reverse:
+        scanned = scan_past_pages(stored_rows, machine.spaces, start, stop)
+    else:
+        scanned = scan_past_pieces(stored_rows, machine.spaces, start, stop, reverse=group.reverse)
+    for key, stored in scanned:
         if len(rows) == limit or bytes_read > limits.SCAN_PAGE_BYTES_MAX:
             more = True
             break
@@ -371,7 +379,7 @@ def read_page(
             last = pieces_around(last)[0 if group.reverse else 1]
             continue
         user_key = user(last)
-        if prefix and not user_key.startswith(prefix):
+        if (prefix and not user_key.startswith(prefix)) or (only_keys and not is_redis_key(user_key, b"")):
             continue
         if is_plain and not stored[FLAGS_AT]:  # the usual case, for speed
             rows.append((user_key, _VERSION(stored)[0], stored[ROW_HEADER_BYTES:]))
@@ -379,8 +387,10 @@ def read_page(
             value: StoredValue = row[ROW_HEADER_BYTES:]
             if row[FLAGS_AT] & LARGE_HEADER:
                 value = decode_header(row[ROW_HEADER_BYTES:])
-                bytes_read += value.size  # a client may load all values of a page
+                bytes_read += 0 if only_keys else value.size  # a client may load all values of a page
             rows.append((user_key, _VERSION(row)[0], value))
+    if only_keys:
+        rows = [(key, version, type_and_expiry(value)) for key, version, value in rows]
     if stop != end and not more:
         return Page(group.id, tuple(rows), True, stop)
     resume = last if group.reverse or not last else last + b"\0"

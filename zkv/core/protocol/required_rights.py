@@ -28,6 +28,7 @@ from zkv.core.shard.commands import GetWithTtl, ReadGroup, ScanGroup, WriteGroup
 from zkv.core.shard.grants.messages import CachedRead, ReleaseGrants, RenewLease
 from zkv.core.shard.groups import Group
 from zkv.core.shard.key_counts import CountKeys
+from zkv.core.shard.key_scans import ScanKeys
 from zkv.core.shard.large_values import read_groups as large
 from zkv.core.shard.read_views.messages import (
     PauseWrites,
@@ -115,6 +116,7 @@ GROUPS: Final[Mapping[type[Message], Right]] = {
     GetWithTtl: Right.READ,
     ScanGroup: Right.READ,
     CountKeys: Right.READ,
+    ScanKeys: Right.READ,
     WaitForChange: Right.READ,
     ReadChanges: Right.READ,
     PauseWrites: Right.READ,

@@ -14,7 +14,7 @@ _NEVER_EVICTED: Final = {
 }
 _REDIS_KIND_AT: Final = 5  # in a key, after the hash slot
 _REDIS_COLLECTIONS: Final = b"lhezx"  # the first byte of the head row
-_REDIS_HEADER_BYTES: Final = 9  # of a head row: the type and the time of expiry
+REDIS_HEADER_BYTES: Final = 9  # of a head row: the type and the time of expiry
 _REDIS_GENERATION_AT: Final = 12  # in the head row of a collection, after its length
 _REDIS_GENERATION_BYTES: Final = 8  # the slot of the pages follows if it is not that of the head row
 _REDIS_WITH_PAGES: Final = (b"\xc4\x08", b"\xc4\x0d")  # these two lengths in msgpack
@@ -114,7 +114,7 @@ class _RedisLayout(Layout):
         return key.startswith(b"v", _REDIS_KIND_AT) or self.is_marker(key, value)  # the first: keyspace events
 
     def is_marker(self, key: bytes, value: bytes) -> bool:
-        return len(value) == _REDIS_HEADER_BYTES and value[:1] == b"w" and key.startswith(b"h", _REDIS_KIND_AT)
+        return len(value) == REDIS_HEADER_BYTES and value[:1] == b"w" and key.startswith(b"h", _REDIS_KIND_AT)
 
     def weight(self, key: bytes, value: bytes) -> Weight:
         """Events need no limit: each commit replaces those of its slot. Consumers can only read a stream by writing."""
@@ -141,7 +141,7 @@ def _redis_lists(key: bytes, value: bytes) -> list[tuple[int, int]]:
     if not _is_redis_collection(key, value):
         return []
     try:
-        lists = _decode_redis_head(memoryview(value)[_REDIS_HEADER_BYTES:])[1][:_REDIS_LISTS_MAX]
+        lists = _decode_redis_head(memoryview(value)[REDIS_HEADER_BYTES:])[1][:_REDIS_LISTS_MAX]
         return [(sum(map(len, fields)), min(max(_redis_page_bytes(fields), 0), _PAGE_BYTES_MAX)) for fields in lists]
     except (msgspec.DecodeError, RecursionError):  # no gateway has written the row
         return []
@@ -203,6 +203,11 @@ def redis_pages_of(key: bytes) -> bytes:
     """The prefix of the pages to which a row of a Redis database belongs; b"": it is no dependent."""
     size = _REDIS_KIND_AT + 1 + _REDIS_GENERATION_BYTES
     return key[:size] if key.startswith(b"p", _REDIS_KIND_AT) else b""
+
+
+def after_redis_pages(key: bytes) -> bytes:
+    """The lowest key above all pages of the hash slot of a page; b"": the row is no page."""
+    return key[:_REDIS_KIND_AT] + b"q" if key.startswith(b"p", _REDIS_KIND_AT) else b""
 
 
 def is_same_redis_slot(key: bytes, other: bytes) -> bool:

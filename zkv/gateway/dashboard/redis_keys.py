@@ -34,7 +34,7 @@ class RedisKeys:
         self._connect = connect
 
     async def page(self, search: str, cursor: str | None) -> Shown:
-        """The keys with a prefix; the one with exactly this name is first. SCAN would read whole slots, of any size."""
+        """The keys with a prefix; the one with exactly this name is first."""
         prefix, now_ms = bytes_of(search), r.now_ms()
         size = None if prefix else 2 * limits.CONSOLE_PAGE_ITEMS
         scan, first = Scan(self._table, cursor=cursor, page_size=size, headers=True), list[Shown]()

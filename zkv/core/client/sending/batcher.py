@@ -34,6 +34,7 @@ from zkv.core.protocol.messages import Hello
 from zkv.core.protocol.versions import (
     GRANTS_SINCE,
     INCREMENT_TTL_SINCE,
+    KEYS_ONLY_SINCE,
     LARGE_VALUES_SINCE,
     PROTOCOL_VERSION,
     TRANSACTIONS_SINCE,
@@ -43,6 +44,7 @@ from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import GROUP_BYTES, MAJORITY, GetWithTtl, Operation, ReadGroup, ScanGroup, WriteGroup
 from zkv.core.shard.groups import Group
 from zkv.core.shard.key_counts import CountKeys
+from zkv.core.shard.key_scans import ScanKeys
 from zkv.core.shard.large_values.read_groups import ReadCauses, ReadPiece, asking_for_headers
 from zkv.core.shard.waiting.messages import WaitForChange
 
@@ -220,7 +222,8 @@ class Batcher:
         assert shard_map is not None
         partitioner = shard_map.tables[info.table].partitioner
         low, high = bounds(window, partitioner)
-        return (CountKeys if window.is_count else ScanGroup)(
+        only_keys = window.only_keys and self._endpoints.by_address[attempt.address].protocol >= KEYS_ONLY_SINCE
+        return (CountKeys if window.is_count else ScanKeys if only_keys else ScanGroup)(
             attempt.id,
             info.shard,
             info.range_version,

@@ -64,7 +64,7 @@ _WITH_HEADERS: Final[dict[type[Message], type[Message]]] = {
 
 def asking_for_headers(group: G) -> G:
     """The same read, with headers in its reply."""
-    return cast(G, _WITH_HEADERS[type(group)](*astuple(group)))
+    return cast(G, _WITH_HEADERS.get(type(group), type(group))(*astuple(group)))
 
 
 def in_pieces(number: int, retry_ms: int = 0) -> Rejected:

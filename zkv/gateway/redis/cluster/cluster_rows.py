@@ -35,6 +35,9 @@ from zkv.gateway.redis.cluster.small_commits import SmallCommits
 from zkv.gateway.redis.cluster.table_drops import TableDrops
 from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.model.event_setting import EventSetting
+from zkv.gateway.redis.model.key_cursors import Places
+from zkv.gateway.redis.model.key_heads import ALL_NAMES, Names
+from zkv.gateway.redis.model.loaded_names import NAME_BYTES
 from zkv.gateway.redis.model.store import (
     Loaded,
     PagesOfKey,
@@ -50,13 +53,13 @@ from zkv.gateway.redis.model.tables import (
     DATABASES,
     create_table,
     create_used,
-    first_bytes,
     has_table,
+    scan_heads,
     scan_pages,
     table_name,
     unused_checks,
 )
-from zkv.gateway.redis.model.used_rows import NAME_BYTES, ROW_BYTES
+from zkv.gateway.redis.model.used_rows import ROW_BYTES
 from zkv.gateway.redis.model.view import too_much_data
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.turns import on_rows, slices_of
@@ -84,6 +87,7 @@ class ClusterRows:
         self.events = EventSetting(lambda: self.allows_trees)
         self._first_changes = FirstChanges(client, self.events)
         self.large = LargeRows(client, self._first_changes)
+        self.places = Places()
         self.to_sweep: dict[PagesOfKey, int] = {}
 
     async def await_gate(self) -> None:
@@ -201,7 +205,7 @@ class ClusterRows:
                     rows[RowAddress(database, key)] = row
         return rows
 
-    async def _entries(self, reader: TableReader, last_slot: bytes = b"\xff") -> AsyncIterator[tuple[bytes, StoredRow]]:
+    async def _entries(self, reader: TableReader, last_slot: bytes) -> AsyncIterator[tuple[bytes, StoredRow]]:
         async for entries in self._pages(reader):
             for entry in entries:
                 if entry.key[: r.SLOT_BYTES] > last_slot:
@@ -223,32 +227,41 @@ class ClusterRows:
             await self._create([address])
             return False
 
-    async def names(self, database: int, start: int, limit: int) -> tuple[list[tuple[bytes, str]], int]:
-        """See Rows.names."""
-        found: list[tuple[bytes, str]] = []
-        slot, now_ms, charge = b"", r.now_ms(), Charge()
-        async for page in scan_pages(self._client, table_name(database), start=b"%04x/" % start if start else b""):
-            if not limit and page.position is not None:
-                return await self._all_names(database), 0
-            for row_key, _, row in page.rows:
-                if limit and len(found) >= limit and row_key[:4] != slot:
-                    return found, int(row_key[:4], 16)
-                slot = row_key[:4]
-                if (name := r.name_of(row_key, row, now_ms)) is not None:
-                    found.append(_counted(name, charge))
-        return found, 0
+    async def heads(
+        self, database: int, start: bytes, end: bytes, limit: int, *, reverse: bool = False
+    ) -> tuple[list[tuple[bytes, bytes]], bytes | None]:
+        """See Rows.heads."""
+        return await scan_heads(self._client, table_name(database), start, end, limit, reverse=reverse)
 
-    async def _all_names(self, database: int) -> list[tuple[bytes, str]]:
-        table, now_ms, charge = table_name(database), r.now_ms(), Charge()
+    async def names(self, database: int, names: Names) -> list[tuple[bytes, str]]:
+        """See Rows.names."""
+        charge, now_ms = Charge(), r.now_ms()
         try:
-            async with self._client.snapshot(table, timeout_s=limits.REQUEST_S) as snapshot:
-                entries = self._entries(TableReader(snapshot.contents, table, headers=True))
-                names = (r.name_of(key, row.value, now_ms) async for key, row in entries)
-                return [_counted(name, charge) async for name in names if name is not None]
+            found = (r.name_of(key, row, now_ms) async for key, row in self._heads_at_once(database, names))
+            return [_counted(one, charge) async for one in found if one and one[0].startswith(names.prefix)]
         except NoSuchTable:
             return []
         finally:
             charge.set(0)
+
+    async def _heads_at_once(self, database: int, names: Names) -> AsyncIterator[tuple[bytes, bytes]]:
+        """The head rows of some names at one moment, and others. A snapshot is only needed for several requests."""
+        if not names.slots:
+            return
+        table, start, end = table_name(database), names.start_in(names.slots[0]), names.end_in(names.slots[-1])
+        heads, position = await self.heads(database, start, end, limits.SCAN_ROWS_MAX)
+        if position is None:
+            for head in heads:
+                yield head
+            return
+        async with self._client.snapshot(table, timeout_s=limits.REQUEST_S) as snapshot:
+            for place, (info, _) in enumerate(snapshot.contents.tables[table][1]):
+                if info.start >= end or b"" < info.end <= start:
+                    continue
+                reader = TableReader(snapshot.contents, table, place, headers=True)
+                async for key, row in self._entries(reader, end[: r.SLOT_BYTES]):
+                    if start <= key < end:
+                        yield key, row.value
 
     async def databases(self) -> Sequence[int]:
         """See Rows.databases."""
@@ -272,20 +285,20 @@ class ClusterRows:
 
     async def count(self, database: int) -> int:
         """See Rows.count."""
-        if self.allows_trees and (counts := await self.key_counts(database)).rows > limits.COUNTED_ROWS_MAX:
-            return counts.keys
-        table, now_ms = table_name(database), r.now_ms()
-        async for page in scan_pages(self._client, table):
-            if page.position is None:
-                return sum([r.name_of(key, row, now_ms) is not None for key, _, row in page.rows])
-            break
-        count = 0
+        if (count := await self.large_count(database)) is not None:
+            return count
+        count, now_ms = 0, r.now_ms()
         with suppress(NoSuchTable):
-            async with self._client.snapshot(table, timeout_s=limits.REQUEST_S) as snapshot:
-                async for entries in self._pages(TableReader(snapshot.contents, table, headers=True)):
-                    count += sum([r.name_of(one.key, first_bytes(one.value), now_ms) is not None for one in entries])
+            async for key, row in self._heads_at_once(database, ALL_NAMES):
+                count += r.name_of(key, row, now_ms) is not None
             return count
         return 0
+
+    async def large_count(self, database: int) -> int | None:
+        """See Rows.large_count."""
+        if self.allows_trees and (counts := await self.key_counts(database)).rows > limits.COUNTED_ROWS_MAX:
+            return counts.keys
+        return None
 
     # Writes ----------------------------------------------------------------------------------------------------------
 

@@ -1,6 +1,6 @@
 """Commands without a key: on the whole database, on channels, and TIME.
 
-In a transaction or a script, those on a database load the names of all keys.
+Those on a database run here in a transaction or a script, and otherwise in `server.sessions.server`.
 """
 
 from collections.abc import Sequence
@@ -11,6 +11,7 @@ from zkv.gateway.redis.commands.keys import database_number
 from zkv.gateway.redis.commands.needs import ANY_USER, PUBLISH, READ, WRITE, WRITE_ALL
 from zkv.gateway.redis.commands.registry import Context, Message, command, no_keys, reachable, wrong_arity
 from zkv.gateway.redis.commands.sampling import scan_options
+from zkv.gateway.redis.model.key_heads import names_for
 from zkv.gateway.redis.model.tables import DATABASES
 from zkv.gateway.redis.protocol import numbers as n
 from zkv.gateway.redis.protocol.patterns import compile_glob
@@ -21,34 +22,27 @@ from zkv.gateway.redis.protocol.replies import OK, SYNTAX_ERROR, RedisError, Rep
 def keys(c: Context, pattern: bytes) -> Reply:
     """KEYS pattern"""
     wanted = compile_glob(pattern)
-    return [key for key in c.names() if wanted.fullmatch(key)]
+    return [key for key in c.names(names_for(wanted)) if wanted.fullmatch(key)]
 
 
 @command("scan", -2, no_keys, "Iterate over the keys of the database", right=READ)
 def scan(c: Context, cursor: bytes, *words: bytes) -> Reply:
-    """SCAN cursor [MATCH pattern] [COUNT count] [TYPE type], which here always returns all keys"""
-    names, kind = c.names(), ""
-    others: list[bytes] = []
-    for at in range(0, len(words), 2):
-        if words[at].upper() == b"TYPE" and at + 1 < len(words):
-            kind = words[at + 1].decode("latin-1").lower()
-        else:
-            others += words[at : at + 2]
-    found = [key for key, one in names.items() if kind in ("", one)]
-    _, matches, _ = scan_options(cursor, others)
-    return [b"0", [one for one in each(found) if matches(one)]]
+    """SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]"""
+    options = scan_options(cursor, words, has_type=True)
+    page = c.scan(options.cursor, names_for(options.pattern), options.length)
+    return [b"%d" % page.cursor, [one.name for one in each(page.heads) if options.selects(one)]]
 
 
 @command("dbsize", 1, no_keys, "Count the keys of the database", right=READ)
 def dbsize(c: Context) -> Reply:
     """DBSIZE"""
-    return len(c.names())
+    return c.count_keys()
 
 
 @command("randomkey", 1, no_keys, "Pick a random key", right=READ)
 def randomkey(c: Context) -> Reply:
     """RANDOMKEY"""
-    names = list(c.names())
+    names = c.some_names()
     return names[int(c.random() * len(names))] if names else None
 
 
@@ -82,7 +76,7 @@ def swapdb(c: Context, one: bytes, other: bytes) -> Reply:
     databases = database_number(one), database_number(other)
     if databases[0] == databases[1]:
         return OK
-    if any(c.other_database(number).names() for number in databases):
+    if any(c.other_database(number).count_keys() for number in databases):
         raise RedisError("ERR zkv swaps only empty databases")
     return OK
 

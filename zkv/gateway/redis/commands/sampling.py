@@ -1,17 +1,18 @@
-"""Random members of a collection, and the pages of HSCAN, SSCAN and ZSCAN."""
+"""Random members of a collection, the options of scans, and the pages of HSCAN, SSCAN and ZSCAN."""
 
 from collections.abc import Callable, Sequence
-from typing import Any, Final, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar
 
 from zkv.documents.meter import each
 from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.model.collections import Collection
+from zkv.gateway.redis.model.key_heads import Head
 from zkv.gateway.redis.model.missing import together
 from zkv.gateway.redis.model.scan_cursors import next_items
 from zkv.gateway.redis.model.tree_writes import PagedList
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol import numbers as n
-from zkv.gateway.redis.protocol.patterns import compile_glob
+from zkv.gateway.redis.protocol.patterns import Glob, compile_glob
 from zkv.gateway.redis.protocol.replies import SYNTAX_ERROR, RedisError, Reply, above_limit
 
 T = TypeVar("T")
@@ -52,17 +53,32 @@ def sample_live(value: Collection, count: int, random: Callable[[], float]) -> l
     return sample(value.live(items), count, random)
 
 
-def scan_options(cursor: bytes, words: Sequence[bytes]) -> tuple[int, Callable[[bytes], object], int]:
-    """The cursor, the test of MATCH, and COUNT."""
+class ScanOptions(NamedTuple):
+    """The arguments of a scan. `length`: its COUNT. `kind`: the TYPE of SCAN; empty: any."""
+
+    cursor: int
+    pattern: Glob
+    length: int
+    kind: str
+
+    def selects(self, head: Head) -> bool:
+        """Whether SCAN returns this key."""
+        return head.kind != "" and self.kind in ("", head.kind) and self.pattern.fullmatch(head.name)
+
+
+def scan_options(cursor: bytes, words: Sequence[bytes], *, has_type: bool = False) -> ScanOptions:
+    """Read the cursor, MATCH, COUNT, and perhaps TYPE."""
     start = n.unsigned(cursor, "ERR invalid cursor")
-    options, pattern, count = Options(words), compile_glob(b"*"), _SCAN_ITEMS
+    options, pattern, count, kind = Options(words), compile_glob(b"*"), _SCAN_ITEMS, ""
     while options:
         word = options.word()
         if word == "MATCH":
             pattern = compile_glob(options.value())
+        elif word == "TYPE" and has_type:
+            kind = options.value().decode("latin-1").lower()
         elif word != "COUNT" or (count := n.integer(options.value())) < 1:
             raise RedisError(SYNTAX_ERROR)
-    return start, pattern.fullmatch, count
+    return ScanOptions(start, pattern, count, kind)
 
 
 def scan_page(
@@ -72,12 +88,12 @@ def scan_page(
     shown: Callable[[Any], Sequence[bytes]],
 ) -> Reply:
     """Return whole leaves with at least COUNT items. `shown`: the reply for an item, which begins with its member."""
-    start, matches, count = scan_options(cursor, words)
+    start, pattern, count, _ = scan_options(cursor, words)
     if value is None:
         return [b"0", []]
     if len(value.scanned) <= limits.SCANNED_WHOLE_ITEMS and value.size <= _SCANNED_WHOLE_BYTES:
         items, following = value.scanned_whole(), 0
     else:
         items, following = next_items(value, start, count)
-    found = [reply for item in each(value.live(items)) if matches((reply := shown(item))[0])]
+    found = [reply for item in each(value.live(items)) if pattern.fullmatch((reply := shown(item))[0])]
     return [b"%d" % following, [one for reply in found for one in reply]]

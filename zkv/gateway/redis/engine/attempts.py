@@ -229,7 +229,8 @@ class Attempts(Generic[T]):
             await self._rows.read_gate()
             used.knows_gate = True
         elif isinstance(missing, MissingNames):
-            used.add_names(missing.database, dict((await self._rows.names(missing.database, 0, 0))[0]))
+            await missing.load(self._rows)
+            used.names_loaded()
         elif self._snapshot_ms:  # it has all pages that exist
             used.loaded |= dict.fromkeys(missing.addresses)
         else:

@@ -90,13 +90,6 @@ class Executor:
         self._first_key_queues = KeyQueues(self._commit_scripts_of_user)
         self._key_set_queues = KeyQueues(self._commit_with_keys)
 
-    async def names(self, database: int, start: int, limit: int) -> tuple[list[tuple[bytes, str]], int]:
-        """See Rows.names. Raises RedisError."""
-        try:
-            return await self.rows.names(database, start, limit)
-        except ZkvError as error:
-            raise error_reply(error) from error
-
     async def flush(self, databases: Sequence[int]) -> None:
         """Delete all keys of some databases. Raises RedisError."""
         self.recent.clear()

@@ -5,6 +5,8 @@ from typing import TypeVar, cast
 
 from zkv.documents.meter import tick
 from zkv.gateway.redis.model.collections import Collection, Value, new
+from zkv.gateway.redis.model.key_cursors import KeyPage
+from zkv.gateway.redis.model.key_heads import ALL_NAMES, Names
 from zkv.gateway.redis.model.large_strings import LargeString, String
 from zkv.gateway.redis.model.rows import SLOT_BYTES
 from zkv.gateway.redis.model.view import DatabaseRights, Entry, View
@@ -118,9 +120,21 @@ class Keys:
         """The time of expiry, in ms since the epoch; 0: there is none, or no such key."""
         return self._entry(key).expires_ms
 
-    def names(self) -> dict[bytes, str]:
-        """All keys with the names of their types. The commit does not require that they stay so."""
-        return self._opened().names(self.database)
+    def names(self, wanted: Names = ALL_NAMES) -> dict[bytes, str]:
+        """See View."""
+        return self._opened().names(self.database, wanted)
+
+    def count_keys(self) -> int:
+        """See View."""
+        return self._opened().count_keys(self.database)
+
+    def some_names(self) -> list[bytes]:
+        """See View."""
+        return self._opened().some_names(self.database)
+
+    def scan(self, cursor: int, wanted: Names, count: int) -> KeyPage:
+        """See View."""
+        return self._opened().scan(self.database, cursor, wanted, count)
 
     def flush(self, databases: Iterable[int]) -> None:
         """Delete all keys of some databases."""

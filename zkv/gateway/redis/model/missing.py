@@ -1,11 +1,11 @@
 """The exceptions by which an execution asks for rows, and how it asks for many in one round."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from typing import TypeVar
 
 from zkv.documents.meter import NotBrief
 from zkv.gateway.redis.model.large_strings import LargeString, Span
-from zkv.gateway.redis.model.store import RowAddress
+from zkv.gateway.redis.model.store import RowAddress, Rows
 
 T = TypeVar("T")
 R = TypeVar("R")
@@ -45,11 +45,11 @@ class MissingGate(Missing):
 
 
 class MissingNames(Exception):
-    """The names of all keys of this database must be loaded."""
+    """Names of keys must be loaded, by awaiting `load`."""
 
-    def __init__(self, database: int) -> None:
+    def __init__(self, load: Callable[[Rows], Awaitable[None]]) -> None:
         super().__init__()
-        self.database = database
+        self.load = load
 
 
 class MissingPage(Exception):

@@ -126,6 +126,11 @@ def large_page_number(secret: bytes, place: int) -> int:
     return LARGE_PAGE_NUMBERS + (int.from_bytes(secret, "big") + place) % LARGE_PAGE_NUMBERS
 
 
+def slot_prefix(slot: int) -> bytes:
+    """Return the prefix of all rows of a hash slot."""
+    return b"%04x/" % slot
+
+
 def heads_prefix(slot: bytes) -> bytes:
     """Return the prefix of the head rows of a slot. `slot`: the first SLOT_BYTES of a row key."""
     return slot + b"h"

@@ -10,6 +10,8 @@ from zkv.core.shard.large_values.messages import LargeValue, StoredValue
 from zkv.gateway.redis.model.event_setting import EventSetting
 
 if TYPE_CHECKING:
+    from zkv.gateway.redis.model.key_cursors import Places
+    from zkv.gateway.redis.model.key_heads import Names
     from zkv.gateway.redis.model.large_content import LargeContent
 
 Placed = tuple[int, AtomicOperation]  # number of the database, operation
@@ -67,6 +69,10 @@ class Rows(Protocol):
     def large(self) -> "LargeContent":
         """The content of large strings."""
 
+    @property
+    def places(self) -> "Places":
+        """What this gateway remembers of the cursors of SCAN."""
+
     async def read_gate(self) -> None:
         """Bring `allows_trees` up to date."""
 
@@ -103,14 +109,22 @@ class Rows(Protocol):
     async def wait(self, address: RowAddress, version: int, timeout_s: float) -> bool:
         """Return True when the row has another version, or False after the timeout."""
 
-    async def names(self, database: int, start: int, limit: int) -> tuple[list[tuple[bytes, str]], int]:
-        """The (key, type) pairs of some hash slots from `start` on, and the next slot; 0: these were the last ones.
+    async def heads(
+        self, database: int, start: bytes, end: bytes, limit: int, *, reverse: bool = False
+    ) -> tuple[list[tuple[bytes, bytes]], bytes | None]:
+        """The first head rows of a range, at most `limit`, each with at least its type and time of expiry.
 
-        `limit`: the least number of keys after which the reply ends with a slot; 0: return all, at one moment.
+        The second result is where the range continues, also if no row was found; None: it has ended.
         """
+
+    async def names(self, database: int, names: "Names") -> list[tuple[bytes, str]]:
+        """The keys at one moment, with their types: all of these names, and perhaps others."""
 
     async def count(self, database: int) -> int:
         """The number of keys: of a small database at one moment, and else as `key_counts`."""
+
+    async def large_count(self, database: int) -> int | None:
+        """As `count`, if that need not read the keys."""
 
     async def databases(self) -> Sequence[int]:
         """The databases that have a table in the gateway's shard map."""

@@ -10,11 +10,15 @@ from contextlib import suppress
 from typing import Final
 
 from zkv.client.aio import AsyncClient
-from zkv.core.client.scan import Scan, ScanPage, encode_cursor
+from zkv.core.client.large_values.reads import with_headers
+from zkv.core.client.request import LINEARIZABLE, SCAN, KeyRequest
+from zkv.core.client.scan import Scan, ScanPage, ScanWindow, encode_cursor
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion
+from zkv.core.shard.commands import OPERATION_BYTES
 from zkv.core.shard.large_values.messages import LargeValue, StoredValue
 from zkv.core.shardmap.known_tables import is_redis_database
 from zkv.errors import AccessDeniedError, NoSuchTable, ZkvError
+from zkv.gateway.redis.model.rows import is_head
 from zkv.gateway.redis.protocol import limits
 from zkv.monitoring import gateways
 
@@ -97,6 +101,20 @@ async def scan_pages(
         scan.add_page(page)
         rows = [(key, version, first_bytes(value)) for key, version, value in page.rows]
         yield page._replace(rows=tuple(rows))
+
+
+async def scan_heads(
+    client: AsyncClient, table: str, start: bytes, end: bytes, limit: int, *, reverse: bool = False
+) -> tuple[list[tuple[bytes, bytes]], bytes | None]:
+    """See Rows.heads. It is one request, which shows a range of one shard at one moment."""
+    window = ScanWindow(start, end, b"", limit, reverse, None, only_keys=True)
+    size = len(start) + len(end) + OPERATION_BYTES
+    request = KeyRequest[ScanPage](SCAN, table, LINEARIZABLE, (window,), lambda page, _: page, size)
+    try:
+        page = await client.ask(with_headers(request), timeout_s=limits.REQUEST_S)
+    except NoSuchTable:
+        return [], None
+    return [(key, first_bytes(value)) for key, _, value in page.rows if is_head(key)], page.position
 
 
 async def has_table(client: AsyncClient, table: str) -> bool:

@@ -4,13 +4,14 @@ Each change of a page also changes its head row. So a page belongs to a version 
 moment, or if the head row had that version before and after the page was read.
 """
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from typing import Final
 
 from zkv.budget import Charge
 from zkv.documents.meter import each
 from zkv.gateway.redis.model.large_elements import loaded_bytes_max
 from zkv.gateway.redis.model.large_strings import Part, Span
+from zkv.gateway.redis.model.loaded_names import LoadedNames
 from zkv.gateway.redis.model.recent_rows import CommandKind, NewKeys, RecentRows
 from zkv.gateway.redis.model.rows import field_times, is_head
 from zkv.gateway.redis.model.store import Loaded, RowAddress, RowsByAddress, StoredRow, version_of
@@ -18,7 +19,6 @@ from zkv.gateway.redis.protocol import limits
 from zkv.limits import SMALL_WORK_BYTES
 
 ROW_BYTES: Final = 320  # the memory of a loaded row, besides its value
-NAME_BYTES: Final = 128  # and that of the name of a key
 
 
 class UsedRows:
@@ -38,7 +38,7 @@ class UsedRows:
         self.wanted: Sequence[RowAddress] = ()
         self.loaded: dict[RowAddress, StoredRow | None] = {}
         self.assumed: dict[RowAddress, StoredRow | None] = {}
-        self.names: dict[int, Mapping[bytes, str]] = {}
+        self.names: dict[int, LoadedNames] = {}
         self.content: dict[Span, bytes] = {}  # of large strings and pages, which never changes
         self.digests: dict[tuple[Part, ...], bytes] = {}  # of large elements
         self.fields_ms = 0  # the time for fields in later attempts, or else each could need a commit or an upload
@@ -55,7 +55,7 @@ class UsedRows:
 
     def _measure(self) -> None:
         self._row_bytes = sum([ROW_BYTES + (len(row.value) if row else 0) for row in each(self.loaded.values())])
-        self._row_bytes += sum([NAME_BYTES * len(names) + sum(map(len, names)) for names in self.names.values()])
+        self._row_bytes += sum([names.size for names in self.names.values()])
         self._row_bytes += sum([span.end - span.start for span in self.content])
         self._unmeasured = 0
         self.count(0)
@@ -79,9 +79,14 @@ class UsedRows:
             room -= row.large.size if missing else 0
         return spans
 
-    def add_names(self, database: int, names: Mapping[bytes, str]) -> None:
-        """The names of all keys of a database were loaded. Raises Overloaded."""
-        self.names[database] = names
+    def names_of(self, database: int) -> LoadedNames:
+        """The names of keys that were loaded from a database."""
+        if database not in self.names:
+            self.names[database] = LoadedNames(database)
+        return self.names[database]
+
+    def names_loaded(self) -> None:
+        """Further names were loaded. Raises Overloaded."""
         self._measure()
 
     def want(self, addresses: Collection[RowAddress]) -> None:

@@ -5,9 +5,11 @@ not loaded raises `Missing`. The caller loads the rows and executes the commands
 have no effect outside its view.
 """
 
-from collections.abc import Callable, Sequence
+from bisect import bisect_left, insort
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from hashlib import blake2b
+from itertools import islice
 from typing import Any, Final, NamedTuple, Protocol, cast
 
 from zkv.core.shard.atomic_batch import AtomicOperation
@@ -19,13 +21,14 @@ from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.model.collections import Collection, HashValue, StreamValue, Value
 from zkv.gateway.redis.model.event_rows import EventLog, key_of
 from zkv.gateway.redis.model.field_times import earliest
+from zkv.gateway.redis.model.key_cursors import KeyPage, cut_page, heads_needed
+from zkv.gateway.redis.model.key_heads import ALL_NAMES, Head, Names
 from zkv.gateway.redis.model.large_elements import LeafReader, loaded_bytes_max
 from zkv.gateway.redis.model.large_strings import CopiedString, LargeString, Span, String, stored_string
 from zkv.gateway.redis.model.missing import (
     MissingContent,
     MissingDigest,
     MissingGate,
-    MissingNames,
     UnrecordedExpiry,
     together,
 )
@@ -46,6 +49,7 @@ from zkv.limits import (
 _ENTRY_BYTES: Final = 512  # the memory of a key in a view, besides its value
 _ITEM_BYTES: Final = 48  # and that of an item of a page
 _COPIED_BYTES_MAX: Final = TRANSACTION_BYTES_MAX  # of strings into the writes; no commit would take more
+_SAMPLES_MAX: Final = 5  # so many keys can RANDOMKEY pick from one sample
 NO_FIELD_TTLS: Final = (
     "a field with a TTL, which older gateways cannot read; after the upgrade, run `zkv tune --spread on`"
 )
@@ -124,6 +128,9 @@ class View:
     Rows that were not loaded are taken from `used.recent`, and added to `used.assumed`.
     `allows_trees`: no gateway of release 0.2.0 uses the cluster. `event_flags`: see EventSetting.for_writes.
     """
+
+    _samples = 0
+    _sorted_heads: list[RowAddress] | None = None  # of the entries, as of the last `scan`
 
     def __init__(
         self, used: UsedRows, now_ms: int, generation: bytes, *, allows_trees: bool = True, event_flags: str = ""
@@ -321,18 +328,70 @@ class View:
             if number == database:
                 entry.value, entry.expires_ms, entry.stored = None, 0, None
 
-    def names(self, database: int) -> dict[bytes, str]:
-        """All keys of a database with the names of their types. The commit does not require that they stay so."""
-        if database not in self._used.names and database not in self.flushed:
-            raise MissingNames(database)
-        names = {} if database in self.flushed else dict(self._used.names[database])
-        for key in [key for number, key in self._entries if number == database]:
-            value = self.entry(database, key).value
-            if value is None:
-                names.pop(key, None)
+    def names(self, database: int, wanted: Names) -> dict[bytes, str]:
+        """The keys with their types: all wanted ones, and perhaps others.
+
+        Here and in the next three methods, the commit does not require that the keys stay so. They raise MissingNames.
+        """
+        names = {} if database in self.flushed else dict(self._used.names_of(database).kinds(wanted))
+        for key in self._used_keys(database):
+            if kind := self._kind(database, key):
+                names[key] = kind
             else:
-                names[key] = value.name if isinstance(value, Collection) else "string"
+                names.pop(key, None)
         return names
+
+    def count_keys(self, database: int) -> int:
+        """The number of keys. For that of a large database, the keys that were replaced without a read are read."""
+        count = None if database in self.flushed else self._used.names_of(database).count()
+        if count is None:
+            return len(self.names(database, ALL_NAMES))
+        for key in self._used_keys(database):
+            row = self._head(self._entries[database, key].address)
+            count += bool(self._kind(database, key)) - (row is not None and not r.is_marker(row.value))
+        return max(count, 0)
+
+    def some_names(self, database: int) -> list[bytes]:
+        """Keys from which RANDOMKEY can pick one. An execution that picks many gets all."""
+        self._samples += 1
+        if database not in self.flushed and self._samples <= _SAMPLES_MAX:
+            sample, entries = self._used.names_of(database).sample(), self._entries
+            if names := [one for one in sample if (database, one) not in entries or self._kind(database, one)]:
+                return names
+        return [*self.names(database, ALL_NAMES)]
+
+    def scan(self, database: int, cursor: int, wanted: Names, count: int) -> KeyPage:
+        """About `count` heads from a cursor on."""
+        loaded = self._used.names_of(database)
+        place = loaded.place(cursor, wanted)
+        start, needed = wanted.first_from(place.row_key), heads_needed(place, count)
+        if start is None:
+            return KeyPage(())
+        kinds = {} if database in self.flushed else dict(loaded.heads(wanted, start, needed))
+        last, added = max(kinds) if len(kinds) == needed else None, 0
+        for row_key in self._used_heads(database, start):
+            if added == needed or (last is not None and row_key > last):
+                break
+            if (kind := self._kind(database, key_of(row_key))) or row_key in kinds:
+                kinds[row_key], added = kind, added + 1
+        page = cut_page([Head(*one) for one in sorted(kinds.items())[:needed]], place, wanted, count)
+        loaded.returned(page)
+        return page
+
+    def _used_keys(self, database: int) -> list[bytes]:
+        return [key for number, key in each(self._entries) if number == database]
+
+    def _used_heads(self, database: int, start: bytes) -> Iterator[bytes]:
+        """The row keys of the keys that the execution has used, in order from `start` on."""
+        known = self._sorted_heads = self._sorted_heads or []
+        for entry in each([*islice(reversed(self._entries.values()), len(self._entries) - len(known))]):
+            insort(known, entry.address)
+        first, stop = bisect_left(known, RowAddress(database, start)), bisect_left(known, RowAddress(database + 1, b""))
+        return (known[at].key for at in each(range(first, stop)))
+
+    def _kind(self, database: int, key: bytes) -> str:
+        value = self.entry(database, key).value
+        return "" if value is None else value.name if isinstance(value, Collection) else "string"
 
     def version(self, address: RowAddress) -> int:
         """The version of a head row or a marker; 0: there is no row, or the key has expired."""

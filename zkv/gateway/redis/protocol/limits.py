@@ -203,3 +203,6 @@ BRIEF_S = 0.01  # an execution that takes longer begins again, and pauses for ot
 BRIEF_STEPS = 32  # between two checks of that time
 LONG_EXECUTIONS = 4  # that are paused at the same time, with their memory; further ones wait
 SCAN_KEYS = 10_000  # in place of a larger COUNT
+SCAN_EXTRA_KEYS = 10  # beyond COUNT, if a reply of SCAN then ends with a hash slot
+SCAN_PLACES_MAX = 2_000  # cursors of SCAN within a hash slot whose keys a gateway remembers
+SAMPLED_KEYS = 50  # from which RANDOMKEY picks one

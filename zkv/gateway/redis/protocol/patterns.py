@@ -24,6 +24,7 @@ class _Part:
     def __init__(self, pieces: Sequence[Piece]) -> None:
         literals = [piece for piece in pieces if isinstance(piece, bytes)]
         self.text = b"".join(literals)
+        self.prefix = b"".join(literals[: next((at for at, one in enumerate(pieces) if isinstance(one, str)), None)])
         self.length = len(self.text) + len(pieces) - len(literals)
         self.regex: re.Pattern[bytes] | None = None
         if self.length > len(self.text):
@@ -41,11 +42,15 @@ class _Part:
 
 
 class Glob:
-    """A compiled pattern. `cost`: about how many tests of a plain prefix one test of a channel takes at worst."""
+    """A compiled pattern. `cost`: about how many tests of a plain prefix one test of a channel takes at worst.
+
+    `prefix`: all names that it matches begin with these bytes. `is_literal`: it matches only the prefix itself.
+    """
 
     def __init__(self, parts: Sequence[_Part]) -> None:
         self._first, self._middle = parts[0], parts[1:-1]
         self._last = parts[-1] if len(parts) > 1 else None
+        self.prefix, self.is_literal = parts[0].prefix, len(parts) == 1 and parts[0].regex is None
         self._length = sum([part.length for part in parts])
         widest = max([part.length for part in self._middle if part.regex is not None], default=0)
         if widest > limits.PATTERN_PART_BYTES_MAX:

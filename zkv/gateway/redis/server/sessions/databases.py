@@ -1,7 +1,7 @@
 """The databases as one connection reaches them. Each way to the rows asks the rights, also after it has waited."""
 
-from collections.abc import Sequence
-from typing import Final
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Final, TypeVar
 
 from zkv.core.shard.commands import Put
 from zkv.errors import ZkvError
@@ -10,9 +10,12 @@ from zkv.gateway.redis.engine.execution import Executor, error_reply
 from zkv.gateway.redis.engine.rights import Rights
 from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.model.event_rows import EventLog
-from zkv.gateway.redis.model.store import RowAddress, StoredRow, version_of
+from zkv.gateway.redis.model.key_cursors import KeyPage, next_keys, sample_keys
+from zkv.gateway.redis.model.key_heads import Names
+from zkv.gateway.redis.model.store import RowAddress, Rows, StoredRow, version_of
 from zkv.gateway.redis.protocol import limits
 
+T = TypeVar("T")
 _MARKERS_MAX: Final = 64  # in one commit, which has at most so many shards
 
 
@@ -24,22 +27,30 @@ class Databases:
         self._relay = relay
         self._rights = rights
 
-    async def names(self, database: int, start: int, limit: int) -> tuple[list[tuple[bytes, str]], int]:
+    async def names(self, database: int, wanted: Names) -> list[tuple[bytes, str]]:
         """See Rows.names."""
-        self._rights.require_read(database)
-        found = await self._executor.names(database, start, limit)
-        self._rights.require_read(database)
-        return found
+        return await self._read(database, lambda rows: rows.names(database, wanted))
+
+    async def scan(self, database: int, cursor: int, wanted: Names, count: int) -> KeyPage:
+        """See `next_keys`."""
+        return await self._read(database, lambda rows: next_keys(rows, database, cursor, wanted, count))
+
+    async def sample(self, database: int) -> list[bytes]:
+        """See `sample_keys`."""
+        return await self._read(database, lambda rows: sample_keys(rows, database))
 
     async def count(self, database: int) -> int:
         """See Rows.count."""
+        return await self._read(database, lambda rows: rows.count(database))
+
+    async def _read(self, database: int, read: Callable[[Rows], Awaitable[T]]) -> T:
         self._rights.require_read(database)
         try:
-            count = await self._executor.rows.count(database)
+            result = await read(self._executor.rows)
         except ZkvError as error:
             raise error_reply(error) from error
         self._rights.require_read(database)
-        return count
+        return result
 
     async def flush(self, databases: Sequence[int]) -> None:
         """Delete all keys of some databases."""

@@ -44,6 +44,7 @@ class Mode:
 
     name = "standalone"
     redirects = False
+    slots = range(SLOTS)  # whose keys are in the lists of keys; clients of a cluster join the lists of all nodes
 
     def admit(self, command: Command, arguments: Sequence[bytes]) -> None:
         """Raise RedisError if the client must send the command to another address."""
@@ -53,8 +54,8 @@ class Mode:
         return True
 
     def owns(self, key: bytes) -> bool:
-        """Whether lists of keys include this key. Clients of a cluster join the lists of all nodes."""
-        return True
+        """Whether the key is in `slots`."""
+        return len(self.slots) == SLOTS or slot_of(key) in self.slots
 
     def share(self, count: int) -> int:
         """The part of a number of keys that is reported here. Clients of a cluster add up the parts."""
@@ -81,14 +82,13 @@ class ClusterMode(Mode):
         self._is_current = is_current
         self._now_s = now_s
         self._changed_s = now_s()
-        self._own = range(SLOTS)
 
     def set_view(self, view: View) -> None:
         """Share the slots among these members."""
         if [*view] != self.members:
             self.members, self._changed_s = [*view], self._now_s()
             self.epoch += 1
-            self._own = self.slots_of(self.address)
+            self.slots = self.slots_of(self.address)
 
     def slots_of(self, member: Address) -> range:
         """The slots of a member."""
@@ -105,10 +105,6 @@ class ClusterMode(Mode):
     def serves(self, key: bytes) -> bool:
         """See Mode.serves."""
         return self.owns(key) or self._now_s() - self._changed_s < limits.SLOTS_SETTLE_S or not self._is_current()
-
-    def owns(self, key: bytes) -> bool:
-        """See Mode.owns."""
-        return slot_of(key) in self._own
 
     def share(self, count: int) -> int:
         """Equal parts: the keys of a slot are not counted."""

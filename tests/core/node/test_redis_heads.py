@@ -1,0 +1,47 @@
+"""The head rows of a Redis database without their values, from nodes of this protocol and of the one before."""
+
+import pytest
+
+from tests.core.node.requests import write
+from tests.core.node.three_nodes import SHARD, Trio
+from zkv.core.shard.commands import Page, Put
+from zkv.core.shard.key_scans import ScanKeys
+from zkv.ids import NodeId
+
+STRING = b"s" + bytes(8)
+ROWS = {
+    b"0001/ha": STRING + bytes(5_000),
+    **{b"0001/p%08d" % number: bytes(4_000) for number in range(20)},
+    b"0001/v": b"events",
+    b"0002/hb": STRING + b"short",
+    b"0002/hc": STRING,
+}
+
+
+@pytest.fixture
+def trio() -> Trio:
+    trio = Trio()
+    trio.answer(trio.leader(), write(1, *[Put(key, value) for key, value in ROWS.items()]))
+    return trio
+
+
+def scanned(trio: Trio, node: NodeId, limit: int, *, reverse: bool = False) -> list[tuple[bytes, object]]:
+    (page,) = trio.answer(node, ScanKeys(9, SHARD, 1, 500, False, b"", b"", b"", limit, reverse))
+    assert isinstance(page, Page)
+    return [(key, value) for key, _, value in page.rows]
+
+
+def test_a_scan_of_keys_reads_one_page_of_a_slot_and_returns_no_values(
+    trio: Trio, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("zkv.limits.SCAN_PAGE_BYTES_MAX", 10_000)
+    assert scanned(trio, trio.leader(), 2) == [(b"0001/ha", STRING), (b"0002/hb", STRING)]
+    assert scanned(trio, trio.leader(), 1, reverse=True) == [(b"0002/hc", STRING)]
+
+
+@pytest.mark.parametrize(("protocol", "value"), [(4, ROWS[b"0001/ha"]), (5, STRING)], ids=["4", "5"])
+def test_a_forwarded_scan_asks_only_for_keys_if_the_leader_knows_that(trio: Trio, protocol: int, value: bytes) -> None:
+    leader = trio.leader()
+    trio.machines[leader].protocol = protocol
+    trio.pass_ms(1_000)
+    assert scanned(trio, trio.others(leader)[0], 1) == [(b"0001/ha", value)]

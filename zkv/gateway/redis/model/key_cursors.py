@@ -1,0 +1,166 @@
+"""The cursors of SCAN. They work on any gateway, and stay exact as doubles.
+
+The lowest 14 bits of a cursor are a hash slot. A reply usually ends with a slot, and then the other bits are 0. Within
+a slot of many keys, they have a digest of the key that comes next. A gateway remembers the keys of its recent cursors,
+and searches the slot for that of any other. If that key is gone, the pass begins the slot again. So does a gateway of
+release 0.3.0, which reads only the slot.
+
+A pass must also end in a slot whose keys come and go. So the replies for the rest of the slot grow each time that the
+pass begins it again, or gets beyond what was its last key. The cursor counts these setbacks.
+"""
+
+from collections import OrderedDict
+from collections.abc import Sequence
+from hashlib import blake2b
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from zkv.gateway.redis.model import rows as r
+from zkv.gateway.redis.model.key_heads import ALL_NAMES, Head, HeadList, Names, last_row_key, read_heads
+from zkv.gateway.redis.protocol import limits
+from zkv.net import machine
+
+if TYPE_CHECKING:
+    from zkv.gateway.redis.model.store import Rows
+
+_LEAST_KEYS: Final = (0, 100, 1_000, 5_000)  # of a reply, by setbacks; after a further one, it has the rest of the slot
+_DIGESTS: Final = 2**53 // (r.SLOTS * len(_LEAST_KEYS))
+_LATEST: Final = -1  # in place of a cursor: the last one of a slot
+_SAMPLED: Final = -2  # likewise: where the last sample of a slot has ended
+
+
+class Place(NamedTuple):
+    """Where a pass continues.
+
+    `last`: the last row key that it has seen the slot to have; empty: unknown. `least`: keys of the next reply.
+    """
+
+    row_key: bytes
+    setbacks: int = 0
+    last: bytes = b""
+    least: int = 0
+
+
+class Places:
+    """The places of the recent cursors of one gateway. They only save searches."""
+
+    def __init__(self) -> None:
+        self._places: OrderedDict[tuple[int, int, int], Place] = OrderedDict()
+
+    def get(self, database: int, slot: int, cursor: int) -> Place | None:
+        """The place, if it is known."""
+        return self._places.get((database, slot, cursor))
+
+    def add(self, database: int, slot: int, cursor: int, place: Place) -> None:
+        """Keep a place, and drop the oldest above the limit."""
+        self._places[database, slot, cursor] = place
+        self._places.move_to_end((database, slot, cursor))
+        if len(self._places) > limits.SCAN_PLACES_MAX:
+            self._places.popitem(last=False)
+
+    def returned(self, database: int, page: "KeyPage") -> None:
+        """A reply has the cursor of this page."""
+        if page.cursor >= r.SLOTS:
+            self.add(database, page.cursor % r.SLOTS, page.cursor, page.following)
+            self.add(database, page.cursor % r.SLOTS, _LATEST, page.following)
+
+
+class KeyPage(NamedTuple):
+    """The heads for one reply, and its cursor with the place that it stands for."""
+
+    heads: Sequence[Head]
+    cursor: int = 0
+    following: Place = Place(b"")
+
+
+async def next_keys(rows: "Rows", database: int, cursor: int, names: Names, count: int) -> KeyPage:
+    """About `count` heads from a cursor on."""
+    place = await find_place(rows, database, cursor, names)
+    heads = await read_heads(rows, database, names, place.row_key, heads_needed(place, count))
+    page = cut_page(heads, place, names, count)
+    rows.places.returned(database, page)
+    return page
+
+
+def heads_needed(place: Place, count: int) -> int:
+    """How many heads `cut_page` must get, unless no further ones follow."""
+    return _reply_keys(place, count) + limits.SCAN_EXTRA_KEYS + 1
+
+
+def _reply_keys(place: Place, count: int) -> int:
+    return max(min(count, limits.SCAN_KEYS), _LEAST_KEYS[place.setbacks], place.least)
+
+
+def cut_page(heads: Sequence[Head], place: Place, names: Names, count: int) -> KeyPage:
+    """The page of the heads from a place on. It has some more than `count` if it then ends with a slot."""
+    least, slots = _reply_keys(place, count), [one.row_key[: r.SLOT_BYTES] for one in heads]
+    stop = next((at for at in range(least, len(heads)) if slots[at] != slots[at - 1]), None)
+    if stop is None and len(heads) < heads_needed(place, count):
+        return KeyPage(heads)
+    shown, row_key = heads[: stop or least], heads[stop or least].row_key
+    slot = names.slot_from(row_key)
+    if slot is None:
+        return KeyPage(shown)
+    if shown[-1].row_key < names.start_in(slot):
+        return KeyPage(shown, slot, Place(r.slot_prefix(slot)))
+    is_same_slot = place.row_key.startswith(r.slot_prefix(slot))
+    following = Place(row_key, place.setbacks, place.last) if is_same_slot else Place(row_key)
+    return KeyPage(shown, slot + r.SLOTS * (following.setbacks + len(_LEAST_KEYS) * _digest(row_key)), following)
+
+
+def _digest(row_key: bytes) -> int:
+    return 1 + int.from_bytes(blake2b(row_key, digest_size=8).digest(), "big") % (_DIGESTS - 1)
+
+
+def slot_place(cursor: int) -> Place | None:
+    """The place of a cursor that names only a slot."""
+    return Place(r.slot_prefix(cursor)) if cursor < r.SLOTS else None
+
+
+async def find_place(rows: "Rows", database: int, cursor: int, names: Names) -> Place:
+    """The place of any cursor."""
+    if (place := slot_place(cursor)) is not None:
+        return place
+    rest, slot = divmod(cursor, r.SLOTS)
+    (digest, setbacks), names = divmod(rest, len(_LEAST_KEYS)), names.in_slot(slot)
+    found = rows.places.get(database, slot, cursor) or await _search(rows, database, names, slot, digest)
+    row_key, last = (r.slot_prefix(slot), b"") if found is None else (found.row_key, found.last)
+    if not last or row_key > last:
+        setbacks += found is None or bool(last)
+        last = await last_row_key(rows, database, names, slot)
+    if setbacks < len(_LEAST_KEYS):
+        return Place(row_key, setbacks, last)
+    remaining = sum([len(page) async for page in HeadList(database, names, row_key).pages(rows)])
+    return Place(row_key, setbacks - 1, last, 2 * remaining)
+
+
+async def _search(rows: "Rows", database: int, names: Names, slot: int, digest: int) -> Place | None:
+    """A pass that alternates between gateways is just beyond the last cursor of each, so the search begins there."""
+    latest = rows.places.get(database, slot, _LATEST)
+    for start in [*([latest] if latest else []), Place(b"")]:
+        async for page in HeadList(database, names, start.row_key).pages(rows):
+            for head in page:
+                if _digest(head.row_key) == digest:
+                    return Place(head.row_key, last=start.last)
+            if latest and start is not latest and page and page[-1].row_key >= latest.row_key:
+                break
+    return None
+
+
+async def sample_keys(rows: "Rows", database: int) -> list[bytes]:
+    """Some keys from a random slot on, for RANDOMKEY. The samples of a slot with many keys go through it in turn."""
+    count, start = limits.SAMPLED_KEYS, r.slot_prefix(int(machine.random() * r.SLOTS))
+    heads = await _read_around(rows, database, ALL_NAMES, start, count)
+    if len(heads) == count and (slot := ALL_NAMES.slot_from(heads[-1].row_key)) is not None:
+        before = [one for one in heads if not one.row_key.startswith(r.slot_prefix(slot))]
+        if (ended := rows.places.get(database, slot, _SAMPLED)) is not None:
+            names = ALL_NAMES.in_slot(slot)
+            heads = before + await _read_around(rows, database, names, ended.row_key, count - len(before))
+        if len(heads) > len(before):
+            rows.places.add(database, slot, _SAMPLED, Place(heads[-1].row_key + b"\0"))
+    return [one.name for one in heads if one.kind]
+
+
+async def _read_around(rows: "Rows", database: int, names: Names, start: bytes, count: int) -> list[Head]:
+    """After the last of the names, their first ones follow."""
+    heads = await read_heads(rows, database, names, start, count)
+    return heads + [one for one in await read_heads(rows, database, names, b"", count - len(heads)) if one[0] < start]

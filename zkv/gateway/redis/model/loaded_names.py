@@ -1,0 +1,100 @@
+"""The names of keys that one transaction or script has loaded.
+
+The commands run again after each load. So a list of heads grows by a multiple of its length, and an execution that asks
+for many different lists gets all names in their place.
+"""
+
+from collections.abc import Mapping, Sequence
+from functools import partial
+from typing import Final
+
+from zkv.gateway.redis.model.key_cursors import KeyPage, Place, Places, find_place, sample_keys, slot_place
+from zkv.gateway.redis.model.key_heads import ALL_NAMES, Head, HeadList, Names
+from zkv.gateway.redis.model.missing import MissingNames
+from zkv.gateway.redis.model.store import Rows
+from zkv.gateway.redis.protocol import limits
+
+NAME_BYTES: Final = 128  # the memory of the name of a key, besides its text
+_LISTS_MAX: Final = 16
+_GROWTH: Final = 3
+
+
+class LoadedNames:
+    """The stored keys of one database. The methods raise MissingNames for what is not loaded yet.
+
+    `size`: the memory of the names, in bytes.
+    """
+
+    def __init__(self, database: int) -> None:
+        self.size = 0
+        self._database = database
+        self._whole: dict[Names, Mapping[bytes, str]] = {}
+        self._lists: list[HeadList] = []
+        self._cursors: dict[int, Place] = {}
+        self._places: Places | None = None
+        self._sample: Sequence[bytes] | None = None
+        self._counts: list[int | None] = []
+
+    def kinds(self, names: Names) -> Mapping[bytes, str]:
+        """The keys at one moment, with their types: all of these names, and perhaps others."""
+        if names not in self._whole and (ALL_NAMES in self._whole or len(self._whole) == _LISTS_MAX):
+            names = ALL_NAMES
+        if names not in self._whole:
+            raise MissingNames(partial(self._load_whole, names if len(names.slots) == 1 else ALL_NAMES))
+        return self._whole[names]
+
+    async def _load_whole(self, names: Names, rows: Rows) -> None:
+        found = self._whole[names] = dict(await rows.names(self._database, names))
+        self.size += NAME_BYTES * len(found) + sum(map(len, found))
+
+    def count(self) -> int | None:
+        """The number of keys that the leaders have counted. None: the database is small enough to be listed."""
+        if not self._counts:
+            raise MissingNames(self._load_count)
+        return self._counts[0]
+
+    async def _load_count(self, rows: Rows) -> None:
+        self._counts = [await rows.large_count(self._database)]
+
+    def sample(self) -> Sequence[bytes]:
+        """See `sample_keys`."""
+        if self._sample is None:
+            raise MissingNames(self._load_sample)
+        return self._sample
+
+    async def _load_sample(self, rows: Rows) -> None:
+        self._sample = await sample_keys(rows, self._database)
+
+    def place(self, cursor: int, names: Names) -> Place:
+        """The place of a cursor of SCAN."""
+        place = slot_place(cursor) or self._cursors.get(cursor)
+        if place is None:
+            raise MissingNames(partial(self._load_place, cursor, names))
+        return place
+
+    async def _load_place(self, cursor: int, names: Names, rows: Rows) -> None:
+        self._cursors[cursor] = await find_place(rows, self._database, cursor, names)
+
+    def returned(self, page: KeyPage) -> None:
+        """A reply has the cursor of this page."""
+        self._cursors.setdefault(page.cursor, page.following)
+        if self._places is not None:
+            self._places.returned(self._database, page)
+
+    def heads(self, names: Names, start: bytes, count: int) -> list[Head]:
+        """So many heads from a row key on, or as many as there are."""
+        found = next((one for one in self._lists if one.names in (names, ALL_NAMES) and one.reaches(start)), None)
+        if found is None and len(self._lists) <= _LISTS_MAX:
+            is_last = len(self._lists) == _LISTS_MAX
+            self._lists.append(HeadList(self._database, *((ALL_NAMES, b"") if is_last else (names, start))))
+        found = found or self._lists[-1]
+        heads = found.heads_from(start, count)
+        if len(heads) < count and found.end is not None:
+            more = max(count - len(heads), min(_GROWTH * len(found.heads), limits.KEYS_MAX))
+            raise MissingNames(partial(self._load_heads, found, more))
+        return heads
+
+    async def _load_heads(self, found: HeadList, count: int, rows: Rows) -> None:
+        known, self._places = len(found.heads), rows.places
+        await found.read(rows, count)
+        self.size += sum([NAME_BYTES + len(one.row_key) for one in found.heads[known:]])

@@ -346,7 +346,7 @@ FAULTS = (
     ),
     Mutant(
         "scan leaves a slot when the key of its cursor is gone",
-        "69",
+        "44",
         "a pass of SCAN that changes its gateway misses keys",
         (Edit(_REDIS + "model/key_cursors.py", '(r.slot_prefix(slot), b"") if', '(r.slot_prefix(slot + 1), b"") if'),),
         seeds=0,

@@ -374,11 +374,10 @@ def test_a_client_cannot_take_back_an_element_for_which_a_pop_of_its_gateway_wai
     loop.run_until_complete(run())
 
 
-@pytest.mark.parametrize("is_older", [False, True], ids=["protocol 5", "protocol 4"])
-def test_a_scan_over_shards_and_gateways_gets_few_rows_and_no_values(on_shards, loop, monkeypatch, is_older):
+def test_a_scan_over_shards_and_gateways_gets_few_rows_and_no_values(on_shards, loop, monkeypatch):
     one, other, client, _ = on_shards
     names = [*[f"{{a}}{number}" for number in range(150)], *[f"key{number}" for number in range(100)]]
-    received, ask = [], type(client).ask
+    received, ask, node = [], type(client).ask, {}
 
     async def counted(reply):
         received.extend(page.rows if isinstance(page := await reply, ScanPage) else ())
@@ -387,22 +386,28 @@ def test_a_scan_over_shards_and_gateways_gets_few_rows_and_no_values(on_shards, 
     def counting_ask(self, request, **options):
         if not (getattr(request, "kind", 0) == SCAN and request.items[0].only_keys):
             return ask(self, request, **options)
-        request.items = (request.items[0]._replace(only_keys=not is_older),)
+        request.items = (request.items[0]._replace(only_keys=node["protocol"] >= 5),)
         return counted(ask(self, request, **options))
 
-    async def run():
-        await one("MSET", *[word for name in names for word in (name, "x" * 1_000)])
-        await one("RPUSH", "b", *LONG * 10)
-        await one("SETRANGE", "large", 1_100_000, "x")
-        monkeypatch.setattr(type(client), "ask", counting_ask)
-        cursor, found, gateways = 0, [], cycle([one, one, other])
-        while not found or cursor != b"0":
+    async def scan(protocol):
+        node["protocol"], cursor, found, gateways = protocol, 0, [], cycle([one, one, other])
+        received.clear()
+        while cursor != b"0":
             cursor, page = await next(gateways)("SCAN", int(cursor))
             assert len(page) <= 20
             found += page
         assert sorted(found) == sorted(name.encode() for name in (*names, "b", "large"))
         assert len(received) < 4 * len(found)
-        assert is_older or {len(value) for _, _, value in received} == {r.HEADER_BYTES}
+
+    async def run():
+        for start in range(0, len(names), 25):
+            await one("MSET", *[word for name in names[start : start + 25] for word in (name, "x" * 1_000)])
+            await one("RPUSH", "b", *LONG)
+        await one("SETRANGE", "large", 1_100_000, "x")
+        monkeypatch.setattr(type(client), "ask", counting_ask)
+        await scan(4)
+        await scan(5)
+        assert {len(value) for _, _, value in received} == {r.HEADER_BYTES}
         assert len(await other("KEYS", "{a}1*")) == 61
         monkeypatch.setattr(limits, "SCAN_ROWS_MAX", 7)
         assert (len(await other("KEYS", "{a}1*")), len(await other("KEYS", "*y1*"))) == (61, 11)

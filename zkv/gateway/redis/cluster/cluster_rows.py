@@ -255,13 +255,18 @@ class ClusterRows:
                 yield head
             return
         async with self._client.snapshot(table, timeout_s=limits.REQUEST_S) as snapshot:
-            for place, (info, _) in enumerate(snapshot.contents.tables[table][1]):
-                if info.start >= end or b"" < info.end <= start:
-                    continue
-                reader = TableReader(snapshot.contents, table, place, headers=True)
-                async for key, row in self._entries(reader, end[: r.SLOT_BYTES]):
-                    if start <= key < end:
-                        yield key, row.value
+            async for head in self._range_of_snapshot(snapshot.contents, table, start, end):
+                yield head
+
+    async def _range_of_snapshot(
+        self, snapshot: OpenSnapshot, table: str, start: bytes, end: bytes
+    ) -> AsyncIterator[tuple[bytes, bytes]]:
+        for place, (info, _) in enumerate(snapshot.tables[table][1]):
+            if info.start >= end or b"" < info.end <= start:
+                continue
+            async for key, row in self._entries(TableReader(snapshot, table, place, headers=True), end[: r.SLOT_BYTES]):
+                if start <= key < end:
+                    yield key, row.value
 
     async def databases(self) -> Sequence[int]:
         """See Rows.databases."""

@@ -138,9 +138,8 @@ async def _search(rows: "Rows", database: int, names: Names, slot: int, digest: 
     latest = rows.places.get(database, slot, _LATEST)
     for start in [*([latest] if latest else []), Place(b"")]:
         async for page in HeadList(database, names, start.row_key).pages(rows):
-            for head in page:
-                if _digest(head.row_key) == digest:
-                    return Place(head.row_key, last=start.last)
+            if found := [one.row_key for one in page if _digest(one.row_key) == digest]:
+                return Place(found[0], last=start.last)
             if latest and start is not latest and page and page[-1].row_key >= latest.row_key:
                 break
     return None

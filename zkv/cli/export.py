@@ -44,8 +44,8 @@ def export_rows(
 
     Hash tables have no defined order. An existing file is replaced only after a complete export.
 
-    The format rdb has all Redis databases and functions. Redis 7.2 or later and Valkey load it; with a TTL of
-    a hash field, only Redis 7.4 or later.
+    The format rdb has all Redis databases and functions. Redis 7.2 or later and Valkey load it. If a key needs a
+    later server, as a hash with a TTL of a field does, the command names the key and the servers.
 
     Example: zkv export --table names | sort > names.tsv
     Example (documents): zkv export people.jsonl --documents shop.people
@@ -86,7 +86,9 @@ def _export_documents(path: str, form: Format, namespace: str, address: str, tim
 
 def _export_rdb(path: str, address: str, timeout_s: float) -> None:
     from zkv.gateway.redis.model.rdb.files import write_file
-    from zkv.gateway.redis.model.rdb.values import VERSION
+    from zkv.gateway.redis.model.rdb.packs import BORDER_LENGTHS
+    from zkv.gateway.redis.model.rdb.values import BORDER_VERSION, FIELD_TTL_VERSION
+    from zkv.moving.redis.comparison import shown
     from zkv.moving.redis.stored import all_records
     from zkv.moving.redis.target import Target
 
@@ -97,9 +99,17 @@ def _export_rdb(path: str, address: str, timeout_s: float) -> None:
         writing_with_seeks(path) as file,
         progress("keys exported", None, None) as report,
     ):
-        version = write_file(file, redis.libraries().values(), counted(records, report))
-    if version > VERSION:
-        note(f"zkv: a hash field has a TTL, so the file has RDB version {version}: only Redis 7.4 or later loads it")
+        first_keys = write_file(file, redis.libraries().values(), counted(records, report))
+    if FIELD_TTL_VERSION in first_keys:
+        key = shown(*first_keys[FIELD_TTL_VERSION])
+        note(f"zkv: a hash field has a TTL, in {key}, so Valkey and Redis before 7.4 refuse the file")
+    if BORDER_VERSION in first_keys:
+        lengths = " or ".join([f"{one:,}" for one in sorted(BORDER_LENGTHS)])
+        note(
+            f"zkv: {shown(*first_keys[BORDER_VERSION])} is a stream with a field or value of {lengths} bytes, which no "
+            "form brings to all servers. Redis before 8.8 refuses the file. Valkey refuses it without "
+            "`rdb-version-check relaxed`; set that only on 9.1 or later, because earlier ones abort"
+        )
 
 
 def _rows(client: zkv.Client, scan: Scan) -> Iterator[tuple[bytes, StoredValue]]:

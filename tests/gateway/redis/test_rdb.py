@@ -9,6 +9,7 @@ import pytest
 from tests.gateway.redis.dumps import COMMANDS, KEYS, file_bytes
 from tests.gateway.redis.rdb_files import DUMPS, content, unchecked_file
 from zkv.gateway.redis.model.rdb.files import Library, ModuleData, Record, read_file
+from zkv.gateway.redis.model.rdb.packs import encode_listpack, read_listpack
 from zkv.gateway.redis.model.rdb.strings import Damaged, encode_length
 from zkv.gateway.redis.protocol import limits
 
@@ -85,6 +86,29 @@ def test_a_file_has_what_was_written_and_each_cut_or_change_is_found():
         for damaged in (data[:at], data[:at] + bytes([data[at] ^ 4]) + data[at + 1 :]):
             with pytest.raises(Damaged):
                 list(read_file(damaged))
+
+
+@pytest.mark.parametrize("back_bytes", [2, 3, pytest.param(4, marks=pytest.mark.release)])
+def test_both_forms_of_a_size_that_fills_its_bytes_are_read(back_bytes):
+    text, back = bytes(2 ** (7 * back_bytes) - 6), b"\x7f" + b"\xff" * (back_bytes - 1)
+    new = encode_listpack([text, 0])
+    assert new.endswith(back + b"\0\1\xff")
+    old = (len(new) + 1).to_bytes(4, "little") + new[4 : -3 - back_bytes] + b"\0" + b"\xff" * back_bytes + new[-3:]
+    assert read_listpack(new) == read_listpack(old) == [text, b"0"]
+
+
+@pytest.mark.parametrize(("length", "version"), [(16_377, 11), (16_378, 14), (16_379, 11)])
+def test_a_stream_that_would_abort_older_servers_has_a_version_that_they_refuse(redis, length, version):
+    text = "x" * length
+    for key, pair in {"value": ("f", text), "field": (text, "v")}.items():
+        redis("XADD", key, "1-0", "f", "v")
+        redis("XADD", key, "2-0", *pair)
+        payload = redis("DUMP", key)
+        assert (payload[-10], content(payload).lists[0][1][2]) == (version, [one.encode() for one in pair])
+        data = file_bytes([], records := [Record(0, b"k", content(payload)), Record(0, b"last", b"v")])
+        assert (data[:9], [one for one, _ in read_file(data)]) == (b"REDIS%04d" % version, records)
+    redis("RPUSH", "list", text)
+    assert redis("DUMP", "list")[-10] == 6
 
 
 def test_the_data_of_modules_is_named():

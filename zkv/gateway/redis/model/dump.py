@@ -13,7 +13,6 @@ from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.replies import RedisError, above_limit
 from zkv.limits import BATCH_BYTES_MAX
 
-_VERSION: Final = 6  # of the payloads that need no later one, so that each Redis takes them
 _FOOTER_BYTES: Final = 10
 _BAD: Final = "ERR Bad data format"
 _BATCHES: Final = 1.25  # a payload can be so much larger than the rows of its value
@@ -24,8 +23,7 @@ def dump_value(value: bytes | Collection) -> bytes:
     content = value if isinstance(value, bytes) else items_of(value)
     if isinstance(value, Collection) and value.unloaded_bytes:
         raise above_limit("an element for this command", limits.MEMBER_BYTES_MAX)
-    code = v.type_of(content)
-    return _payload(b"".join([code, *v.encode_value(content)]), v.FIRST_VERSIONS.get(code[0], _VERSION))
+    return _payload(b"".join([v.type_of(content), *v.encode_value(content)]), v.first_version(content))
 
 
 def load_value(payload: bytes, now_ms: int, *, may_index: bool) -> Value | None:
@@ -56,7 +54,7 @@ def load_functions(payload: bytes) -> list[bytes]:
 
 def dump_functions(sources: list[bytes]) -> bytes:
     """Return a payload with the source texts of function libraries."""
-    return _payload(b"".join([bytes([v.FUNCTION]) + encode_string(source) for source in sources]), _VERSION)
+    return _payload(b"".join([bytes([v.FUNCTION]) + encode_string(source) for source in sources]), v.PLAIN_VERSION)
 
 
 def open_payload(payload: bytes, room: float = inf) -> tuple[Reader, int]:

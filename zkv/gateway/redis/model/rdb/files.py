@@ -8,6 +8,7 @@ from zkv.gateway.redis.model.rdb import values as v
 from zkv.gateway.redis.model.rdb.contents import Content, Items, without_expired
 from zkv.gateway.redis.model.rdb.strings import Damaged, Reader, Unsupported, checksum, encode_length, encode_string
 
+FirstKeys = dict[int, tuple[int, bytes]]  # for each version above the usual one, a database and a key that needs it
 _HEADER_BYTES, _CHECKSUM_BYTES, _CHECKSUM_VERSION = 9, 8, 5
 _METADATA, _SLOT, _MODULE, _IDLE, _FREQUENCY, _NOTE = 243, 244, 247, 248, 249, 250
 _SIZES, _EXPIRY_MS, _EXPIRY_S, _DATABASE, _END = 251, 252, 253, 254, 255
@@ -118,23 +119,23 @@ def _skip(reader: Reader, code: int, version: int) -> None:
         raise Damaged(f"the record type {code} is unknown")
 
 
-def write_file(file: BinaryIO, libraries: Iterable[bytes], records: Iterable[Record]) -> int:
-    """Write a new file that can seek, in the oldest RDB version that has all its types. Returns that version.
+def write_file(file: BinaryIO, libraries: Iterable[bytes], records: Iterable[Record]) -> FirstKeys:
+    """Write a new file that can seek, in the oldest RDB version that suits all its values.
 
-    It is known only after the last record, so each version has a checksum.
+    That version is known only after the last record, so each version has a checksum.
     """
-    headers = {one: b"REDIS%04d" % one for one in {v.VERSION, *v.FIRST_VERSIONS.values()}}
-    crcs, version = {one: checksum(header) for one, header in headers.items()}, v.VERSION
-    types: set[int] = set()
-    file.write(headers[version])
-    for part in _parts(_encode_records(libraries, records, types)):
+    headers = {one: b"REDIS%04d" % one for one in (v.VERSION, v.FIELD_TTL_VERSION, v.BORDER_VERSION)}
+    crcs = {one: checksum(header) for one, header in headers.items()}
+    first_keys: FirstKeys = {}
+    file.write(headers[v.VERSION])
+    for part in _parts(_encode_records(libraries, records, first_keys)):
         file.write(part)
         crcs = {one: checksum(part, crc) for one, crc in crcs.items()}
-    version = max([version, *[v.FIRST_VERSIONS.get(one, 0) for one in types]])
+    version = max(first_keys, default=v.VERSION)
     file.write(crcs[version].to_bytes(_CHECKSUM_BYTES, "little"))
     file.seek(0)
     file.write(headers[version])
-    return version
+    return first_keys
 
 
 def _parts(pieces: Iterable[bytes]) -> Iterator[bytes]:
@@ -147,8 +148,8 @@ def _parts(pieces: Iterable[bytes]) -> Iterator[bytes]:
     yield bytes(part)
 
 
-def _encode_records(libraries: Iterable[bytes], records: Iterable[Record], types: set[int]) -> Iterator[bytes]:
-    """`types` gets those of the values."""
+def _encode_records(libraries: Iterable[bytes], records: Iterable[Record], first_keys: FirstKeys) -> Iterator[bytes]:
+    """It fills `first_keys`."""
     yield from (b"%c%b" % (v.FUNCTION, encode_string(source)) for source in libraries)
     selected = None
     for database, key, content, expires_ms in records:
@@ -159,8 +160,8 @@ def _encode_records(libraries: Iterable[bytes], records: Iterable[Record], types
             yield b"%c%b" % (_DATABASE, encode_length(database))
         if expires_ms:
             yield b"%c%b" % (_EXPIRY_MS, expires_ms.to_bytes(8, "little"))
-        code = v.type_of(content)
-        types.update(code)
-        yield code + encode_string(key)
+        if (version := v.first_version(content)) > v.VERSION:
+            first_keys.setdefault(version, (database, key))
+        yield v.type_of(content) + encode_string(key)
         yield from v.encode_value(content)
     yield b"%c" % _END

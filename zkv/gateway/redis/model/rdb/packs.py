@@ -1,4 +1,9 @@
-"""The strings into which Redis packs small collections. The readers return numbers as text, and raise Damaged."""
+"""The strings into which Redis packs small collections. The readers return numbers as text, and raise Damaged.
+
+An element of a listpack repeats its size at its end, with 7 bits in each byte. For the three sizes that fill their
+bytes exactly, servers before Redis 8.8 and Valkey 9.1 put a zero byte in front. Each server aborts when it meets the
+form of the others, and such an element has no other encoding. zkv reads both forms, and writes the newer one.
+"""
 
 import struct
 from collections.abc import Sequence
@@ -7,6 +12,7 @@ from typing import Final
 from zkv.documents.meter import each, tick
 from zkv.gateway.redis.model.rdb.strings import Damaged, Reader
 
+BORDER_LENGTHS: Final = frozenset([2**bits - 1 - 5 for bits in (14, 21, 28)])  # of the strings that have two forms
 _END: Final = 255
 _UNCOUNTED: Final = 65_535
 _TICK_BYTES: Final = 1_024
@@ -47,7 +53,8 @@ def _read_elements(data: bytes, at: int, end: int, items: list[bytes]) -> int:
             head = 5 if first == 0xF0 else 2
             size = int.from_bytes(data[at + 1 : at + 5], "little") if head == 5 else (first & 15) << 8 | data[at + 1]
             items.append(data[at + head : at + head + size])
-            at += head + size + _back_bytes(head + size)
+            at += head + size
+            at += _back_bytes(head + size) + (size in BORDER_LENGTHS and data[at] == 0)
         else:
             size = _LISTPACK_NUMBERS[first]
             items.append(b"%d" % int.from_bytes(data[at + 1 : at + 1 + size], "little", signed=True))
@@ -57,7 +64,7 @@ def _read_elements(data: bytes, at: int, end: int, items: list[bytes]) -> int:
 
 def _back_bytes(size: int) -> int:
     """The bytes in which an element repeats its size at its end."""
-    return 1 if size < 128 else 2 + (size >= 2**14 - 1) + (size >= 2**21 - 1) + (size >= 2**28 - 1)
+    return (size.bit_length() + 6) // 7
 
 
 def _is_whole(data: bytes, count: bytes, items: Sequence[bytes]) -> bool:

@@ -9,7 +9,7 @@ from zkv.documents.meter import each, tick
 from zkv.gateway.redis.model.collections import StreamValue
 from zkv.gateway.redis.model.pages import item_bytes
 from zkv.gateway.redis.model.rdb.contents import Items
-from zkv.gateway.redis.model.rdb.packs import encode_listpack, read_listpack
+from zkv.gateway.redis.model.rdb.packs import BORDER_LENGTHS, encode_listpack, read_listpack
 from zkv.gateway.redis.model.rdb.strings import Damaged, Reader, Unsupported, encode_length, encode_string
 from zkv.gateway.redis.protocol.numbers import INT_MAX
 
@@ -137,6 +137,11 @@ def _has_producers(reader: Reader) -> bool:
 
 def _signed(number: int) -> int:
     return (number + 2**63 & _MASK) - 2**63
+
+
+def has_border_length(stream: Items) -> bool:
+    """Whether old and new servers need different forms of one of its fields or values. See `packs`."""
+    return not all(BORDER_LENGTHS.isdisjoint(map(len, entry[2])) for entry in each(stream.lists[0]))
 
 
 def encode_stream(stream: Items) -> Iterator[bytes]:

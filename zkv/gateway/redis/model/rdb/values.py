@@ -13,7 +13,10 @@ from zkv.gateway.redis.model.rdb.contents import Content, Items, has_field_ttls
 from zkv.gateway.redis.model.rdb.packs import read_intset, read_listpack, read_ziplist, read_zipmap
 from zkv.gateway.redis.model.rdb.strings import Damaged, Reader, Unsupported, encode_length, encode_string
 
-VERSION: Final = 11  # of files without field TTLs, so that Redis 7.2 and Valkey load them
+PLAIN_VERSION: Final = 6  # of the payloads that need no later one, so that each Redis takes them
+VERSION: Final = 11  # of streams, and of the files that need no later one, so that Redis 7.2 and Valkey load them
+FIELD_TTL_VERSION: Final = 12  # of Redis 7.4
+BORDER_VERSION: Final = 14  # of Redis 8.8. Earlier servers refuse it, and so never meet a listpack that aborts them.
 VALKEY_VERSION: Final = 80  # of Valkey 9, which gives some numbers of Redis another meaning
 READ_VERSIONS: Final = (*range(1, 15), VALKEY_VERSION)
 FUNCTION: Final = 245
@@ -34,7 +37,6 @@ STREAMS: Final = {15: 1, 19: streams.COUNTERS, 21: streams.ACTIVITY, 26: streams
 _EXPIRING_HASHES: Final = range(22, 26)
 _EXPIRING_HASH: Final = 24  # the one of them that is written
 _FIELD_MS_MAX: Final = 2**48 - 1  # Redis loads no later expiry time, but Valkey can have one
-FIRST_VERSIONS: Final = {_WRITTEN[StreamValue]: VERSION, _EXPIRING_HASH: 12}  # of the newer types that are written
 _MODULE_LETTERS: Final = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"
 _SCORE: Final = struct.Struct("<d")
 _OLD_HYPERLOGLOG, _HYPERLOGLOG_BYTES = b"HYLL" + bytes(12), 12_304
@@ -179,6 +181,13 @@ def type_of(content: Content) -> bytes:
     if has_field_ttls(content):
         return b"%c" % _EXPIRING_HASH
     return b"%c" % (_STRING if isinstance(content, bytes) else _WRITTEN[content.kind])
+
+
+def first_version(content: Content) -> int:
+    """The oldest RDB version whose servers all read the result of `encode_value`."""
+    if isinstance(content, Items) and content.kind is StreamValue:
+        return BORDER_VERSION if streams.has_border_length(content) else VERSION
+    return FIELD_TTL_VERSION if has_field_ttls(content) else PLAIN_VERSION
 
 
 def encode_value(content: Content) -> Iterator[bytes]:

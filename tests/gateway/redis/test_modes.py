@@ -5,9 +5,13 @@ from unittest.mock import AsyncMock, MagicMock
 
 import pytest
 
+from tests.gateway.access.policies import access_of, login_of, rules_of
 from tests.gateway.redis.conftest import RedisClient
+from zkv.core.access.rules import Right
 from zkv.errors import StartError
 from zkv.gateway.listeners import parse_announced
+from zkv.gateway.redis.cluster.pubsub import Channels
+from zkv.gateway.redis.server.service import RedisServer
 from zkv.gateway.redis.server.topology.listeners import Listeners, Roles
 from zkv.gateway.redis.server.topology.modes import Address, ClusterMode, SentinelMode
 from zkv.gateway.service import Listener
@@ -133,6 +137,38 @@ def test_only_the_sentinel_publishes_a_new_master(sentinel, server, loop, redis)
     assert redis("PUBLISH", "+switch-master", "mymaster a 7000 false 1") == 0
     sentinel.set_view({Address(node.host, 26379): node for node in NODES[:2]})
     assert [*iter(client.next, False)] == [[b"message", b"+switch-master", b"mymaster c 7000 a 7000"]]
+
+
+def test_a_login_opens_the_channels_of_a_sentinel_and_no_others(sentinel, rows, loop):
+    policy = rules_of(ann=(Right.WRITE, "redis-0"), admin=(Right.ADMIN, "*"))
+    server = RedisServer(rows, 6379, Channels(), access=(access := access_of(policy)))
+    client, plain, admin = RedisClient(server, loop, sentinel), RedisClient(server, loop), RedisClient(server, loop)
+    assert client("SUBSCRIBE", "+switch-master").startswith("NOAUTH")
+    for one, user in ((client, "ann"), (plain, "ann"), (admin, "admin")):
+        one.session.rights.login = login_of(user, policy)
+    assert plain("SUBSCRIBE", "+switch-master").startswith("NOPERM")
+    assert client("PUBLISH", "+switch-master", "false").startswith("NOPERM")
+    assert client("PUBSUB", "CHANNELS").startswith("ERR unknown command")
+    assert (client("SUBSCRIBE", "news")[2], client("PSUBSCRIBE", "*")[2]) == (1, 2)
+    assert admin("PUBLISH", "news", "secret") == 0
+    client.session.wire = client.session.wire._replace(close=(close := MagicMock()))
+    client.session.review_rights()
+    sentinel.set_view({Address(node.host, 26379): node for node in NODES[:2]})
+    assert ([one[2] for one in iter(client.next, False)], close.called) == ([b"+switch-master"], False)
+    access.use(rules_of(2, admin=(Right.ADMIN, "*")))
+    client.session.review_rights()
+    assert close.called
+
+
+@pytest.mark.parametrize(("count", "texts"), [(1, []), (3, [b"mymaster a 7000 b 7000"])])
+def test_a_gateway_that_stops_names_another_master(server, loop, count, texts):
+    plain, own = Listener("a", 7000), Listener("a", 26379)
+    listeners = Listeners(AsyncMock(), [plain, own], Roles(sentinels=[own]))
+    listeners.mode_of(own).set_view({Address(node.host, 26379): node for node in NODES[:count]})
+    client = RedisClient(server, loop, listeners.mode_of(own))
+    client("SUBSCRIBE", "+switch-master")
+    loop.run_until_complete(listeners.stop())
+    assert [one[2] for one in iter(client.next, False)] == texts
 
 
 def test_addresses_that_clients_cannot_use_are_refused():

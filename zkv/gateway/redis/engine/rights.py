@@ -6,7 +6,7 @@ from zkv.core.access.rules import CLUSTER, Right
 from zkv.core.access.scram import LoginRefused
 from zkv.gateway.access.access import Access
 from zkv.gateway.access.logins import Login, LoginPostponed
-from zkv.gateway.redis.commands.needs import INSPECT, LISTEN, MANAGE
+from zkv.gateway.redis.commands.needs import ANY_USER, INSPECT, LISTEN, MANAGE
 from zkv.gateway.redis.commands.registry import Command
 from zkv.gateway.redis.model.known_scripts import FLUSHED, STORED
 from zkv.gateway.redis.model.tables import CHANNELS_TABLE, DATABASES, SYSTEM_DATABASE, TABLES
@@ -16,11 +16,15 @@ WRONG_PASSWORD: Final = "WRONGPASS invalid username-password pair or user is dis
 
 
 class Rights:
-    """What the user of one connection may do. `login` None: the client has not logged in. `host`: its address."""
+    """What the user of one connection may do. `login` None: the client has not logged in. `host`: its address.
 
-    def __init__(self, access: Access, host: str) -> None:
+    `is_at_sentinel`: the connection has the channels of a Sentinel. They tell only what SENTINEL tells each user.
+    """
+
+    def __init__(self, access: Access, host: str, *, is_at_sentinel: bool = False) -> None:
         self.access = access
         self._host = host
+        self._is_at_sentinel = is_at_sentinel
         self.login: Login | None = None
 
     @property
@@ -62,6 +66,8 @@ class Rights:
         if not self.is_admitted:
             self._require_rules()
             raise RedisError("NOAUTH Authentication required.")
+        if need is LISTEN and self._is_at_sentinel:
+            need = ANY_USER
         self._require(need.right, (TABLES[database],) if need.tables is None else need.tables, command.name)
 
     def require_read(self, database: int) -> None:
@@ -83,7 +89,8 @@ class Rights:
 
     def require_channels(self, right: Right) -> None:
         """Check that the client may listen (READ) or publish (WRITE). Raises RedisError."""
-        self._require(right, (CHANNELS_TABLE,))
+        if right is not LISTEN.right or not self.may_listen():
+            self._require(right, (CHANNELS_TABLE,))
 
     def require_admin(self, name: str) -> None:
         """Check that the client administers all databases, for the command `name`. Raises RedisError."""
@@ -104,6 +111,8 @@ class Rights:
 
     def may_listen(self) -> bool:
         """Whether the client may get messages of channels."""
+        if self._is_at_sentinel:
+            return self.is_admitted
         return self.access.permits(self.login, LISTEN.right, CHANNELS_TABLE)
 
     def may_monitor(self) -> bool:

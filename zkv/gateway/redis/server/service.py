@@ -106,7 +106,7 @@ class RedisServer:
 
     def new_session(self, wire: Wire, mode: Mode = STANDALONE) -> Session:
         """Return the state of a new connection."""
-        rights = Rights(self._access, wire.address.rpartition(":")[0])
+        rights = Rights(self._access, wire.address.rpartition(":")[0], is_at_sentinel=isinstance(mode, SentinelMode))
         session = Session(self._executor, self._channels, self._relay, self.info, self._sessions, wire, rights)
         session.mode = mode
         if isinstance(mode, SentinelMode):

@@ -56,6 +56,9 @@ class Listeners:
 
     async def stop(self) -> None:
         """Leave them, so that clients go elsewhere."""
+        for mode in self._modes.values():
+            if isinstance(mode, SentinelMode):
+                mode.hand_over()
         await asyncio.gather(*[members.stop() for members in self._members])
 
     def _address(self, listener: Listener) -> Address:

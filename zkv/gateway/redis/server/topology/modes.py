@@ -136,9 +136,21 @@ class SentinelMode(Mode):
         gone = [master for master in dict.fromkeys(self.others.values()) if master not in others.values()]
         self.others = others
         for old in gone:
-            for name in self.names:
-                text = f"{name} {old.host} {old.port} {self.master.host} {self.master.port}"
-                self.channels.publish(Message(b"+switch-master", text.encode()))
+            self._switch(old, self.master)
+
+    def hand_over(self) -> None:
+        """Name another master, before this gateway closes its connections.
+
+        The other Sentinels do that later, when the clients are connecting again. ioredis gives up for good if it gets
+        the first message of a switch at that moment.
+        """
+        if self.others:
+            self._switch(self.master, next(iter(self.others.values())))
+
+    def _switch(self, old: Address, new: Address) -> None:
+        for name in self.names:
+            text = f"{name} {old.host} {old.port} {new.host} {new.port}"
+            self.channels.publish(Message(b"+switch-master", text.encode()))
 
     def admit(self, command: Command, arguments: Sequence[bytes]) -> None:
         """See Mode.admit."""

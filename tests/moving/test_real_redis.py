@@ -4,7 +4,7 @@ import re
 import subprocess
 import sys
 import time
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, nullcontext
 from types import SimpleNamespace
 
 import pytest
@@ -36,10 +36,10 @@ def cluster():
 
 
 @contextmanager
-def moving(cluster, uri, **options):
-    display = SimpleNamespace(say=print, progress=lambda: None)
-    run = Run(Options(**options), Report(), display, lambda: False, time.monotonic)
-    with cluster.client(timeout_s=30) as client, opened(uri, None, client, cluster.address, run, 30) as move:
+def moving(cluster, uri, *, timeout_s=30, say=print, is_stopped=lambda: False, **options):
+    display = SimpleNamespace(say=say, progress=lambda: None)
+    run = Run(Options(**options), Report(), display, is_stopped, time.monotonic)
+    with cluster.client(timeout_s=30) as client, opened(uri, None, client, cluster.address, run, timeout_s) as move:
         yield move, run
 
 
@@ -136,6 +136,23 @@ def test_an_export_with_field_ttls_is_loaded_or_refused_by_its_version(program, 
         assert redis.ask("HPEXPIRETIME", "h", "FIELDS", 1, "f") == [LATER_MS]
 
 
+def test_a_stream_with_a_border_length_is_imported_and_aborts_no_server(program, cluster, tmp_path, capsys):
+    entry = ("XADD", "events", "1-0", "body", b"x" * 16_378)
+    with redis_server(program, tmp_path / "source") as redis:
+        redis.ask(*entry)
+        is_new = redis.ask("DUMP", "events")[-10] in range(14, 80)
+        entries = redis.ask("XRANGE", "events", "-", "+")
+        assert run_command(["import", "--from", f"redis://{redis}", "--address", cluster.address]) == 0
+        with Redis.from_url(cluster.redis_url, socket_timeout=60) as zkv:
+            [reply] = redis.ask_all([("RESTORE", "back", 0, zkv.dump("events"))])
+        assert (reply == b"OK", redis.ask("XRANGE", "back", "-", "+")) == (is_new, entries * is_new)
+    assert run_command(["export", str(tmp_path / "dump.rdb"), "--address", cluster.address]) == 0
+    assert re.search(r"key 'events' .* Redis before 8\.8 refuses", capsys.readouterr().err, re.DOTALL)
+    refusal = nullcontext() if is_new else pytest.raises(AssertionError, match="Can't handle RDB format version 14")
+    with refusal, redis_server(program, tmp_path) as redis:
+        assert redis.ask("XRANGE", "events", "-", "+") == entries
+
+
 def test_cluster_is_followed_while_a_slot_moves(program, cluster, tmp_path):
     with ExitStack() as stack:
         first, second = [
@@ -230,6 +247,67 @@ def test_a_restart_of_the_primary_of_the_source_stops_the_import(program, cluste
             with pytest.raises(NotPossible, match="has restarted"):
                 differences(move, run)
         assert keys_in(cluster) == [b"a"]
+
+
+@pytest.fixture
+def pair(program, tmp_path):
+    """A primary, and its replica."""
+    with (
+        redis_server(program, tmp_path / "primary", "--repl-diskless-sync-delay", "0") as primary,
+        redis_server(program, tmp_path / "replica") as replica,
+    ):
+        primary.ask("SET", "a", 1)
+        replica.ask("REPLICAOF", *primary.address)
+        yield primary, replica
+
+
+def detach(primary, replica):
+    primary.ask_all([("ACL", "SETUSER", "default", "-psync", "-sync"), ("CLIENT", "KILL", "TYPE", "replica")])
+    real_servers.wait_until(lambda: b"link_status:down" in replica.ask("INFO", "replication"), "the link is down")
+
+
+def test_a_replica_that_lacks_writes_completes_no_import_and_no_comparison(cluster, pair):
+    primary, replica = pair
+    with moving(cluster, f"redis://{replica}") as (move, run):  # it waits for the first copy
+        run_move(move, run)
+    assert (run.report.is_complete, keys_in(cluster)) == (True, [b"a"])
+    options = {"follows": True, "replaces": True, "timeout_s": 2, "is_stopped": lambda: True}
+    with moving(cluster, f"redis://{replica}", **options) as (move, run):
+        replica.ask("CLIENT", "PAUSE", 60_000, "WRITE")  # its link stays up
+        primary.ask("SET", "b", 1)
+        with pytest.raises(NotPossible, match="lacks writes of its primary"):
+            run_move(move, run)
+        replica.ask("CLIENT", "UNPAUSE")
+        detach(primary, replica)
+        with pytest.raises(NotPossible, match="is down"):
+            move.verify()
+
+
+def test_an_import_that_follows_outlasts_a_broken_link(cluster, pair):
+    primary, replica = pair
+
+    def attach(line):
+        if "is down" in line:
+            primary.ask("ACL", "SETUSER", "default", "+@all")
+
+    with moving(cluster, f"redis://{replica}", follows=True, say=attach) as (move, run):
+        assert differences(move, run) == []
+        detach(primary, replica)
+        primary.ask("SET", "b", 1)
+        assert (differences(move, run), keys_in(cluster)) == ([], [b"a", b"b"])
+
+
+def test_a_pass_over_a_replica_without_a_link_is_repeated(cluster, pair):
+    primary, replica = pair
+    with moving(cluster, f"redis://{replica}") as (move, run):
+        move.set_goal()
+        detach(primary, replica)
+        primary.ask("SET", "b", 1)
+        while not move.advance():
+            pass
+        assert not move.settle()
+        primary.ask("ACL", "SETUSER", "default", "+@all")
+        assert (differences(move, run), move.settle(), keys_in(cluster)) == ([], True, [b"a", b"b"])
 
 
 def test_an_interrupted_import_deletes_no_key_and_verify_finds_it(program, cluster, tmp_path):

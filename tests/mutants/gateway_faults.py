@@ -425,6 +425,15 @@ FAULTS = (
         why="the simulator has no other database",
     ),
     Mutant(
+        "import takes a replica with a link for one with all writes",
+        "62",
+        "an import is complete without the last writes",
+        (Edit("zkv/moving/redis/replicas.py", 'int(primary["master_repl_offset"])', "offset"),),
+        seeds=0,
+        tests=("tests/moving/test_replicas.py",),
+        why="the simulator has no other database",
+    ),
+    Mutant(
         "sort forgets its last documents after a spill",
         "44",
         "a large sort, group or join lacks documents",

@@ -3,6 +3,9 @@
 A key is read again after each report of a change. Whenever reports can be missing, a pass copies all keys and deletes
 the others: at the start, after a lost connection, a flush, SWAPDB or a failover. After a restart of the source, the
 copy can be the only one with some writes, so the import stops.
+
+A source that is a replica stands for its primary. So each goal and each comparison first waits until the replica has
+the primary's writes.
 """
 
 from collections.abc import Iterator, Sequence
@@ -45,7 +48,7 @@ class ServerMove:
         self._source, self._target, self._state, self._run = source, target, state, run
         self._copier = Copier(target, run)
         self._before = msgspec.msgpack.decode(state.load().get(_PROGRESS, b"\x80"), type=_Progress)
-        source.connect()
+        source.connect(run.display.say)
         self._own = (
             _Progress() if self._before.is_complete or not source.continues(self._before.lives) else self._before
         )
@@ -79,6 +82,14 @@ class ServerMove:
             + [f"{shown_library(one)}, which the source lacks" for one in lacking]
         )
 
+    def _wait_for_replicas(self, *, is_following: bool = False) -> None:
+        """An import that follows outlasts a broken link, until the user stops it."""
+        self._source.wait_for_replicas(self._run.display.say, lambda: is_following and not self._run.is_stopped())
+
+    def _has_read_detached(self) -> bool:
+        """Whether a pass can have read a replica that had dropped its keys. One that is followed reports that."""
+        return self._source.was_detached and not self._run.options.follows
+
     def _databases(self) -> list[int]:
         return sorted({*self._source.sizes(), *self._before.databases, *self._own.databases})
 
@@ -106,7 +117,10 @@ class ServerMove:
 
     def set_goal(self) -> None:
         """See Move."""
+        self._wait_for_replicas(is_following=self._run.options.follows)
         changed = self._source.changed_keys() if self._run.options.follows else set()
+        if self._has_read_detached():
+            changed, self._source.was_detached = None, False
         if changed is None:
             self._passed, self._due = set(), []
         else:
@@ -187,7 +201,7 @@ class ServerMove:
             self._target.set_library(name, None)
             self._own.libraries.remove(name)
         self._copier.write_libraries(libraries)
-        return True
+        return not self._has_read_detached()
 
     def finish(self) -> None:
         """See Move."""
@@ -196,6 +210,7 @@ class ServerMove:
 
     def verify(self) -> None:
         """See Move."""
+        self._wait_for_replicas()
         self._run.report.total = sum(self._source.sizes().values())
         named = self._source.only_database  # also if it is empty
         filled = [one for one in range(DATABASES) if named is None and any(self._target.keys(one))]
@@ -205,6 +220,7 @@ class ServerMove:
                 for dumps in self._dumps(database, keys):
                     self._copier.compare(database, [_record(database, one) for one in dumps], self._source.inexact_ms)
         self._copier.compare_libraries(self._libraries())
+        self._wait_for_replicas()  # the link can have broken meanwhile
 
 
 def _record(database: int, dump: Dump) -> Record:

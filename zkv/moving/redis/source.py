@@ -3,7 +3,7 @@
 import re
 import time
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 from urllib.parse import unquote, urlsplit
 
@@ -13,11 +13,13 @@ from zkv.errors import InvalidRequest, NotPossible
 from zkv.gateway.redis.model.rows import slot_of
 from zkv.moving.redis.changes import Changes
 from zkv.moving.redis.connection import Address, Connection, Login, Words
+from zkv.moving.redis.replicas import ADVICE, Catching, Replication, is_detached, is_replica
 
 _PORT: Final = 6379
 _SCANNED_KEYS: Final = 2_000
 _REDIRECTIONS_MAX: Final = 8
 _ROUND_S: Final = 0.1  # between two questions for changes, at least
+_SILENT_S: Final = 1.0  # a shorter wait for a replica is not mentioned
 _DATABASE: Final = re.compile(r"^db(\d+):keys=(\d+)", re.MULTILINE)
 _FIELD_TTLS: Final = re.compile(r"(subexpiry|keys_with_volatile_items)=[1-9]")
 _FIELD: Final = re.compile(r"^(\w+):(\S*)", re.MULTILINE)
@@ -32,7 +34,10 @@ class Dump(NamedTuple):
 
 
 class Source:
-    """The methods raise ZkvError. `inexact_ms`: by so much an expiry time can be wrong; Redis 6 only tells TTLs."""
+    """The methods raise ZkvError. `inexact_ms`: by so much an expiry time can be wrong; Redis 6 only tells TTLs.
+
+    `was_detached`: a replica was seen without its link since the user of this class has last cleared it.
+    """
 
     def __init__(self, uri: str, password: str | None, timeout_s: float) -> None:
         try:
@@ -55,24 +60,24 @@ class Source:
         self._swaps: list[list[str]] = []
         self._lives: dict[str, tuple[str, str]] = {}
         self._round_s = 0.0
-        self._is_cluster = self._is_old = False
+        self._is_cluster = self._is_old = self.was_detached = False
 
-    def connect(self) -> None:
-        """Find out what the source is."""
+    def connect(self, say: Callable[[str], None]) -> None:
+        """Find out what the source is. See `wait_for_replicas`."""
         info = self._info(self._seed, "server")
         self._is_cluster = "_mode:cluster" in info
         self._is_old = re.search(r"redis_version:[1-6]\.", info) is not None
         if "_mode:sentinel" in info:
             raise InvalidRequest("--from names a Sentinel", advice="name the primary")
-        self._find_primaries()
+        self.wait_for_replicas(say, lambda: False)
         self.require_same_data()
 
     def require_same_data(self) -> dict[str, tuple[str, str]]:
         """Raise NotPossible if a server can have lost writes since the last call. Returns a value for `continues`."""
         lives = {}
         for address in self._primaries:
-            fields = dict(_FIELD.findall(self._info(address, "server") + self._info(address, "replication")))
-            name, history = str(self._at(address)), fields["master_replid"] if fields.get("role") == "slave" else ""
+            fields = {**dict(_FIELD.findall(self._info(address, "server"))), **self._replication(address)}
+            name, history = str(self._at(address)), fields["master_replid"] if is_replica(fields) else ""
             run, node = fields.get("run_id", ""), self._ids.get(address, name)
             lives[name] = lives[node] = run, history
             old_run, old_history = self._lives.get(node) or self._lives.get(name, lives[name])
@@ -81,6 +86,31 @@ class Source:
                 raise NotPossible(what, advice="to copy the present state of the source, run it again with --replace")
         self._lives |= lives
         return self._lives
+
+    def wait_for_replicas(self, say: Callable[[str], None], is_patient: Callable[[], bool]) -> None:
+        """Return when each replica among the servers has all writes that were made before this call.
+
+        Raises NotPossible if none comes closer to that within the timeout, unless `is_patient`.
+        """
+        catching, said, progress = Catching(self._replication), "", 0
+        began_s = moved_s = time.monotonic()
+        while True:
+            self._find_primaries()
+            if (obstacle := catching.obstacle(self._primaries)) is None:
+                return
+            if catching.progress > progress:
+                progress, moved_s = catching.progress, time.monotonic()
+            if time.monotonic() - moved_s > self._login.timeout_s and not is_patient():
+                raise NotPossible(obstacle, advice=ADVICE)
+            if obstacle != said and time.monotonic() - began_s > _SILENT_S:
+                say(f"waiting: {(said := obstacle)}")
+            self.collect()
+            time.sleep(_ROUND_S)
+
+    def _replication(self, address: Address) -> Replication:
+        fields = dict(_FIELD.findall(self._info(address, "replication")))
+        self.was_detached |= is_detached(fields)
+        return fields
 
     def continues(self, earlier: Mapping[str, tuple[str, str]]) -> bool:
         """Whether no server can have lost writes since an earlier import."""

@@ -1,9 +1,11 @@
 """Compares two gateways with a real server. Exits with 1 if a seed shows a difference that has no name.
 
 python -m tests.differential.run redis --count 100000
+python -m tests.differential.run lua --count 20000 --in-memory
 python -m tests.differential.run mongodb --count 30000 --first-seed 500 --in-memory
 
 Redis programs use all types of keys, alone and in pipelines, transactions and scripts; errors are compared by code.
+Lua programs call the functions of the libraries with arguments of each type; all errors count as equal.
 MongoDB programs have indexes, finds, updates and pipelines, some on a sharded collection; all errors count as equal.
 `bin/test` runs a few seeds in memory against recorded checksums, and with `-m release` more on real processes.
 """
@@ -17,7 +19,15 @@ from collections import Counter
 from collections.abc import Iterator
 from contextlib import ExitStack
 
-from tests.differential import mongo_programs, mongo_servers, mongo_tester, real_servers, redis_servers, redis_tester
+from tests.differential import (
+    lua_tester,
+    mongo_programs,
+    mongo_servers,
+    mongo_tester,
+    real_servers,
+    redis_servers,
+    redis_tester,
+)
 from tests.differential.small_limits import small_limits
 from zkv.testing import Cluster
 
@@ -32,7 +42,7 @@ def differences(
     shrink_s: float = 5,
 ) -> Iterator[str]:
     """Yield each seed's differences until `count` commands were sent. `counts` gets the totals."""
-    is_redis = protocol == "redis"
+    is_redis = protocol != "mongodb"
     servers = redis_servers if is_redis else mongo_servers
     with ExitStack() as stack:
         real = servers.OnPorts(stack.enter_context(real_servers.redis_server() if is_redis else real_servers.mongod()))
@@ -44,7 +54,9 @@ def differences(
             own = servers.OnPorts(*[gateway.redis_port if is_redis else gateway.mongo_port for gateway in gateways])
         began_s = time.monotonic()
         for seed in itertools.takewhile(lambda _: counts["commands"] < count, itertools.count(first_seed)):
-            if is_redis:
+            if protocol == "lua":
+                size, found = lua_tester.CALLS, lua_tester.difference(real, own, seed)
+            elif is_redis:
                 size, found = redis_tester.size(seed), redis_tester.difference(real, own, seed, shrink_s)
             else:
                 size = len(mongo_programs.program(seed).operations)
@@ -57,8 +69,8 @@ def differences(
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("protocol", choices=("redis", "mongodb"))
-    parser.add_argument("--count", type=int, default=5_000, help="commands or operations")
+    parser.add_argument("protocol", choices=("redis", "lua", "mongodb"))
+    parser.add_argument("--count", type=int, default=5_000, help="commands, calls or operations")
     parser.add_argument("--first-seed", type=int, default=0)
     parser.add_argument("--in-memory", action="store_true", help="with tiny pages and caches, and without a cluster")
     parser.add_argument("--shrink-s", type=float, default=5, help="time to make each difference smaller")

@@ -13,6 +13,7 @@ import pytest
 from tests.differential import (
     geo_programs,
     kind_programs,
+    lua_tester,
     mongo_programs,
     mongo_servers,
     mongo_tester,
@@ -24,6 +25,7 @@ from tests.differential.small_limits import small_limits
 
 FOLDER = Path(__file__).parent / "random"
 REDIS_SEEDS = range(12)
+LUA_SEEDS = range(8)
 MONGODB_SEEDS = range(10)
 GEOMETRY_SEEDS = range(1, 4)
 KIND_SEEDS = range(1, 4)
@@ -54,6 +56,19 @@ def test_redis_programs_have_the_recorded_replies(rewrite: bool) -> None:
         for seed in REDIS_SEEDS:
             pairs = zip(redis_tester.transcript(own, seed), recorded("redis.txt", seed), strict=True)
             assert [got[:200] for got, wanted in pairs if checksum(got) != wanted] == [], f"seed {seed}"
+
+
+def test_calls_of_lua_libraries_have_the_recorded_results(rewrite: bool) -> None:
+    pytest.importorskip("lupa")
+    if rewrite:
+        with real_servers.redis_server() as port:
+            write("lua.txt", LUA_SEEDS, lambda seed: lua_tester.transcript(redis_servers.OnPorts(port), seed))
+    with redis_servers.in_memory(2) as own:
+        for seed in LUA_SEEDS:
+            calls = zip(
+                lua_tester.calls(seed), lua_tester.transcript(own, seed), recorded("lua.txt", seed), strict=True
+            )
+            assert [(call, got) for call, got, wanted in calls if checksum(got) != wanted] == [], f"seed {seed}"
 
 
 @pytest.mark.slow

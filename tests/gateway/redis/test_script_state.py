@@ -38,13 +38,18 @@ def users(rows, loop):
         "setmetatable(redis, {})",
         "getmetatable('').__index.upper = tostring",
         "getmetatable(redis.sha1hex).__call = tostring",
-        "getmetatable(select(2, pcall(cjson.decode, 1))).__gc = tostring",
+        "getmetatable(select(2, pcall(cjson.decode, {}))).__gc = tostring",
         "getfenv(0).string.upper = tostring",
         "setfenv(0, {})",
         "cjson.encode_number_precision(1) error()",
         "getmetatable(_G).__index = {}",
         "rawset(getmetatable(redis), '__index', {})",
         "setmetatable(getmetatable(redis), {})",
+        "select(2, pairs(redis)).call = tostring",
+        "rawget(_G, 'string').upper = tostring",
+        "for _, library in next, _G do if library == cjson then library.encode = tostring end end",
+        "getmetatable(cjson.null).__tostring = nil",
+        "cjson.decode_array_with_array_mt(true) getmetatable(cjson.decode('[]')).__is_cjson_array = nil",
         "load(function() end)() string = nil",
     ],
 )
@@ -250,7 +255,7 @@ def test_a_script_does_not_mix_rows_that_the_cache_had_at_different_times(redis,
     assert [loop.run_until_complete(interleave(turns)) for turns in range(6)] == [b"0"] * 6
 
 
-@pytest.mark.parametrize("script", ["return {map = {[{}] = 1}}", "error({})", "cjson.decode(1)", "redis.sha1hex()"])
+@pytest.mark.parametrize("script", ["return {map = {[{}] = 1}}", "error({})", "cjson.decode({})", "redis.sha1hex()"])
 def test_a_wrong_value_gets_an_error(redis, caplog, script):
     assert redis("EVAL", script, 0).startswith("ERR ")
     assert not caplog.records

@@ -45,32 +45,36 @@ end
 
 -- Read-only tables -----------------------------------------------------------------------------------------------------
 
-local is_read_only, shown_metatable = {}, {}
+-- A read-only table is empty, and looks up its contents. The functions that ignore metatables are replaced below.
+local contents, shown_metatable = {}, {}
 local function refuse() error('Attempt to modify a readonly table', 2) end
 local function read_only(values, proxy)
   proxy = setmetatable(proxy or {}, {__index = values, __newindex = refuse, __metatable = shown_metatable})
-  is_read_only[proxy] = true
+  contents[proxy] = type(values) == 'table' and values or {}
   return proxy
 end
 read_only({}, shown_metatable)
 
 local function raw_writer(write)
   return function(target, ...)
-    if is_read_only[target] then error('Attempt to modify a readonly table', 2) end
+    if contents[target] then error('Attempt to modify a readonly table', 2) end
     return write(target, ...)
   end
 end
 
-local function library(functions, made)
-  for name, run in next, functions do made[name] = wrapped(run) end
-  return read_only(made)
-end
+-- The libraries: see libraries/__init__.py -----------------------------------------------------------------------------
+
+local helpers = {}
+for name, run in next, host.helpers do helpers[name] = wrapped(run) end
+local checks = loadstring(host.sources.checks, '=zkv')()
+local function library(name) return loadstring(host.sources[name], '=zkv')(checks, helpers, contents, read_only) end
+local cjson, reset_json = library('json')
 
 -- Random numbers: the generator of Redis, rand48, in two halves of 24 bits. That of C is shared by all states. ----------
 
 local high, low
 function math.randomseed(seed)
-  seed = floor(seed) % 2^32
+  seed = checks.int(seed, 1, 'randomseed') % 2^32
   high, low = floor(seed / 2^8), seed % 2^8 * 2^16 + 0x330E
 end
 
@@ -82,8 +86,8 @@ function math.random(...)
   if count > 2 then error('wrong number of arguments', 2) end
   local first, last = ...
   if count == 1 then first, last = 1, first end
-  first, last = math.modf(first), (math.modf(last))
-  if first > last then error('bad argument #' .. count .. " to 'random' (interval is empty)", 2) end
+  first, last = checks.int(first, 1, 'random'), checks.int(last, count, 'random')
+  if first > last then checks.refuse(count, 'random', 'interval is empty') end
   return floor(fraction * (last - first + 1)) + first
 end
 
@@ -118,7 +122,7 @@ local function unless_error(reply)
   return reply
 end
 
-local execute, permits, write_log, sha1hex = host.execute, host.permits, wrapped(host.log), wrapped(host.sha1hex)
+local execute, permits, write_log = host.execute, host.permits, wrapped(host.log)
 local function call(...)
   if not registered then return asked(execute, ...) end
   object(nonexistent('call'))
@@ -136,14 +140,11 @@ end
 local function log(level, ...)
   if select('#', ...) == 0 then error('redis.log() requires two arguments or more.', 0) end
   if not tonumber(level) then error('First argument must be a number (log level).', 0) end
-  level = floor(level)
+  level = checks.integer(level)
   if not (level >= 0 and level <= 3) then error('Invalid log level.', 0) end
   if level < 2 then return end -- the default of Redis, notice
   local words, parts = {...}, {}
-  for place = 1, select('#', ...) do
-    local kind = type(words[place])
-    if kind == 'string' or kind == 'number' then parts[#parts + 1] = words[place] end
-  end
+  for place = 1, select('#', ...) do parts[#parts + 1] = checks.as_string(words[place]) end
   write_log(concat(parts, ' '):sub(1, 400))
 end
 
@@ -195,6 +196,27 @@ local function register(...)
   insert(registered.listed, {name, description, flags})
 end
 
+-- The only argument of a function as an integer. What is no number counts as 0.
+local function only_integer(name, ...)
+  if select('#', ...) ~= 1 then error('redis.' .. name .. '() requires one argument.', 0) end
+  return checks.integer(tonumber((...)) or 0)
+end
+
+-- A function that makes a reply from one string. It returns its error, and does not raise it.
+local function reply_maker(make)
+  return function(...)
+    if select('#', ...) ~= 1 or type(...) ~= 'string' then return {err = 'ERR wrong number or type of arguments'} end
+    return make(...)
+  end
+end
+
+local function error_reply(given) -- the first of several words is the code
+  local text = checks.text(given):gsub('^%-', '')
+  local code, message = text:match('^([^ ]*) (.*)')
+  message = (message or text):match('^[\r\n]*(.*)')
+  return {err = (code or 'ERR') .. ' ' .. (message:match('^.*[^\r\n]') or '')}
+end
+
 local redis = read_only({
   LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3,
   REPL_ALL = 3, REPL_AOF = 1, REPL_SLAVE = 2, REPL_REPLICA = 2, REPL_NONE = 0, REDIS_VERSION = '7.4.0',
@@ -204,21 +226,20 @@ local redis = read_only({
   log = log,
   sha1hex = function(...)
     if select('#', ...) ~= 1 then error('wrong number of arguments', 0) end
-    return sha1hex(...)
+    return helpers.sha1hex(checks.as_string(...) or '')
   end,
-  status_reply = function(text) return {ok = text} end,
-  error_reply = function(text)
-    if text:sub(1, 1) == '-' then text = text:sub(2) elseif not text:find(' ') then text = 'ERR ' .. text end
-    return {err = text}
-  end,
-  setresp = function(wanted)
+  status_reply = reply_maker(function(text) return {ok = text} end),
+  error_reply = reply_maker(error_reply),
+  setresp = function(...)
     if registered then return object(nonexistent('setresp')) end
+    local wanted = only_integer('setresp', ...)
     if wanted ~= 2 and wanted ~= 3 then error('RESP version must be 2 or 3.', 0) end
     version = wanted
   end,
-  set_repl = function(flags) -- each write is replicated; programs written against release 0.2.0 can call it
+  set_repl = function(...) -- each write is replicated; programs written against release 0.2.0 can call it
     if registered then return object(nonexistent('set_repl')) end
-    if flags ~= 0 and flags ~= 1 and flags ~= 2 and flags ~= 3 then
+    local flags = only_integer('set_repl', ...)
+    if flags < 0 or flags > 3 then
       error('Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.', 0)
     end
   end,
@@ -254,11 +275,26 @@ local function with_error_text(is_done, ...)
   return is_done, ...
 end
 
+local function next_of(items, key)
+  if type(items) ~= 'table' then checks.refuse_type(items, 1, 'next', 'table') end
+  return next(contents[items] or items, key)
+end
+
 local globals = {
-  cjson = library(host.cjson, {null = host.null}), cmsgpack = library(host.cmsgpack, {}),
-  bit = library(host.bit, {}), struct = library(host.struct, {}), os = read_only({clock = os.clock, time = os.time}),
+  cjson = read_only(cjson), cmsgpack = read_only(library('message_pack')), bit = read_only(library('bit')),
+  struct = read_only(library('struct')), os = read_only({clock = os.clock, time = os.time}),
   string = read_only(string), table = read_only(table), math = read_only(math), coroutine = read_only(coroutine),
   rawset = raw_writer(rawset), setmetatable = raw_writer(setmetatable),
+  next = next_of,
+  pairs = function(items)
+    if type(items) ~= 'table' then checks.refuse_type(items, 1, 'pairs', 'table') end
+    return contents[items] and next_of or next, items, nil
+  end,
+  rawget = function(items, key)
+    if type(items) ~= 'table' then checks.refuse_type(items, 1, 'rawget', 'table') end
+    return rawget(contents[items] or items, key)
+  end,
+  getmetatable = function(value) if value == cjson.null then return nil else return getmetatable(value) end end,
   pcall = function(...)
     statements = nil
     return with_error_text(unless_ending(pcall(...)))
@@ -268,8 +304,8 @@ local globals = {
     return unless_ending(xpcall(run, function(failure) return ending or handle(failure) end))
   end,
 }
-for _, name in ipairs({'_VERSION', 'assert', 'collectgarbage', 'error', 'getmetatable', 'ipairs', 'next', 'pairs',
-                       'rawequal', 'rawget', 'select', 'tonumber', 'tostring', 'type', 'unpack'}) do
+for _, name in ipairs({'_VERSION', 'assert', 'collectgarbage', 'error', 'ipairs', 'rawequal', 'select', 'tonumber',
+                       'tostring', 'type', 'unpack'}) do
   globals[name] = _G[name]
 end
 setmetatable(globals, {__index = function(_, name) error(nonexistent(name), 2) end})
@@ -358,7 +394,7 @@ local find_statements, SEARCHED_BYTES_MAX = wrapped(host.statement_lines), 64 * 
 local function guarded(handle)
   return function(...)
     ending, version, registered, statements, unanswered = nil, 2, nil, nil, 0
-    host.reset_json()
+    reset_json()
     if host.is_late then sethook(function() if host.is_late() then stop('time') end end, '', 100000) end
     local is_done, first, second = pcall(handle, ...)
     sethook()
@@ -384,7 +420,7 @@ local function load(code, source, is_library)
   math.randomseed(0) -- each worker must get the same functions
   local is_done, failure = unless_ending(pcall(run))
   if not is_done then return error_text(registered.objection or failure) end
-  if host.has_json_settings() then return 'ERR a setting of cjson lasts for one call, so change it in the function' end
+  if reset_json() then return 'ERR a setting of cjson lasts for one call, so change it in the function' end
   loaded[code] = registered.by_name
   return nil, registered
 end

@@ -1,14 +1,67 @@
-"""The arguments of redis.call as the words of a command."""
+"""The arguments of redis.call as the words of a command.
 
-from typing import Any
+Redis writes a fraction with the algorithm Grisu2 (Loitsch, 2010). Its digits always read back as the same number, but
+are not always those of `repr`. A script can use the text as a name or a member, so zkv must find the same digits.
+"""
 
-from zkv.gateway.redis.protocol.replies import RedisError
+from fractions import Fraction
+from functools import cache
+from math import copysign, frexp, isfinite, isnan
+from typing import Final
+
+_INTEGER_MAX: Final = 2**62  # a larger whole number is written like a fraction
+_EXPONENT_MIN: Final = -1074  # of the last bit of a double
 
 
-def command_word(word: Any) -> bytes:
+def command_word(word: bytes | float) -> bytes:
     """The word for a string or a number of Lua."""
     if isinstance(word, bytes):
         return word
-    if isinstance(word, int | float) and not isinstance(word, bool):
-        return b"%d" % word if abs(word) < 2**63 and word == int(word) else b"%.17g" % word
-    raise RedisError("ERR Lua redis lib command arguments must be strings or integers")
+    if abs(word) <= _INTEGER_MAX and word == int(word):
+        return b"%d" % word
+    text = _notation(*_digits(abs(word))) if isfinite(word) else "nan" if isnan(word) else "inf"
+    return (text if copysign(1, word) > 0 else "-" + text).encode()
+
+
+def _notation(digits: str, last: int) -> str:
+    """The text for digits of which the last counts 10 ** last."""
+    first = last + len(digits) - 1
+    if 0 <= last <= 7:
+        return digits + "0" * last
+    if last < 0 and (last > -7 or abs(first) < 4):
+        return f"{digits[:last] or '0'}.{digits[last:].zfill(-last)}"
+    return f"{digits[0]}.{digits[1:]}".rstrip(".") + f"e{first:+}"
+
+
+def _digits(number: float) -> tuple[str, int]:
+    """Few digits that lie between the halfway points to the neighbouring doubles, and the exponent of the last."""
+    fraction, exponent = frexp(number)
+    middle, gap = int(fraction * 2**64), 1 << (max(exponent - 53, _EXPONENT_MIN) - exponent + 63)
+    factor, tens, places = _scale(exponent - 64)
+    bounds = (middle - (gap // 2 if fraction == 0.5 and exponent - 53 >= _EXPONENT_MIN else gap), middle, middle + gap)
+    low, middle, high = [(one * factor + 2**63) >> 64 for one in bounds]
+    fives = 5**places  # turns binary places into as many decimal places
+    low, middle, high = (low + 1) * fives, middle * fives, (high - 1) * fives  # inwards, by the error of `factor`
+    unit = 10 ** len(str(high - low))
+    chosen = high - high % unit
+    if chosen < low:
+        unit //= 10
+        chosen = high - high % unit
+        while chosen - unit >= low and 2 * (chosen - middle) > unit:
+            chosen -= unit
+    text = str(chosen)
+    digits = text.rstrip("0")
+    return digits, len(text) - len(digits) - places - tens
+
+
+@cache
+def _scale(exponent: int) -> tuple[int, int, int]:
+    """A power of ten for numbers of 64 bits times 2 ** exponent: its first 64 bits, its exponent, and the binary places
+    of the product. It is the first of every eighth power that leaves at most 60 places.
+    """
+    tens = -348
+    while True:
+        bits = (10**tens).bit_length() if tens > 0 else 1 - (10**-tens).bit_length()
+        if exponent + bits >= -60:
+            return round(Fraction(10) ** tens * Fraction(2) ** (64 - bits)), tens, -exponent - bits
+        tens += 8

@@ -1,31 +1,102 @@
-"""What the libraries of a Lua state need from Python."""
+"""What the libraries of a Lua state need from Python: their sources, and helpers for single strings and numbers.
 
+The libraries check the arguments, so a helper raises only MemoryError.
+"""
+
+import operator
+import re
+import sys
+from array import array
+from collections.abc import Callable
+from functools import partial
 from hashlib import sha1
-from typing import Any
+from json import JSONDecoder
+from json.encoder import encode_basestring
+from pathlib import Path
+from typing import Any, Final
 
-from zkv.gateway.redis.commands.scripts.libraries.arguments import command_word
-from zkv.gateway.redis.commands.scripts.libraries.bit_library import BitLibrary
-from zkv.gateway.redis.commands.scripts.libraries.json_library import JsonLibrary
-from zkv.gateway.redis.commands.scripts.libraries.message_pack_library import MessagePackLibrary
-from zkv.gateway.redis.commands.scripts.libraries.state import LuaState
-from zkv.gateway.redis.commands.scripts.libraries.struct_library import StructLibrary
+import msgpack
+
+_SOURCES: Final = {path.stem.encode(): path.read_bytes() for path in Path(__file__).parent.glob("*.lua")}
+_IS_BIG_ENDIAN: Final = sys.byteorder == "big"
+_PAIRED_SURROGATES: Final = re.compile(rb"(?is)(?:[^\\]++|\\ud[89ab]..\\ud[c-f]|\\(?!ud[89a-f]).)*+")
+_read_json: Final = JSONDecoder(strict=False).raw_decode
 
 
 def library_host(lupa: Any, lua: Any) -> dict[bytes, Any]:
     """The entries of the table `host` from which prelude.lua builds the libraries."""
-    state = LuaState(lupa, lua, lua.eval("newproxy()"))
-    json_settings: dict[str, Any] = {}
-    return {
-        b"sha1hex": lambda text: sha1(command_word(text)).hexdigest().encode(),
-        b"null": state.null,
-        b"cjson": _functions(JsonLibrary(state, json_settings)),
-        b"reset_json": json_settings.clear,
-        b"has_json_settings": lambda: bool(json_settings),
-        b"cmsgpack": _functions(MessagePackLibrary(state)),
-        b"bit": _functions(BitLibrary()),
-        b"struct": _functions(StructLibrary()),
-    }
+    return {b"sources": _SOURCES, b"helpers": _HELPERS | {b"plain_table": partial(_plain_table, lua)}}
 
 
-def _functions(library: object) -> dict[bytes, Any]:
-    return {name.encode(): getattr(library, name) for name in dir(library) if name[0] != "_"}
+def _plain_table(lua: Any, data: bytes) -> Any:
+    """The one table in MessagePack data. None if the data has anything else, or could be read differently by cmsgpack:
+    extensions, keys that are no strings, and integers from 2 ** 63 on.
+    """
+    try:
+        value = msgpack.unpackb(data, raw=True, max_ext_len=0, ext_hook=_refuse_extension)
+        return lua.table_from(value, recursive=True) if isinstance(value, list | dict) else None
+    except (ValueError, OverflowError):
+        return None
+
+
+def _refuse_extension(code: int, data: bytes) -> None:
+    raise ValueError(code)
+
+
+def _quoted(text: bytes) -> bytes:
+    """A string in JSON. Bytes above 127 stay as they are."""
+    return encode_basestring(text.decode("latin-1")).replace("/", "\\/").replace("\x7f", "\\u007f").encode("latin-1")
+
+
+def _unquoted(content: bytes) -> bytes | None:
+    """The string that JSON has between two quotes; None if an escape is wrong."""
+    if b"\\u" in content and not _PAIRED_SURROGATES.fullmatch(content):
+        return None
+    try:
+        text: str = _read_json(f'"{content.decode(errors="surrogateescape")}"')[0]
+    except ValueError:
+        return None
+    return text.encode(errors="surrogateescape")
+
+
+def _without_escaped_quotes(text: bytes) -> bytes:
+    """JSON of the same length, in which each quote begins or ends a string."""
+    return text.replace(b"\\\\", b"__").replace(b'\\"', b"__")
+
+
+def _integer_bytes(number: float, size: int, is_big_endian: bool) -> bytes:
+    """The last `size` bytes of a number as an integer of 64 bits without a sign."""
+    whole = 0 if number >= 2**64 else int(number) % 2**64 if number >= -(2**63) else 2**63
+    return (whole % 256**size).to_bytes(size, "big" if is_big_endian else "little")
+
+
+def _integer_of(data: bytes, is_big_endian: bool, is_signed: bool) -> float:
+    """The number in the lowest 64 bits. In more than 8 bytes, the place of the sign wraps around."""
+    whole = int.from_bytes(data, "big" if is_big_endian else "little") % 2**64
+    sign = 1 << (8 * len(data) - 1) % 64
+    return float(whole | -sign if is_signed and whole >= sign else whole)
+
+
+def _float_bytes(number: float | bytes, size: int, is_big_endian: bool) -> bytes:
+    """A float of 4 or 8 bytes. Lua passes -0 as text, because lupa would make it the integer 0."""
+    data = array("f" if size == 4 else "d", [float(number)]).tobytes()
+    return data if is_big_endian == _IS_BIG_ENDIAN else data[::-1]
+
+
+def _float_of(data: bytes, is_big_endian: bool) -> float:
+    return array("f" if len(data) == 4 else "d", data if is_big_endian == _IS_BIG_ENDIAN else data[::-1])[0]
+
+
+_HELPERS: Final[dict[bytes, Callable[..., object]]] = {
+    b"quoted": _quoted,
+    b"unquoted": _unquoted,
+    b"without_escaped_quotes": _without_escaped_quotes,
+    b"integer_bytes": _integer_bytes,
+    b"integer_of": _integer_of,
+    b"float_bytes": _float_bytes,
+    b"float_of": _float_of,
+    b"band": operator.and_,
+    b"bor": operator.or_,
+    b"bxor": operator.xor,
+    b"sha1hex": lambda text: sha1(text).hexdigest().encode(),
+}

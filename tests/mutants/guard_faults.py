@@ -11,6 +11,7 @@ _TEST_CONNECTIONS = "tests/gateway/connections/test_connections.py"
 _TEST_OPENING = "tests/gateway/mongo/test_opening.py"
 _TEST_OWNERS = "tests/gateway/mongo/test_owners.py"
 _TEST_OPENED = "tests/gateway/redis/test_opened_data.py"
+_TEST_STATEMENTS = "tests/gateway/redis/test_script_statements.py"
 _TEST_HTTP = "tests/gateway/http/test_rights.py"
 
 
@@ -109,6 +110,22 @@ FAULTS = (
         "a function keeps the variables of another user's call",
         Edit(_GATEWAY + "redis/commands/scripts/runner.py", "m.Run(self.user,", 'm.Run("",'),
         "tests/gateway/redis/test_script_state.py",
+    ),
+    _fault(
+        "script goes on after a failed statement",
+        "51",
+        "a script writes after the error that has ended it",
+        Edit(_GATEWAY + "redis/commands/scripts/runner.py", " or self.failure is not None:", ":"),
+        _TEST_STATEMENTS,
+        "the commands of the simulator's scripts do not fail",
+    ),
+    _fault(
+        "one call without a result makes a line a statement",
+        "51",
+        "a script gets nil in place of a reply",
+        Edit(_GATEWAY + "redis/commands/scripts/statements.py", "in calls if has_result}", "in calls if False}"),
+        _TEST_STATEMENTS,
+        "it does not depend on a schedule",
     ),
     _fault(
         "gateway accepts older users",

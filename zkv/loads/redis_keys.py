@@ -25,7 +25,7 @@ for i, key in ipairs(KEYS) do
   if key:sub(1, 4) == 'list' then all[i] = redis.call('LRANGE', key, 0, -1) else all[i] = redis.call('GET', key) end
 end
 return all"""
-_TRANSFER_SCRIPT: Final = "redis.call('DECRBY', KEYS[1], ARGV[1]) return redis.call('INCRBY', KEYS[2], ARGV[1])"
+_TRANSFER_SCRIPT: Final = "redis.call('DECRBY', KEYS[1], ARGV[1])\nreturn redis.call('INCRBY', KEYS[2], ARGV[1])"
 
 
 class Appends(RedisLoad):

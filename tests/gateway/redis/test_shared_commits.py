@@ -3,6 +3,7 @@
 import asyncio
 from random import Random
 
+import hiredis
 import pytest
 
 from tests.gateway.access.policies import access_of, login_of, rules_of
@@ -11,6 +12,7 @@ from tests.gateway.redis.memory_rows import MemoryRows
 from zkv.core.access.rules import Right
 from zkv.gateway.redis.cluster.pubsub import Channels
 from zkv.gateway.redis.commands.registry import COMMANDS
+from zkv.gateway.redis.commands.scripts.worker_handles import LocalWorker
 from zkv.gateway.redis.engine.command_batch import Call, CommandBatch
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.server.service import RedisServer
@@ -153,3 +155,66 @@ def test_scripts_of_two_gateways_contend_for_keys_and_each_counts_once(server, r
         numbers = [replies[job] for job in taken if counters[job] == counter]
         assert numbers == [*range(1, int(redis("GET", counter)) + 1)]
     assert redis("MGET", *replies) == [b"%d" % number for number in replies.values()]
+
+
+def pipeline(client, loop, commands):
+    """The replies, and the number of commands of each execution."""
+    left, reader, counts = [[str(word).encode() for word in words] for words in commands], hiredis.Reader(), []
+    while left:
+        calls, session = client.session.calls_together(left), client.session
+        done = loop.run_until_complete(session.handle_together(calls) if len(calls) > 1 else session.handle(left[0]))
+        counts.append(len(done) if len(calls) > 1 else 1)
+        reader.feed(b"".join(done) if len(calls) > 1 else done)
+        del left[: counts[-1]]
+    replies = [reader.gets() for _ in commands]
+    return [str(one) if isinstance(one, hiredis.ReplyError) else one for one in replies], counts
+
+
+@pytest.mark.usefixtures("clock")
+def test_neighbouring_scripts_of_a_pipeline_share_a_commit(redis, rows, loop):
+    redis("SET", "count", 0)
+    scripts, before = [("EVAL", TAKE, 2, "count", f"job:{number}") for number in range(20)], rows.commits
+    replies, counts = pipeline(redis, loop, [*scripts[:18], ("INCR", "count"), ("INCR", "count"), *scripts[18:]])
+    assert (replies, counts, rows.commits - before) == ([*range(1, 23)], [16, 2, 2, 2], 4)
+
+
+def test_a_killed_script_of_a_pipeline_fails_alone_and_runs_once(redis, loop, monkeypatch):
+    monkeypatch.setattr(limits, "SCRIPT_MESSAGE_BYTES_MAX", 1_000)
+    runs = note_runs(monkeypatch)
+    script = "local n = redis.call('INCR', KEYS[1]) return ARGV[1] == '2' and ('x'):rep(2000) or n"
+    replies, _ = pipeline(redis, loop, [("EVAL", script, 1, "n", number) for number in range(6)])
+    assert replies.pop(2).startswith("ERR Script killed")
+    assert (replies, redis("GET", "n"), runs.count([b"2"])) == ([1, 2, 3, 4, 5], b"5", 1)
+
+
+@pytest.mark.parametrize(("reply_bytes", "run_s"), [(1_500, 0), (10_000, 0.06)])
+def test_the_scripts_of_a_pipeline_stop_after_large_replies_or_some_time(
+    redis, loop, clock, monkeypatch, reply_bytes, run_s
+):
+    monkeypatch.setattr(limits, "PIPELINE_REPLY_BYTES", reply_bytes)
+    note_runs(monkeypatch, lambda: setattr(clock, "now_s", clock.now_s + run_s))
+    replies, counts = pipeline(redis, loop, [("EVAL", "return ('x'):rep(1000) .. redis.call('INCR', 'n')", 0)] * 5)
+    assert ([one[1_000:] for one in replies], counts) == ([b"1", b"2", b"3", b"4", b"5"], [2, 2, 1])
+
+
+def test_the_runs_of_scripts_that_lack_pages_do_not_grow_with_the_square(server, remote, loop, monkeypatch):
+    monkeypatch.setattr(limits, "PAGE_BYTES", 1_000)
+    remote("RPUSH", "list", *["x" * 900] * 400)
+    runs, script = note_runs(monkeypatch), "return redis.call('LSET', KEYS[1], ARGV[1], ('y'):rep(900))"
+    replies = run_together(loop, [(server, ("EVAL", script, 1, "list", place)) for place in range(399, 0, -5)])
+    assert replies == [b"OK"] * 80
+    assert remote("LRANGE", "list", 0, -1) == ([b"x" * 900] * 4 + [b"y" * 900]) * 80
+    assert len(runs) < 80 * 80 / 4
+
+
+def note_runs(monkeypatch, before=lambda: None):
+    """A list that gets the arguments of each run of a script."""
+    runs, run = [], LocalWorker.run
+
+    def noted(worker, request, *others):
+        before()
+        runs.append(request.arguments)
+        return run(worker, request, *others)
+
+    monkeypatch.setattr(LocalWorker, "run", noted)
+    return runs

@@ -57,7 +57,7 @@ class CommandBatch:
         self.outage: ZkvError | None = None  # the cluster did not reply
         self.memory: dict[object, object] = {}  # see Context.memory
         self.reads: dict[RowAddress, KeyRead] | None = None  # see Context.reads
-        self.runner: Runner | None = None  # if a command has the flag RUNS_SCRIPT
+        self.runners: Sequence[Runner] = ()  # of each command, if one has the flag RUNS_SCRIPT
         self.awaited: Versions = {}  # a blocked command waits until one of these rows has another version
 
     def list_keys(self) -> None:
@@ -70,15 +70,16 @@ class CommandBatch:
     @property
     def is_divisible(self) -> bool:
         """Whether `halves` can be executed instead."""
-        return len(self.calls) > 1 and not self.is_transaction and self.runner is None
+        return len(self.calls) > 1 and not self.is_transaction
 
     def halves(self) -> "list[CommandBatch]":
         """Two batches with the same commands."""
         middle = len(self.calls) // 2
-        parts = (self.calls[:middle], self.calls[middle:])
-        halves = [CommandBatch(calls, version=self.version, rights=self.rights) for calls in parts]
-        for half in halves:
+        parts = (slice(middle), slice(middle, None))
+        halves = [CommandBatch(self.calls[part], version=self.version, rights=self.rights) for part in parts]
+        for half, part in zip(halves, parts, strict=True):
             half.list_keys()
+            half.runners = self.runners[part]
             half.may_stream, half.is_cluster, half.reads = self.may_stream, self.is_cluster, self.reads
         return halves
 

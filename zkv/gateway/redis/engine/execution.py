@@ -10,7 +10,7 @@ in queues of their user, so that the queue of all commands has at most one commi
 import asyncio
 from collections.abc import Callable, Collection, Coroutine, Hashable, Iterator, Sequence
 from functools import partial
-from itertools import chain
+from itertools import chain, count
 from typing import NamedTuple, TypeVar
 from zlib import crc32
 
@@ -32,7 +32,7 @@ from zkv.gateway.redis.engine.key_queues import KeyQueues, ScriptLocks
 from zkv.gateway.redis.engine.statistics import Statistics
 from zkv.gateway.redis.engine.tracking.tracked_keys import TrackedKeys
 from zkv.gateway.redis.model.known_scripts import KnownScripts, Scripts
-from zkv.gateway.redis.model.missing import together
+from zkv.gateway.redis.model.missing import Missing, together
 from zkv.gateway.redis.model.recent_rows import NewKeys, RecentRows
 from zkv.gateway.redis.model.rows import head_key
 from zkv.gateway.redis.model.store import RowAddress, Rows, Versions
@@ -41,7 +41,7 @@ from zkv.gateway.redis.model.tables import SYSTEM_DATABASE
 from zkv.gateway.redis.model.used_rows import UsedRows
 from zkv.gateway.redis.model.view import View
 from zkv.gateway.redis.protocol import limits
-from zkv.gateway.redis.protocol.replies import NULL_ARRAY, RedisError, Reply, reply_bytes
+from zkv.gateway.redis.protocol.replies import NULL_ARRAY, Abandoned, RedisError, Reply, reply_bytes
 from zkv.gateway.redis.protocol.turns import Turn, in_slices, on_rows
 from zkv.limits import BATCH_OPERATIONS_MAX
 from zkv.net import machine
@@ -57,6 +57,9 @@ class _Outcome(NamedTuple):
     memory: dict[object, object]
     is_refused: bool = False
     reply_bytes: int = 0
+
+
+_Execution = Callable[[View], list[_Outcome] | Coroutine[object, object, list[_Outcome]]]
 
 
 class Executor:
@@ -102,7 +105,8 @@ class Executor:
     async def execute(self, batch: CommandBatch) -> list[Reply]:
         """Return the replies. An error of the store is a reply, too. Raises RedisError if a key is too long.
 
-        The commands of a pipeline after PIPELINE_REPLY_BYTES of replies are not executed, and have no reply.
+        The commands of a pipeline after PIPELINE_REPLY_BYTES of replies, or after PIPELINE_SCRIPTS_S of scripts, are
+        not executed, and have no reply.
         """
         if batch.arguments > BATCH_OPERATIONS_MAX:
             await in_slices(CommandBatch.list_keys, batch)
@@ -124,7 +128,8 @@ class Executor:
         except ZkvError as error:
             return batch.refuse(error_reply(error))
         user = "" if batch.rights is None else batch.rights.owner
-        batch.runner = Runner(self._lua, user, scripts)
+        runners = [Runner(self._lua, user, scripts) for _ in range(1 if batch.is_transaction else len(batch.calls))]
+        batch.runners = runners * len(batch.calls) if batch.is_transaction else runners  # each has its own budget
         first = [(user, next(iter(batch.keys)))] if keys else []
         replies = await self._wait_for_keys(self._first_key_queues, first, batch)
         if any(call.command.name == "script|flush" for call in batch.calls):
@@ -149,8 +154,7 @@ class Executor:
 
     async def _commit_scripts_of_user(self, batches: Sequence[CommandBatch]) -> list[list[Reply]]:
         """Commit batches with scripts of one user when no other script of the user changes their keys."""
-        assert batches[0].runner is not None
-        user = batches[0].runner.user
+        user = batches[0].runners[0].user
         return await _commit_locked(self._script_queues, [(user, key) for key in _written_keys(batches)], batches)
 
     async def _commit_scripts(self, batches: Sequence[CommandBatch]) -> list[list[Reply]]:
@@ -169,7 +173,10 @@ class Executor:
 
         `locks`: the batches have scripts.
         """
-        run = partial(self._outcomes, batches) if locks is None else partial(self._script_outcomes, batches, locks)
+        if locks is None:
+            run: _Execution = partial(self._outcomes, batches)
+        else:
+            run = partial(self._script_outcomes, batches, locks, count(1))
         is_divisible = len(batches) == 1 and batches[0].is_divisible
         key = next(iter(batches[0].keys), None) if batches[0].writes else None
         if key in self._busy.turns and (pause_s := self._busy.pause_s(key, machine.monotonic_s())):
@@ -233,18 +240,18 @@ class Executor:
             return [*await self._commit(batches[:middle], locks), *await self._commit(batches[middle:], locks)]
         if not is_divisible and isinstance(error, RedisError):
             return [batches[0].refuse(error)]
-        return [await self._commit_halves(batches[0])]
+        return [await self._commit_halves(batches[0], locks)]
 
-    async def _commit_halves(self, batch: CommandBatch) -> list[Reply]:
+    async def _commit_halves(self, batch: CommandBatch, locks: ScriptLocks | None) -> list[Reply]:
         """After a streamed reply, the second half is left for later: it can replace the string.
 
         The same holds for tracked reads: `reads` has only one version of a key.
         """
         first, second = batch.halves()
-        replies, room = (await self._commit([first]))[0], limits.PIPELINE_REPLY_BYTES
+        replies, room = (await self._commit([first], locks))[0], limits.PIPELINE_REPLY_BYTES
         may_go_on = len(replies) == len(first.calls) and not first.is_streamed and batch.reads is None
         if may_go_on and reply_bytes(replies, room) <= room:
-            replies = replies + (await self._commit([second]))[0]
+            replies = replies + (await self._commit([second], locks))[0]
         batch.is_streamed = first.is_streamed or second.is_streamed
         batch.reply_bytes = first.reply_bytes + second.reply_bytes
         return replies
@@ -298,10 +305,18 @@ class Executor:
         self._run(call, self._context(Context, view, batch, call, outcome), outcome)
         view.count_reply(outcome.replies[-1])
 
-    async def _script_outcomes(self, batches: Sequence[CommandBatch], locks: ScriptLocks, view: View) -> list[_Outcome]:
+    async def _script_outcomes(
+        self, batches: Sequence[CommandBatch], locks: ScriptLocks, misses: Iterator[int], view: View
+    ) -> list[_Outcome]:
+        """A missing page makes all earlier scripts run again. So after several, the scripts are executed in halves."""
         used = ViewMemory(view)
-        with locks:
-            outcomes = [await self._script_outcome(view, batch, used) for batch in batches]
+        try:
+            with locks:
+                outcomes = [await self._script_outcome(view, batch, used) for batch in batches]
+        except Missing:
+            if next(misses) > limits.SHARED_MISSES_MAX and (len(batches) > 1 or batches[0].is_divisible):
+                raise Abandoned("the scripts lack too many pages to share a commit") from None
+            raise
         await locks.ended()
         return outcomes
 
@@ -309,15 +324,15 @@ class Executor:
         """As `_outcome`. The handler of a command with the flag RUNS_SCRIPT can be a coroutine function."""
         if _has_changed(view, batch.watched):
             return _Outcome([NULL_ARRAY], {}, {}, is_refused=True)
-        assert batch.runner is not None
-        batch.runner.begin_attempt()
-        outcome, scripts = _Outcome([], {}, {**batch.memory}), batch.runner.scripts
-        turn, before = Turn(), view.reply_bytes
-        for place, call in enumerate(batch.calls):
+        for runner in set(batch.runners):
+            runner.begin_attempt()
+        outcome, scripts = _Outcome([], {}, {**batch.memory}), batch.runners[0].scripts
+        turn, before, end_s = Turn(), view.reply_bytes, machine.monotonic_s() + limits.PIPELINE_SCRIPTS_S
+        for place, call in enumerate(_calls_with_room(view, batch, outcome)):
             if turn.is_over():
                 await turn.pause()
             context = self._context(ScriptContext, view, batch, call, outcome)
-            context.runner, context.scripts, context.used = batch.runner, scripts, used
+            context.runner, context.scripts, context.used = batch.runners[place], scripts, used
             self._run(call, context, outcome)
             if isinstance(running := outcome.replies[place], Coroutine):
                 try:
@@ -328,6 +343,8 @@ class Executor:
                     outcome.messages[place] = context.messages
             view.count_reply(outcome.replies[place])
             scripts = context.scripts
+            if batch.is_divisible and machine.monotonic_s() > end_s:
+                break  # or a slow script would run again whenever a later one does
         return outcome._replace(reply_bytes=view.reply_bytes - before)
 
     def _context(self, kind: type[C], view: View, batch: CommandBatch, call: Call, outcome: _Outcome) -> C:

@@ -35,6 +35,7 @@ from zkv.gateway.redis.server.topology.modes import STANDALONE
 from zkv.net import machine
 
 _WAIT_S: Final = 20.0  # of one request that waits for a key
+_SHARING_SCRIPTS: Final = ("eval", "evalsha", "fcall")
 _ESCAPES: Final = [chr(byte) if 32 <= byte < 127 and byte not in b'"\\' else f"\\x{byte:02x}" for byte in range(256)]
 
 
@@ -252,7 +253,7 @@ class Session:
         return data if self._later is None else data + self._take_later()
 
     def calls_together(self, pipeline: Iterable[Words | RedisError]) -> list[Call]:
-        """The commands at the front of a pipeline that can be executed together: none waits, and none is a script."""
+        """The commands at the front of a pipeline that can share a commit: none waits, and all or none are scripts."""
         calls: list[Call] = []
         if (
             self.transaction.is_open
@@ -268,16 +269,24 @@ class Session:
                 break
             try:
                 command, arguments = self._admit(words)
-                if command.run_in_session is not None or command.flags & (ALONE | BLOCKS | RUNS_SCRIPT):
+                if not self._may_follow(calls, command):
                     break
-                if calls and calls[-1].command.flags & PUBLISHES and not command.flags & PUBLISHES:
-                    break  # messages are sent after the commit
                 for key in command.keys(arguments):
                     head_key(key)  # refuses one that is too long
                 calls.append(Call(command, arguments, self.database))
             except RedisError:  # its reply follows when the command is executed by itself
                 break
         return calls
+
+    def _may_follow(self, calls: Sequence[Call], command: Command) -> bool:
+        """Whether a command can share the commit of those before it in the pipeline."""
+        if command.run_in_session is not None or command.flags & (ALONE | BLOCKS):
+            return False
+        before = calls[-1].command.flags if calls else command.flags
+        if (before | command.flags) & RUNS_SCRIPT:
+            is_plain = self.may_take_shortcut and len(calls) < limits.PIPELINE_SCRIPTS_MAX
+            return is_plain and command.name in _SHARING_SCRIPTS and bool(before & RUNS_SCRIPT)
+        return bool(command.flags & PUBLISHES or not before & PUBLISHES)  # messages are sent after the commit
 
     async def handle_together(self, calls: Sequence[Call]) -> list[bytes]:
         """Execute commands with one commit and return the bytes of their replies. After large ones, it stops early."""

@@ -84,6 +84,6 @@ def test_commands_of_a_pipeline_keep_their_order() -> None:
     sets = [Transaction("SET", 0, 9, "done", writes={key: b"1"}, versions={key: 1}) for key in keys]
     gets = [Transaction("GET", 0, 9, "done", reads={key: ReadRow(0, None)}) for key in reversed(keys)]
     assert violations([*sets, *gets]) == []
-    gets[0].after, gets[1].after = sets
+    gets[0].after, gets[1].after = sets[:1], sets[1:]
     [found] = violations([*sets, *gets])
     assert "SET was sent before GET" in found

@@ -6,6 +6,7 @@ import pytest
 
 from zkv.cli.main import run
 from zkv.gateway import run as gateway
+from zkv.gateway.redis.server.topology.listeners import Listeners, Roles
 from zkv.server import run as server
 from zkv.server.settings import VARIABLES, CoordinatorSettings, NodeSettings, without_settings
 
@@ -101,6 +102,24 @@ def test_gateway_takes_its_ports_from_variables_and_a_file(monkeypatch: pytest.M
     text = '[gateway]\naddress = ["c1:1", "c2:1"]\nredis = ["d:4"]\nhttp = "e:5"\ncache = 1000\nslow-request-ms = 0'
     assert run(["gateway", "--config", _config(tmp_path, text)]) == 0
     assert served == [("c1:1,c2:1", {"http": [("e", 5)], "redis": [("a", 1), ("b", 2), ("c", 3)]}, 1_000)]
+
+
+@pytest.mark.parametrize("source", ["none", "option", "variable", "file"])
+def test_gateway_writes_pipelines_by_shard_if_asked(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, source: str
+) -> None:
+    served = []
+    monkeypatch.setattr(gateway, "serve", lambda _, listeners, **named: (listeners, named["options"]["redis"]))
+    monkeypatch.setattr(gateway, "run", served.append)
+    if source == "variable":
+        monkeypatch.setenv("ZKV_GATEWAY_PIPELINES_BY_SHARD", "1")
+    config = _config(tmp_path, "[gateway]\npipelines-by-shard = true")
+    words = {"option": ["--pipelines-by-shard"], "file": ["--config", config]}.get(source, [])
+    assert run(["gateway", "--redis", "a:1", *words]) == 0
+    [(listeners, options)] = served
+    mode = Listeners(None, listeners["redis"], options["roles"] or Roles()).mode_of(listeners["redis"][0])
+    assert (mode.name, mode.writes_by_shard) == ("standalone", source != "none")
+    assert (run(["gateway", "--http", "a:1", *words]) == 0) == (source == "none")  # it would have no effect
 
 
 @pytest.mark.parametrize(

@@ -37,6 +37,7 @@ EVERYTHING = (
     "--set=node.extraArgs={--no-lease-reads},node.nodeSelector.disk=ssd,node.tolerations[0].operator=Exists",
     "--set=coordinator.replicas=5,gateway.ports.mongo=0,gateway.serviceType=LoadBalancer",
     "--set=gateway.ports.sentinel=26379,gateway.serviceAnnotations.internal=yes,gateway.temporaryGiB=4",
+    "--set=gateway.pipelinesByShard=true",
     "--set=networkPolicy.enabled=true,networkPolicy.monitoring[0].namespaceSelector.matchLabels.team=metrics",
     *[
         f"--set={role}.serviceAccountName={role},{role}.priorityClassName={role},{role}.podAnnotations.of={role},"
@@ -71,6 +72,7 @@ def test_chart_passes_helm_and_the_schemas_of_kubernetes(options: tuple[str, ...
         ("backup.target=/backups/missing/,backup.claim=backups", "be /backups/"),
         ("image.repository=", "Containerfile"),
         ("gateway.ports.sentinel=26379,gateway.ports.redis=0", "needs gateway.ports.redis"),
+        ("gateway.pipelinesByShard=true,gateway.ports.redis=0", "needs gateway.ports.redis"),
         ("networkPolicy.enabled=true,monitoring.podMonitor=true", "networkPolicy.monitoring"),
         ("monitoring.rules=none", "zkv alerts"),
     ],
@@ -90,7 +92,7 @@ def test_each_role_gets_its_own_settings() -> None:
         assert {"name": "OF", "value": role} in pod["spec"]["containers"][0]["env"]
     assert manifests["Service", RELEASE]["metadata"]["annotations"] == {"internal": "yes"}
     assert {"name": "scratch", "emptyDir": {"sizeLimit": "5Gi"}} in pods["gateway"]["spec"]["volumes"]
-    assert "--temporary-space=4GiB" in pods["gateway"]["spec"]["containers"][0]["args"]
+    assert {"--temporary-space=4GiB", "--pipelines-by-shard"} < {*pods["gateway"]["spec"]["containers"][0]["args"]}
 
 
 def test_network_policy_opens_the_metrics_only_to_the_monitoring() -> None:

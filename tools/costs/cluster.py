@@ -23,6 +23,7 @@ from tools.costs.machine import Machine, replace
 from zkv.client.socket_loop import SocketLoop
 from zkv.gateway.access.access import AccessOptions
 from zkv.gateway.probes import Supervision
+from zkv.gateway.redis.server.topology.listeners import Roles
 from zkv.gateway.run import serve
 from zkv.gateway.service import Listener
 from zkv.net import send_buffer, sockets
@@ -37,6 +38,7 @@ from zkv.server.settings import CoordinatorSettings, NodeSettings
 ADDRESS: Final = "127.0.0.1:1"
 NODES: Final = {"leader": "n1", "follower": "n2", "third": "n3"}  # by role
 _PORTS: Final = {"redis": 6, "mongo": 7, "http": 8}
+_BY_SHARD_PORT: Final = 9  # of the Redis protocol with --pipelines-by-shard
 _PROC_FILES: Final = {
     "proc/sys/kernel/random/boot_id": "boot",
     "proc/stat": "".join(f"{name} 1 0 1 1 0 0 0 0 0 0\n" for name in ("cpu", "cpu0", "cpu1")),
@@ -61,17 +63,21 @@ class Cluster:
             process = node.NodeProcess(NodeSettings(name, Path(name), f"127.0.0.1:{port}", (ADDRESS,)))
             machine.start(role, partial(process.run, Probes()))
         listeners = {protocol: [Listener("127.0.0.1", port)] for protocol, port in _PORTS.items()}
+        listeners["redis"].append(Listener("127.0.0.1", _BY_SHARD_PORT))
+        options = {"redis": {"roles": Roles(writes_by_shard=listeners["redis"][1:])}}
         supervision = Supervision("gateway", metrics="", drain_s=0)
-        serving = serve(ADDRESS, listeners, timeout_s=5, access_options=AccessOptions(), supervision=supervision)
+        serving = serve(
+            ADDRESS, listeners, timeout_s=5, access_options=AccessOptions(), supervision=supervision, options=options
+        )
         machine.start("gateway", partial(self._gateway.run_until_complete, serving))
 
-    async def connect(self, protocol: str) -> Connection:
-        """Open a connection to the gateway, as soon as that listens."""
-        loop = self._gateway
-        while _PORTS[protocol] not in loop.protocols:
+    async def connect(self, protocol: str, *, by_shard: bool = False) -> Connection:
+        """Open a connection to the gateway, as soon as that listens. `by_shard`: it writes Redis pipelines by shard."""
+        loop, port = self._gateway, _BY_SHARD_PORT if by_shard else _PORTS[protocol]
+        while port not in loop.protocols:
             await asyncio.sleep(0.1)
         near, far = socket.socketpair()
-        asyncio.run_coroutine_threadsafe(loop.connect_accepted_socket(loop.protocols[_PORTS[protocol]], far), loop)
+        asyncio.run_coroutine_threadsafe(loop.connect_accepted_socket(loop.protocols[port], far), loop)
         return await asyncio.open_connection(sock=near)
 
 

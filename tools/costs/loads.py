@@ -34,6 +34,7 @@ async def prepare(cluster: Cluster) -> dict[str, Load]:
     for table, splits in (("redis-0", []), ("redis-1", []), ("redis-2", _SPLITS)):
         await client.create_table(table, "range", delimiter=b"/", splits=splits)
     plain, with_ttl, sharded = [await _redis_database(cluster, number) for number in range(3)]
+    by_shard = await _redis_database(cluster, 2, by_shard=True)
     mongo = await cluster.connect("mongo")
     await _insert(mongo, -1)
     await client.mput({_key(number): _VALUE for number in range(64)}, table="plain")
@@ -57,6 +58,7 @@ async def prepare(cluster: Cluster) -> dict[str, Load]:
         "SET with a TTL": lambda number: _redis(with_ttl, (b"SET", _key(number), _VALUE, b"EX", b"3600")),
         "LPUSH": lambda _: _redis(plain, (b"LPUSH", b"list", _VALUE)),
         "16 pipelined SETs, four shards": partial(_pipeline, sharded),
+        "16 pipelined SETs, by shard": partial(_pipeline, by_shard),
         "insert a document": partial(_insert, mongo),
         "find a document": partial(_find, mongo),
     }
@@ -73,8 +75,8 @@ async def _transact(client: AsyncClient, prefixes: tuple[bytes, ...], number: in
             transaction.put(prefix + _key(number), _VALUE, table="four")
 
 
-async def _redis_database(cluster: Cluster, number: int) -> Connection:
-    connection = await cluster.connect("redis")
+async def _redis_database(cluster: Cluster, number: int, *, by_shard: bool = False) -> Connection:
+    connection = await cluster.connect("redis", by_shard=by_shard)
     await _redis(connection, (b"SELECT", b"%d" % number))
     await _redis(connection, (b"SET", b"first", _VALUE))
     return connection

@@ -46,8 +46,8 @@ class ReadRange(NamedTuple):
 class Transaction:
     """One transaction of a client, or one request for a single key. No row is deleted.
 
-    `effect`: "done" if the commit succeeded. `versions`: those of `writes` that the reply had. `after`: the one that
-    was sent before it in its pipeline.
+    `effect`: "done" if the commit succeeded. `versions`: those of `writes` that the reply had. `after`: those that
+    were sent before it in its pipeline, and must take effect before it.
     """
 
     name: str
@@ -58,7 +58,7 @@ class Transaction:
     ranges: list[ReadRange] = field(default_factory=list)
     writes: dict[Key, bytes] = field(default_factory=dict)
     versions: dict[Key, int] = field(default_factory=dict)
-    after: "Transaction | None" = None
+    after: "Sequence[Transaction]" = ()
 
 
 class Write(NamedTuple):
@@ -90,7 +90,7 @@ def violations(history: Sequence[Transaction]) -> list[str]:
     found = _Writes(history)
     if found.errors:
         return found.errors
-    sent = [Dependency(one.after, one, f"{one.after.name} was sent before {one.name}") for one in history if one.after]
+    sent = [Dependency(old, one, f"{old.name} was sent before {one.name}") for one in history for old in one.after]
     cycle = _shortest_cycle([*_data_dependencies(found), *_time_dependencies(found.committed), *sent])
     if not cycle:
         return []

@@ -54,6 +54,14 @@ RedeliverOption = Annotated[
     Texts,
     _repeatable("redeliver", "Blocking pops of these Redis lists deliver at least once.", "PATTERN,..."),
 ]
+PipelinesByShardOption = Annotated[
+    bool,
+    typer.Option(
+        "--pipelines-by-shard",
+        envvar=GATEWAY_VARIABLES["pipelines_by_shard"],
+        help="Write the SETs of a pipeline on --redis by shard: faster, but in order only within a hash tag.",
+    ),
+]
 MongoOption = Annotated[Texts, _repeatable("mongo", "Serve the MongoDB protocol here.")]
 IdOption = Annotated[
     str | None,
@@ -137,6 +145,7 @@ def gateway(
     master_name: MasterNameOption = None,
     announce: AnnounceOption = None,
     redeliver: RedeliverOption = None,
+    pipelines_by_shard: PipelinesByShardOption = False,
     mongo: MongoOption = None,
     mongos: MongosOption = None,
     advertise: AdvertiseOption = None,
@@ -187,7 +196,7 @@ def gateway(
     routers = [one for one in parse_listeners(mongos or ()) if one in listeners.get("mongo", ())]
     of_mongo = {"advertised": parse_listeners(advertise or ()), "mongos": routers, "has_test_commands": test_commands}
     of_mongo |= {"temporary_bytes": temporary_space}
-    roles = _redis_roles(listeners, redis_cluster, sentinel, master_name, announce)
+    roles = _redis_roles(listeners, redis_cluster, sentinel, master_name, announce, by_shard=pipelines_by_shard)
     of_redis = {"roles": roles, "job_lists": _job_lists(redeliver or [], has_redis=bool(given["redis"]))}
     serving = serve(
         address,
@@ -229,16 +238,22 @@ def _redis_roles(
     sentinels: list[str] | None,
     names: list[str] | None,
     announced: list[str] | None,
+    *,
+    by_shard: bool,
 ) -> object:
-    if not (cluster or sentinels or names or announced):
+    if not (cluster or sentinels or names or announced or by_shard):
         return None
     from zkv.gateway.listeners import parse_announced, parse_listeners
     from zkv.gateway.redis.server.topology.listeners import MASTER_NAME, Roles
 
-    if (names and not sentinels) or not (cluster or sentinels):
+    if (names and not sentinels) or (announced and not (cluster or sentinels)):
         raise StartError("--master-name or --announce has no effect", advice="give --sentinel or --redis-cluster, too")
+    if by_shard and "redis" not in listeners:
+        raise StartError("--pipelines-by-shard has no effect", advice="give --redis, too")
     nodes, watching = parse_listeners(cluster or ()), parse_listeners(sentinels or ())
-    return Roles(nodes, watching, names or [MASTER_NAME], parse_announced(announced or (), listeners["redis"]))
+    plain = [one for one in listeners["redis"] if one not in (*nodes, *watching)]
+    reached = parse_announced(announced or (), listeners["redis"])
+    return Roles(nodes, watching, names or [MASTER_NAME], reached, plain if by_shard else ())
 
 
 def _possible(listeners: "dict[str, list[Listener]]") -> "dict[str, list[Listener]]":

@@ -330,6 +330,11 @@ def call_of(client: AsyncClient) -> Call:
     return client._io.call
 
 
+def shard_starts(client: AsyncClient, table: str) -> tuple[bytes, ...]:
+    """The first keys of the shards of a table, as a hint for gateways. See `Router.shard_starts`."""
+    return client._io.shard_starts(table)
+
+
 def cache_of(client: AsyncClient) -> ClientCache:
     """The read cache of a client, for the requests that gateways create."""
     return client._cache

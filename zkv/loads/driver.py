@@ -94,7 +94,10 @@ class Driver(Protocol):
         """The time of the histories."""
 
     async def redis(self, gateway: int, mode: str = "") -> RedisConnection:
-        """Connect to a gateway; with `mode`, to its address as a "cluster" node or "sentinel". Raises Unanswered."""
+        """Connect to a gateway. Raises Unanswered.
+
+        `mode` selects its address as a "cluster" node or a "sentinel", or the one that writes pipelines "by shard".
+        """
 
     async def mongo(self, gateway: int, *, is_hasty: bool) -> MongoSession:
         """Begin a session at a gateway. A hasty one sends a write again before the first attempt can have ended."""

@@ -22,11 +22,12 @@ from zkv.loads.redis_events import Events
 from zkv.loads.redis_failover import Failover
 from zkv.loads.redis_fields import Fields
 from zkv.loads.redis_jobs import Jobs
+from zkv.loads.redis_pipelines import Pipelines, PipelinesByShard
 from zkv.loads.redis_tracking import Tracking
 from zkv.loads.resharding import Resharding
 
 _CLASSES: Final[Sequence[type[Load]]] = (
-    *(redis_keys.Appends, redis_keys.Registers, redis_keys.Pipelines, redis_keys.Bank, redis_keys.HotKeys),
+    *(redis_keys.Appends, redis_keys.Registers, Pipelines, redis_keys.Bank, redis_keys.HotKeys),
     *(redis_messages.Queue, redis_messages.Flushes, redis_messages.Channel, redis_model.Model),
     redis_trees.Trees,
     *(mongo_documents.Appends, mongo_documents.Bank, mongo_documents.Queue, mongo_indexes.Indexes, mongo_model.Model),
@@ -39,13 +40,12 @@ _CLASSES: Final[Sequence[type[Load]]] = (
     Jobs,
     Fields,
     Tracking,
+    PipelinesByShard,
     Resharding,
 )
 LOADS: Final = {load.name: load for load in _CLASSES}
-# For real processes:
-REAL_LOADS: Final = {
-    name: load for name, load in LOADS.items() if load not in (Failover, Events, Elements, Jobs, Fields, Tracking)
-}
+_ONLY_SIMULATED: Final = (Failover, Events, Elements, Jobs, Fields, Tracking, PipelinesByShard)
+REAL_LOADS: Final = {name: load for name, load in LOADS.items() if load not in _ONLY_SIMULATED}  # for real processes
 
 
 async def prepare(loads: Sequence[Load]) -> None:

@@ -1,4 +1,4 @@
-"""Redis clients that share keys: lists that only grow, registers, pipelines, a bank and hot keys."""
+"""Redis clients that share keys: lists that only grow, registers, a bank and hot keys."""
 
 import asyncio
 from collections.abc import Sequence
@@ -6,11 +6,10 @@ from functools import partial
 from random import Random
 from typing import Any, Final
 
-from zkv.checkers import list_append, serializability
+from zkv.checkers import list_append
 from zkv.checkers.check_all import check_all
-from zkv.checkers.history import ENDLESS_NS, Args, Outcome, Recorder, Verb
+from zkv.checkers.history import Args, Outcome, Recorder, Verb
 from zkv.checkers.list_append import Elements, ListTransaction
-from zkv.checkers.serializability import ReadRow, Transaction
 from zkv.checkers.verdict import Status
 from zkv.loads.driver import Driver, Unanswered, Words
 from zkv.loads.load import Scale, Step, WrongReply, expect, persist, unpadded
@@ -132,67 +131,6 @@ class Registers(RedisLoad):
         for key in dict.fromkeys(call.key for call in self._recorder.calls):
             await persist(partial(self._record, Verb.GET, Args(), ("GET", key)))
         self.fail(*(str(verdict) for verdict in check_all(self._recorder.calls) if verdict.status is not Status.PASSED))
-
-
-class Pipelines(RedisLoad):
-    """Pipelines of plain SETs and GETs. Each key has one writer, which counts up, and leaves it after an error."""
-
-    name = "redis pipelines"
-
-    def __init__(self, driver: Driver, rng: Random, scale: Scale) -> None:
-        super().__init__(driver, rng, scale)
-        self._history: list[Transaction] = []
-        self._keys = [self._new_keys() for _ in range(2)]  # of each writer, with their last values
-
-    def _new_keys(self) -> dict[str, int]:
-        return {f"pipeline:{self.unique()}": 0 for _ in range(2)}
-
-    def steps(self) -> Sequence[Step]:
-        """See Load.steps."""
-        return [self._step]
-
-    async def _step(self) -> None:
-        """Both writers send a pipeline at the same time. Often one only writes, and the other reads its keys."""
-        if self.rng.random() < 0.5:
-            written = [*self._keys[0]]
-            pipelines = [self._pipeline_of(0, written), self._pipeline_of(1, written[::-1] * 2)]
-        else:
-            keys = [key for own in self._keys for key in own]
-            pipelines = [self._pipeline_of(one, self.rng.sample(keys, self.rng.randint(2, 4))) for one in range(2)]
-        await self.together([partial(self._send, writer, commands) for writer, commands in enumerate(pipelines)])
-
-    def _pipeline_of(self, writer: int, keys: Sequence[str]) -> list[Words]:
-        commands: list[Words] = []
-        own = self._keys[writer]
-        for key in keys:
-            if key in own:
-                own[key] += 1
-            commands.append(("SET", key, own[key]) if key in own else ("GET", key))
-        return commands
-
-    async def _send(self, writer: int, commands: Sequence[Words]) -> None:
-        sent = [self._transaction_of(words) for words in commands]
-        self._history += sent
-        try:
-            previous = None
-            for one, words, reply in zip(sent, commands, await self.pipeline(commands), strict=True):
-                value = success_of(reply, words)
-                one.effect, one.ended_ns, one.after, previous = "done", self.driver.now_ns(), previous, one
-                if words[0] == "GET":
-                    one.reads["", str(words[1]).encode()] = ReadRow(int(value or 0), value and value.encode())
-                else:
-                    one.versions["", str(words[1]).encode()] = int(words[2])
-        except Unanswered:
-            self._keys[writer] = self._new_keys()
-            raise
-
-    def _transaction_of(self, words: Words) -> Transaction:
-        writes = {("", str(words[1]).encode()): str(words[2]).encode()} if words[0] == "SET" else {}
-        return Transaction(" ".join(map(str, words)), self.driver.now_ns(), ENDLESS_NS, writes=writes)
-
-    async def check(self) -> None:
-        """See Load.check."""
-        self.fail(*serializability.violations(self._history))
 
 
 class Bank(RedisLoad):

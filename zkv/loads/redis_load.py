@@ -30,7 +30,9 @@ def success_of(reply: Any, command: object) -> Any:
 
 
 class RedisLoad(Load):
-    """`database`: that of the next command."""
+    """`database`: that of the next command. `mode`: of its connections; see `Driver.redis`."""
+
+    mode = ""
 
     def __init__(self, driver: Driver, rng: Random, scale: Scale) -> None:
         super().__init__(driver, rng, scale)
@@ -57,7 +59,7 @@ class RedisLoad(Load):
 
     async def _connect(self, gateway: int, database: int) -> RedisConnection:
         try:
-            connection = await self.driver.redis(gateway)
+            connection = await self.driver.redis(gateway, self.mode)
             if database:
                 await connection.send([("SELECT", database)], self.timeout_s())
         except Unanswered as error:

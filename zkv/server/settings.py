@@ -47,7 +47,7 @@ VARIABLES: Final = {
 GATEWAY_VARIABLES: Final = {
     option: f"ZKV_GATEWAY_{option.upper()}"
     for option in (
-        *("http", "redis", "redis_cluster", "sentinel", "master_name", "announce", "redeliver"),
+        *("http", "redis", "redis_cluster", "sentinel", "master_name", "announce", "redeliver", "pipelines_by_shard"),
         *("mongo", "mongos", "advertise", "course", "cache", "id", "temporary_space"),
     )
 }

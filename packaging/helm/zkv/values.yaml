@@ -55,6 +55,7 @@ gateway:
   serviceType: ClusterIP
   serviceAnnotations: {}  # for example, to make a load balancer internal
   temporaryGiB: 16  # for the temporary files of large queries, on the machine's disk; the volume's limit is 1 GiB more
+  pipelinesByShard: false  # true: the SETs of a Redis pipeline are faster, and keep their order only within a hash tag
   drainSeconds: 10  # a stopping gateway serves on until the Service has dropped it
   resources:
     requests: {cpu: "1", memory: 1Gi}

@@ -16,16 +16,21 @@ class ShortcutClient:
     """Notes the requests that it gets, and answers them at once: with `error`, or each key has the row `value`.
 
     `value` can also be a function of the row key. `has_shards`: each key has a reply of its own. `step`: how much the
-    versions rise with each request. `before` is called with each request before its answer.
+    versions rise with each request. `before` is called with each request before its answer. `error` can be a function
+    of the request, too. `starts`: the first keys of the shards.
     """
 
     _cache = NO_CACHE
+    starts = ()
 
     def __init__(self, error=None, value=None, *, has_shards=False, step=0, before=lambda request: None):
         self._io = self
         self.requests = []
         self.error, self.value, self.has_shards, self.step = error, value or encode_string(b"old"), has_shards, step
         self.before = before
+
+    def shard_starts(self, table):
+        return self.starts
 
     def call(self, request, timeout_ms, done):
         self.ask(request, timeout_s=timeout_ms / 1_000).add_done_callback(partial(pass_outcome, done))
@@ -35,8 +40,9 @@ class ShortcutClient:
         self.requests.append(request)
         self.before(request)
         future = asyncio.Future()
-        if self.error is not None:
-            future.set_exception(self.error)
+        error = self.error(request) if callable(self.error) else self.error
+        if error is not None:
+            future.set_exception(error)
         else:
             future.set_result(self._result(request))
         return future

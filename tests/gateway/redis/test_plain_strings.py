@@ -26,7 +26,7 @@ def run(pipeline, client):
         server, ended = RedisServer(ClusterRows(client), 6379, Channels(), client=client), asyncio.Future()
         session = server.new_session(Wire(print, lambda: True, print, "127.0.0.1:1"))
         pending = deque([command.encode().split() for command in pipeline.split("|")])
-        count = server._shortcut.start(session, pending, len(pending), lambda replies, _: ended.set_result(replies))
+        count = server._shortcut.start(session, pending, len(pending), lambda replies, *_: ended.set_result(replies))
         return count, await ended if count else None
 
     return asyncio.run(start())

@@ -8,6 +8,7 @@ import pytest
 
 import zkv
 from tests.gateway.redis.direct_client import Connection
+from zkv.client.aio import shard_starts
 from zkv.core.client import admin
 from zkv.core.client.request import SCAN
 from zkv.core.client.scan import ScanPage
@@ -225,6 +226,12 @@ def test_a_gateway_deletes_the_pages_that_its_writes_leave_without_a_pass(on_sha
         assert left == kept
 
     loop.run_until_complete(run())
+
+
+def test_client_knows_where_the_shards_begin(on_shards, loop):
+    one, _, client, table = on_shards
+    loop.run_until_complete(one("SET", "a", 1))
+    assert (shard_starts(client, table), shard_starts(client, "missing")) == ((b"", b"2000/"), ())
 
 
 @pytest.mark.interpreted

@@ -137,6 +137,11 @@ class Router:
         self._short_paths += 1
         return ShortPath(self._published, self.sessions, self._short_paths * IDS_PER_PATH, holder)
 
+    def shard_starts(self, table: str) -> tuple[bytes, ...]:
+        """The first keys of the shards of a table, as far as the client knows them. They can be outdated or missing."""
+        routes = self._published.routes.tables.get(table)
+        return () if routes is None else routes.starts
+
     def _adopt(self, call: Handover, now_ms: int) -> None:
         """Continue as if the router had sent the attempt."""
         request, attempt, frame = call.request, call.attempt, call.frame

@@ -15,6 +15,7 @@ from zkv.sim.gateways.transport import SimulatedTransport, connect
 from zkv.sim.processes.client import SimClient
 
 _RESTART_S = 0.5  # after a start that failed
+_MODES = ("", "cluster", "sentinel", "by shard")  # see Driver.redis
 
 
 class SimGateway(Program):
@@ -25,8 +26,9 @@ class SimGateway(Program):
     ) -> None:
         super().__init__(process, fail)
         self._protocols = protocols
-        self._listeners = {mode: Listener(self.name, port) for port, mode in enumerate(("", "cluster", "sentinel"), 1)}
-        self._roles = Roles([self._listeners["cluster"]], [self._listeners["sentinel"]]) if has_modes else None
+        self._listeners = {mode: Listener(self.name, port) for port, mode in enumerate(_MODES, 1)}
+        roles = Roles([self._listeners["cluster"]], [self._listeners["sentinel"]]) if has_modes else Roles()
+        self._roles = roles._replace(writes_by_shard=[self._listeners["by shard"]])
         self._services: dict[str, Service] = {}  # those that accept connections
         self._transports: list[SimulatedTransport] = []
         self.loop.create_task(self._start_services())

@@ -66,6 +66,7 @@ class _Io:
         self._process = process
         self._loop = loop
         self.cache = ClientCache(process.router.cache, process.clock.now_ms)
+        self.shard_starts = process.router.shard_starts
 
     def check_caller(self) -> None:
         """There is no other thread or process."""

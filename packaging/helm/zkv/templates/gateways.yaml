@@ -5,6 +5,7 @@
 {{- range $protocol, $port := $gateway.ports }}{{ if $port }}{{ $_ := set $ports $protocol (int $port) }}{{ end }}{{ end }}
 {{- if not $ports }}{{ fail "all of gateway.ports are off: for a cluster without gateways, set gateway.replicas to 0" }}{{ end }}
 {{- if and $ports.sentinel (not $ports.redis) }}{{ fail "gateway.ports.sentinel needs gateway.ports.redis, which it names as the master" }}{{ end }}
+{{- if and $gateway.pipelinesByShard (not $ports.redis) }}{{ fail "gateway.pipelinesByShard needs gateway.ports.redis" }}{{ end }}
 {{- include "zkv.statefulSet" $role }}
       terminationGracePeriodSeconds: {{ add $gateway.drainSeconds 20 }}
       initContainers:
@@ -39,6 +40,9 @@
             {{- range list $ports.redis $ports.sentinel }}
             - --announce={{ . }}=$(POD_NAME).{{ include "zkv.domain" $role }}:{{ . }}
             {{- end }}
+            {{- end }}
+            {{- if $gateway.pipelinesByShard }}
+            - --pipelines-by-shard
             {{- end }}
             {{- with $gateway.temporaryGiB }}
             - --temporary-space={{ int . }}GiB

@@ -1,13 +1,14 @@
 """The commands of one connection, from their parsing to their replies."""
 
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from itertools import islice
 from typing import Final, Protocol
 
 from zkv.errors import ZkvError
 from zkv.gateway.redis.commands.registry import find_command
 from zkv.gateway.redis.engine.execution import error_reply
+from zkv.gateway.redis.engine.shortcut.caller import KnownReply
 from zkv.gateway.redis.engine.shortcut.shortcut import Shortcut
 from zkv.gateway.redis.engine.statistics import Statistics, Tally
 from zkv.gateway.redis.protocol import limits
@@ -52,8 +53,9 @@ class CommandQueue:
     - a command stays in `pending` until it has its reply, and replies have the order of their commands
     - commands that the shortcut has given back are executed before it is asked again
 
-    `pending`: the parser appends to it; an error stands for input that is no command. `size`: the memory of `pending`.
-    `in_shortcut`: the number of commands that wait for the shortcut. `shortcut` None: each command is executed.
+    `pending`: the parser appends to it; an error stands for input that is no command, or is a KnownReply. `size`: the
+    memory of `pending`. `in_shortcut`: the number of commands that wait for the shortcut. `shortcut` None: each command
+    is executed.
     """
 
     _session: Session
@@ -112,14 +114,25 @@ class CommandQueue:
             self.in_shortcut = count
         return count != 0
 
-    def _shortcut_ended(self, replies: list[bytes] | None, tallies: Sequence[Tally]) -> None:
-        """Answer the commands and continue. Without replies, execute them."""
+    def _shortcut_ended(
+        self, replies: list[bytes] | None, tallies: Sequence[Tally], known: Mapping[int, bytes] | None = None
+    ) -> None:
+        """Answer the commands and continue. Without replies, execute those that are not `known`. See `Done`."""
         count, self.in_shortcut = self.in_shortcut, 0
         if replies is None:
             self._to_execute = count
+            if known and not self._session.is_closing:  # a disconnection has dropped the commands
+                self._keep_replies(known)
         else:
             self._answer(replies, tallies, 0.0)
         self._client.go_on()
+
+    def _keep_replies(self, known: Mapping[int, bytes]) -> None:
+        """Replace the commands at these places by their replies, so that no execution repeats them."""
+        for place, reply in known.items():
+            words = self.pending[place]
+            assert isinstance(words, list), "the shortcut starts only commands"
+            self.pending[place] = KnownReply(words[0].decode().lower(), reply)
 
     async def execute_next(self) -> None:
         """Execute and answer the next command, or several that can be committed together."""
@@ -137,7 +150,7 @@ class CommandQueue:
         """A bug in a command becomes the reply of all that were executed with it."""
         words, session, count = self.pending[0], self._session, 1
         if isinstance(words, RedisError):
-            return [encode(words, session.version)]
+            return [words.reply if isinstance(words, KnownReply) else encode(words, session.version)]
         try:
             calls = session.calls_together(islice(self.pending, self._together_max)) if len(self.pending) > 1 else []
             count = max(len(calls), 1)
@@ -156,6 +169,8 @@ class CommandQueue:
             if not isinstance(words, RedisError):
                 command = find_command(words)[0]
                 tallies.append(("" if command is None else command.name, reply, 1))
+            elif isinstance(words, KnownReply):
+                tallies.append((words.name, reply, 1))
         return tallies
 
     def _answer(self, replies: list[bytes], tallies: Sequence[Tally], blocked_s: float) -> None:

@@ -1,7 +1,7 @@
 """What the shortcut needs from a connection, and how it reports the end of its commands."""
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Protocol
 
 from zkv.errors import Conflict, NoSuchTable, NotPossible, Unavailable, ZkvError
@@ -9,19 +9,44 @@ from zkv.gateway import client_log
 from zkv.gateway.redis.engine.execution import error_reply
 from zkv.gateway.redis.engine.rights import Rights
 from zkv.gateway.redis.engine.statistics import Tally
-from zkv.gateway.redis.protocol.replies import encode
-
-# Gets the replies of the first commands in order, and their tallies. The connection starts the others again.
-# None in place of the replies: nothing was done, and the commands need an execution.
-Done = Callable[[list[bytes] | None, Sequence[Tally]], None]
+from zkv.gateway.redis.protocol.replies import RedisError, encode
 
 
-class Redirections(Protocol):
-    """The mode of a connection, which can send the client to other gateways."""
+class Done(Protocol):
+    """Reports the end of the commands that the shortcut has started."""
+
+    def __call__(
+        self, replies: list[bytes] | None, tallies: Sequence[Tally], known: Mapping[int, bytes] | None = None, /
+    ) -> None:
+        """Take the replies of the first commands in order, and their tallies. The connection starts the others again.
+
+        None in place of the replies: the commands have had no effect, and need an execution. The exceptions are in
+        `known`, which has their replies by their places.
+        """
+
+
+class KnownReply(RedisError):
+    """Takes the place of a pending command that has its reply, but follows one that needs an execution.
+
+    Like an error of the parser, it is only answered when its turn comes. `name`: of the command.
+    """
+
+    def __init__(self, name: str, reply: bytes) -> None:
+        super().__init__()
+        self.name = name
+        self.reply = reply
+
+
+class Mode(Protocol):
+    """The mode of a connection. It can send the client to other gateways."""
 
     @property
     def redirects(self) -> bool:
         """Whether the gateway can refuse a command because of its key."""
+
+    @property
+    def writes_by_shard(self) -> bool:
+        """Whether the SETs of a pipeline keep their order only within each hash slot."""
 
     def serves(self, key: bytes) -> bool:
         """Whether the gateway answers a command on this key."""
@@ -38,7 +63,7 @@ class Caller(Protocol):
     has_refused_value: bool
 
     @property
-    def mode(self) -> Redirections:
+    def mode(self) -> Mode:
         """The mode of the connection."""
 
     @property

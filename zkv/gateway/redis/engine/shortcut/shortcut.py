@@ -7,7 +7,7 @@ from itertools import islice, takewhile
 
 from zkv.client.aio import AsyncClient
 from zkv.gateway.redis.engine.execution import Executor
-from zkv.gateway.redis.engine.shortcut.caller import Caller, Done, Redirections
+from zkv.gateway.redis.engine.shortcut.caller import Caller, Done, Mode
 from zkv.gateway.redis.engine.shortcut.reads import GET, Reads
 from zkv.gateway.redis.engine.shortcut.writes import WRITES, Writes
 from zkv.gateway.redis.protocol import limits
@@ -23,7 +23,9 @@ class Shortcut:
     Invariants:
 
     - a client gets the replies that an execution would give
-    - the commands of one call take effect at one moment, so other clients see them in order
+    - the commands of one call take effect at one moment, so other clients see them in order; in a mode that writes by
+      shard, this holds for those of each hash slot
+    - a call ends after all of its requests, so later commands see its writes
     - commands are left to an execution only if they have had no effect (rule 40)
     """
 
@@ -55,6 +57,6 @@ class Shortcut:
         return self._writes.start_pipeline(session, front, done)
 
 
-def _is_served(mode: Redirections, words: Words | RedisError) -> bool:
+def _is_served(mode: Mode, words: Words | RedisError) -> bool:
     """Whether a command whose key is its second word needs no redirection."""
     return isinstance(words, list) and len(words) > 1 and mode.serves(words[1])

@@ -1,7 +1,7 @@
 """Commits the SETs of several pipelines together.
 
-The SETs of a pipeline are one transaction. Over several shards, that costs log entries in each, and locks the keys. So
-pipelines that arrive during such a commit wait for it, and then share the next one.
+The SETs of a pipeline, or of its part for one shard, are one transaction. That costs a log entry in each of its shards,
+and over several it locks the keys. So pipelines that arrive during a commit wait for it, and then share the next one.
 """
 
 import asyncio
@@ -29,7 +29,7 @@ class _Group:
 
 
 class WriteGroups:
-    """The pipelines of one table."""
+    """The pipelines of one table, or their parts for one shard."""
 
     def __init__(self, client: AsyncClient, table: str) -> None:
         self._client = client

@@ -1,14 +1,15 @@
 """Writes of short strings without an execution. The handlers of the commands run here as they do on a view.
 
 A lone write such as INCR can read the row that the gateway has used last, and then requires that row's version
-(rule 40). The SETs at the front of a pipeline read nothing, and are one commit.
+(rule 40). The SETs at the front of a pipeline read nothing. They are one commit, or one for each shard if the mode of
+the connection allows that.
 """
 
 from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Final
 
-from zkv.client.aio import AsyncClient, call_of
+from zkv.client.aio import AsyncClient, call_of, shard_starts
 from zkv.core.client.large_values.uploads import put_operation
 from zkv.core.client.request import WRITE, AtomicRequest, KeyRequest, ReplyInfo
 from zkv.core.shard.atomic_batch import ANY_VERSION
@@ -17,9 +18,9 @@ from zkv.errors import ZkvError
 from zkv.gateway.redis.commands.all import COMMANDS
 from zkv.gateway.redis.commands.flags import ONE_STRING
 from zkv.gateway.redis.commands.registry import Command, Context
-from zkv.gateway.redis.engine.attempts import lacks_room
 from zkv.gateway.redis.engine.execution import Executor, is_outage
 from zkv.gateway.redis.engine.shortcut.caller import Caller, Done, pass_outcome, reply_after
+from zkv.gateway.redis.engine.shortcut.pipeline_parts import SET_REPLY, Part, PartOutcomes, by_shard
 from zkv.gateway.redis.engine.shortcut.reads import GET, REQUEST_BYTES_MAX, SET
 from zkv.gateway.redis.engine.shortcut.write_groups import WriteGroups
 from zkv.gateway.redis.model import rows as r
@@ -37,7 +38,6 @@ WRITES: Final = {  # by the first word; in mixed letters, a command is executed
     if command.flags & ONE_STRING
     for spelling in (name, name.upper())
 }
-_OK: Final = encode(OK, 2)
 
 
 class _NeedsExecution(Exception):
@@ -108,14 +108,15 @@ class _KnownString(_NewString):
 class _Pipeline:
     """The SETs at the front of a pipeline, and the GETs of their keys between them.
 
-    `rows`: the last row of each key. `replies`: of the commands, if the commit succeeds. `size`: about the bytes of
-    both. `is_slow`: a SET has a TTL, or a GET of another key follows; an execution is faster for few such commands.
+    `rows`: the last row of each key. `keys`: the row key of each command. `replies`: of the commands, if the commit
+    succeeds. `is_slow`: a SET has a TTL, or a GET of another key follows; an execution is faster for few such commands.
     """
 
     def __init__(self, front: Iterable[Words | RedisError]) -> None:
         rows: dict[bytes, bytes] = {}
+        keys: list[bytes] = []
         replies: list[bytes] = []
-        size = 0
+        size = 0  # about the bytes of the rows and the replies
         context, run_set = _NewString(), WRITES[b"set"].run
         is_slow = False
         for words in front:
@@ -126,10 +127,10 @@ class _Pipeline:
                     key = r.head_key(words[1])
                     run_set(context, *words[1:])
                     rows[key] = context.row
-                    replies.append(_OK)
+                    replies.append(SET_REPLY)
                     size += len(key) + len(context.row) + OPERATION_BYTES
                     is_slow |= len(words) > 3
-                elif words[0] in GET and len(words) == 2 and (row := rows.get(r.head_key(words[1]))):
+                elif words[0] in GET and len(words) == 2 and (row := rows.get(key := r.head_key(words[1]))):
                     replies.append(bulk(row[r.HEADER_BYTES :]))
                     size += len(row)
                 else:
@@ -137,9 +138,10 @@ class _Pipeline:
                     break
             except (RedisError, _NeedsExecution):
                 break
+            keys.append(key)
         self.rows = rows
+        self.keys = keys
         self.replies = replies
-        self.size = size
         self.is_slow = is_slow
 
 
@@ -147,7 +149,7 @@ class Writes:
     """Starts writes. The two `start` methods return what `Shortcut.start` returns.
 
     A write that has read its key holds that key in the executor's queues until its request has ended.
-    `_groups`: the commits of pipelines, by table.
+    `_groups`: the commits of pipelines, by table and place of the shard; 0 is for those that keep their order.
     """
 
     def __init__(self, client: AsyncClient, executor: Executor) -> None:
@@ -155,7 +157,7 @@ class Writes:
         self._call = call_of(client)
         self._executor = executor
         self._timeout_ms = int(limits.REQUEST_S * 1_000)
-        self._groups: dict[str, WriteGroups] = {}
+        self._groups: dict[tuple[str, int], WriteGroups] = {}
 
     def start_lone(self, session: Caller, command: Command, words: Words, done: Done) -> int:
         """Start the only pending command, which is one of WRITES."""
@@ -174,7 +176,7 @@ class Writes:
         if not row or (version != ANY_VERSION and not executor.queues.try_lock(context.address)):
             return 0
         session.command = command.name
-        encoded = _OK if reply is OK else encode(reply, session.version)
+        encoded = SET_REPLY if reply is OK else encode(reply, session.version)
         self._put(TABLES[session.database], key, row, version, partial(self._lone_ended, context, encoded, done))
         return 1
 
@@ -187,16 +189,24 @@ class Writes:
         if not self._executor.rows.events.allows_plain_writes():
             return 0
         session.command = "set"
-        table = TABLES[session.database]
-        ended = partial(self._pipeline_ended, pipeline.replies, done)
-        if len(pipeline.rows) == 1:
-            key, row = pipeline.rows.popitem()
-            self._put(table, key, row, ANY_VERSION, ended)
+        table, rows = TABLES[session.database], pipeline.rows
+        parts = by_shard(rows, shard_starts(self._client, table)) if session.mode.writes_by_shard else {0: rows}
+        outcomes = PartOutcomes(pipeline.keys, pipeline.replies, len(parts), self._executor.statistics, done)
+        if len(rows) == 1:
+            key = pipeline.keys[0]
+            self._put(table, key, rows[key], ANY_VERSION, partial(outcomes.ended, rows))
             return count
-        if table not in self._groups:
-            self._groups[table] = WriteGroups(self._client, table)
-        self._groups[table].write(pipeline.rows, pipeline.size).add_done_callback(partial(pass_outcome, ended))
+        for place, part in parts.items():
+            self._commit(table, place, part, partial(outcomes.ended, part))
         return count
+
+    def _commit(self, table: str, place: int, part: Part, ended: Callable[[object], None]) -> None:
+        """Write the rows at one moment. `ended` gets None or a ZkvError."""
+        groups = self._groups.get((table, place))
+        if groups is None:
+            groups = self._groups[table, place] = WriteGroups(self._client, table)
+        size = sum(map(len, part)) + sum(map(len, part.values())) + len(part) * OPERATION_BYTES
+        groups.write(part, size).add_done_callback(partial(pass_outcome, ended))
 
     def _put(self, table: str, key: bytes, row: bytes, version: int, ended: Callable[[object], None]) -> None:
         """Write one head row. `ended` gets its new version, a failed condition or a ZkvError."""
@@ -225,17 +235,6 @@ class Writes:
             done(None, ())
         else:
             done([reply], ((context.name, reply, 1),))
-
-    def _pipeline_ended(self, replies: list[bytes], done: Done, outcome: object) -> None:
-        sets = replies.count(_OK)
-        gets = len(replies) - sets
-        if not isinstance(outcome, ZkvError):
-            self._executor.statistics.add_lookups(gets, 0)
-            done(replies, (("set", b"", sets), ("get", b"", gets)))
-        elif (reply := reply_after(outcome)) is None or (gets and lacks_room(outcome)):  # the GETs need no room
-            done(None, ())
-        else:
-            done([reply] * len(replies), (("set", reply, sets), ("get", reply, gets)))
 
 
 def _as_it_is(result: object, reply: ReplyInfo) -> object:

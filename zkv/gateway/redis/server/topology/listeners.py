@@ -10,7 +10,15 @@ from zkv.errors import StartError
 from zkv.gateway.listeners import ANY_ADDRESS
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.server.topology.members import Members
-from zkv.gateway.redis.server.topology.modes import STANDALONE, Address, ClusterMode, Mode, SentinelMode, View
+from zkv.gateway.redis.server.topology.modes import (
+    STANDALONE,
+    Address,
+    ByShardMode,
+    ClusterMode,
+    Mode,
+    SentinelMode,
+    View,
+)
 from zkv.gateway.service import Listener
 from zkv.net import machine
 
@@ -20,13 +28,15 @@ MASTER_NAME: Final = "mymaster"
 class Roles(NamedTuple):
     """The listeners that answer as nodes of a Redis Cluster, and as Sentinels. The others are single servers.
 
-    `announced`: by port, the address at which clients reach a listener, if it differs.
+    `announced`: by port, the address at which clients reach a listener, if it differs. `writes_by_shard`: the single
+    servers that write pipelines by shard, as the nodes of a Redis Cluster always do.
     """
 
     cluster: Sequence[Listener] = ()
     sentinels: Sequence[Listener] = ()
     master_names: Sequence[str] = (MASTER_NAME,)
     announced: Mapping[int, Listener] = MappingProxyType({})
+    writes_by_shard: Sequence[Listener] = ()
 
 
 class Listeners:
@@ -35,7 +45,7 @@ class Listeners:
     def __init__(self, client: AsyncClient, listeners: Sequence[Listener], roles: Roles) -> None:
         self._client = client
         self._roles = roles
-        self._modes: dict[Listener, Mode] = {}
+        self._modes: dict[Listener, Mode] = dict.fromkeys(roles.writes_by_shard, ByShardMode())
         self._members: list[Members] = []
         plain = [one for one in listeners if one not in roles.cluster and one not in roles.sentinels]
         if roles.sentinels and not plain:

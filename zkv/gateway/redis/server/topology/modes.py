@@ -40,11 +40,12 @@ View = Mapping[Address, Address]  # the members in one order for all, each with 
 
 
 class Mode:
-    """A single server."""
+    """A single server. `writes_by_shard`: the SETs of a pipeline keep their order only within each hash slot."""
 
     name = "standalone"
     redirects = False
     slots = range(SLOTS)  # whose keys are in the lists of keys; clients of a cluster join the lists of all nodes
+    writes_by_shard = False
 
     def admit(self, command: Command, arguments: Sequence[bytes]) -> None:
         """Raise RedisError if the client must send the command to another address."""
@@ -65,6 +66,12 @@ class Mode:
 STANDALONE: Final = Mode()
 
 
+class ByShardMode(Mode):
+    """A single server whose clients need no order between the SETs of different hash slots."""
+
+    writes_by_shard = True
+
+
 class ClusterMode(Mode):
     """A node of a Redis Cluster, in which all members have equal ranges of slots.
 
@@ -74,6 +81,7 @@ class ClusterMode(Mode):
 
     name = "cluster"
     redirects = True
+    writes_by_shard = True
 
     def __init__(self, address: Address, is_current: Callable[[], bool], now_s: Callable[[], float]) -> None:
         self.address = address

@@ -96,7 +96,7 @@ SCRIPT_ATTEMPTS_S_MAX = 10.0
 SCRIPT_WALL_S_MAX = 60.0
 # The memory of the Lua values of a script, with garbage. Above it, the script is killed and writes nothing.
 SCRIPT_MEMORY_BYTES_MAX = 256 * 1024 * 1024
-# The address space of a worker process on Linux, which also bounds cjson, cmsgpack and struct. Above it, the script is
+# The address space of a worker process on Linux, which also bounds the memory outside Lua. Above it, the script is
 # killed and writes nothing.
 SCRIPT_WORKER_BYTES_MAX = 512 * 1024 * 1024
 # The result of a script, one of its commands, or the reply to one. Each item counts 64 bytes besides its text. Above

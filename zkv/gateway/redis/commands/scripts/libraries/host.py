@@ -67,7 +67,7 @@ def _without_escaped_quotes(text: bytes) -> bytes:
 def _integer_bytes(number: float, size: int, is_big_endian: bool) -> bytes:
     """The last `size` bytes of a number as an integer of 64 bits without a sign."""
     whole = 0 if number >= 2**64 else int(number) % 2**64 if number >= -(2**63) else 2**63
-    return (whole % 256**size).to_bytes(size, "big" if is_big_endian else "little")
+    return (whole % (1 << 8 * size)).to_bytes(size, "big" if is_big_endian else "little")
 
 
 def _integer_of(data: bytes, is_big_endian: bool, is_signed: bool) -> float:

@@ -134,7 +134,7 @@ class Registers(RedisLoad):
 
 
 class Bank(RedisLoad):
-    """Transfers by WATCH, by a script and by MSET. The balances always sum to 0."""
+    """Transfers by WATCH, by pipelined scripts and by MSET. The balances always sum to 0."""
 
     name = "redis bank"
     _accounts: Final = ("account:ada", "account:bob", "account:eve")
@@ -153,7 +153,10 @@ class Bank(RedisLoad):
             success_of((await connection.send([("MULTI",), write, ("EXEC",)], self.timeout_s()))[-1], write)
 
     async def _transfer_with_script(self) -> None:
-        await self.call("EVAL", _TRANSFER_SCRIPT, 2, *self.rng.sample(self._accounts, 2), self.rng.randint(1, 9))
+        pairs = [self.rng.sample(self._accounts, 2) for _ in range(self.rng.choice((1, 1, 3)))]
+        scripts: list[Words] = [("EVAL", _TRANSFER_SCRIPT, 2, *pair, self.rng.randint(1, 9)) for pair in pairs]
+        for reply in await self.pipeline(scripts):
+            success_of(reply, scripts)
 
     async def _audit(self) -> None:
         script = ("EVAL_RO", _READ_SCRIPT, len(self._accounts))

@@ -11,7 +11,7 @@ import os
 import socket
 import threading
 from collections.abc import Callable
-from functools import partial
+from functools import partial, partialmethod
 from pathlib import Path
 from queue import SimpleQueue
 from types import SimpleNamespace
@@ -23,6 +23,8 @@ from tools.costs.machine import Machine, replace
 from zkv.client.socket_loop import SocketLoop
 from zkv.gateway.access.access import AccessOptions
 from zkv.gateway.probes import Supervision
+from zkv.gateway.redis.commands.scripts.worker_handles import LocalWorker
+from zkv.gateway.redis.server.service import RedisService
 from zkv.gateway.redis.server.topology.listeners import Roles
 from zkv.gateway.run import serve
 from zkv.gateway.service import Listener
@@ -55,6 +57,7 @@ class Cluster:
         _connect_in_process()
         _flush_in_caller()
         _show_two_idle_cores()
+        replace(RedisService, "__init__", partialmethod(RedisService.__init__, new_worker=LocalWorker))
         self._gateway = _GatewayLoop()
         settings = CoordinatorSettings("c", Path("c"), ADDRESS, "127.0.0.1:2", expect_nodes=len(NODES))
         coordinator = CoordinatorProcess(settings)

@@ -1,7 +1,7 @@
 """The loads whose costs are stored. Each sends one round of requests and checks the replies.
 
 Gets repeat their keys: the first read of a row costs more if the engine has flushed it. Each find is for another
-document, because the gateway has a read cache.
+document, because the gateway has a read cache. The gateway's count for a script includes the Python code of its worker.
 """
 
 import asyncio
@@ -21,6 +21,14 @@ from zkv.gateway.mongo.frames import HEADER, OP_MSG
 _VALUE: Final = b"v" * 100
 _SPLITS: Final = [b"1000/", b"2000/", b"3000/"]  # a Redis key begins with its slot, in hexadecimal
 _PREFIXES: Final = (b"0", b"1", b"2", b"3")
+_RATE_LIMIT: Final = b"""
+local tenth = redis.call('LINDEX', KEYS[1], 9)
+if tenth and ARGV[1] - tenth < 10 then return redis.error_reply('more than one hit in a round') end
+redis.call('LPUSH', KEYS[1], ARGV[1])
+redis.call('LTRIM', KEYS[1], 0, 9)
+redis.call('EXPIRE', KEYS[1], 3600)
+return 1
+"""
 
 Load = Callable[[int], Awaitable[object]]  # gets the number of the round
 
@@ -61,6 +69,7 @@ async def prepare(cluster: Cluster) -> dict[str, Load]:
         "16 pipelined SETs, by shard": partial(_pipeline, by_shard),
         "insert a document": partial(_insert, mongo),
         "find a document": partial(_find, mongo),
+        "a script": lambda number: _redis(plain, (b"EVAL", _RATE_LIMIT, b"1", b"hits", b"%d" % number)),
     }
 
 

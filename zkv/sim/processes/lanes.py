@@ -14,7 +14,7 @@ from zkv.core.protocol.frames import ReplyFrame
 from zkv.core.shard.groups import GroupReply
 
 _PATHS: Final = 3
-_SHARES: Final = (0.0, 0.5, 1.0)
+_SHARES: Final = [0.0, 0.5, 1.0]  # compiled code cannot read a Final tuple of floats
 
 
 class _Call:

@@ -207,6 +207,26 @@ def test_the_runs_of_scripts_that_lack_pages_do_not_grow_with_the_square(server,
     assert len(runs) < 80 * 80 / 4
 
 
+@pytest.mark.parametrize("neighbours", [1, 40])
+def test_a_slow_script_does_not_spend_its_budget_on_the_runs_of_its_neighbours(
+    server, remote, loop, clock, monkeypatch, neighbours
+):
+    monkeypatch.setattr(limits, "PAGE_BYTES", 40)
+    for number in range(10):
+        remote("RPUSH", number, *range(100))
+    count, answer = "return redis.call('INCR', KEYS[1])", LocalWorker._answer
+    slow = f"redis.call('ECHO', 'slow') {count}"
+    lacks_pages = f"for list = 0, 9 do local item = redis.call('LINDEX', list, 50) end {count}"
+
+    def timed(worker, question):
+        clock.now_s += 1.5 * (getattr(question, "words", None) == [b"ECHO", b"slow"])
+        return answer(worker, question)
+
+    monkeypatch.setattr(LocalWorker, "_answer", timed)
+    scripts = [count, slow, *[lacks_pages] * neighbours]
+    assert run_together(loop, [(server, ("EVAL", one, 1, "n")) for one in scripts]) == [*range(1, len(scripts) + 1)]
+
+
 def note_runs(monkeypatch, before=lambda: None):
     """A list that gets the arguments of each run of a script."""
     runs, run = [], LocalWorker.run

@@ -308,13 +308,18 @@ class Executor:
     async def _script_outcomes(
         self, batches: Sequence[CommandBatch], locks: ScriptLocks, misses: Iterator[int], view: View
     ) -> list[_Outcome]:
-        """A missing page makes all earlier scripts run again. So after several, the scripts are executed in halves."""
-        used = ViewMemory(view)
+        """Run the scripts on one view. A conflict or a missing page of one makes the others run again.
+
+        So they are executed in halves after several missing pages, and until a slow script has its own commit.
+        """
+        used, may_halve = ViewMemory(view), len(batches) > 1 or batches[0].is_divisible
+        if may_halve and any(runner.is_slow for batch in batches for runner in batch.runners):
+            raise Abandoned("a script is too slow to share a commit")
         try:
             with locks:
                 outcomes = [await self._script_outcome(view, batch, used) for batch in batches]
         except Missing:
-            if next(misses) > limits.SHARED_MISSES_MAX and (len(batches) > 1 or batches[0].is_divisible):
+            if next(misses) > limits.SHARED_MISSES_MAX and may_halve:
                 raise Abandoned("the scripts lack too many pages to share a commit") from None
             raise
         await locks.ended()

@@ -38,6 +38,7 @@ FURTHER_KEYS_MAX = 200  # that the scripts of other clients add to the commit of
 PIPELINE_COMMANDS_MAX = 100  # commands of a pipeline in one commit
 PIPELINE_SCRIPTS_MAX = 16  # scripts of a pipeline in one commit
 PIPELINE_SCRIPTS_S = 0.1  # after scripts of a pipeline have run for so long, the next ones get another commit
+SHARED_SCRIPT_S = 0.5  # a script whose runs have used so much CPU time runs again only with a commit of its own
 SHARED_MISSES_MAX = 6  # runs that end at a missing page; then scripts that share a commit are executed in two halves
 PIPELINE_BYTES_MAX = 256 * 1024  # of the commands of a pipeline in one commit
 PLAIN_COMMANDS_MAX = 1_000  # GETs or SETs of a pipeline in one request

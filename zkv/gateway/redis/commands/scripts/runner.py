@@ -104,6 +104,11 @@ class Runner:
         self._first_seed = int(machine.random() * 2**32)
         self._runs = 0
 
+    @property
+    def is_slow(self) -> bool:
+        """Whether the runs so far have used more than SHARED_SCRIPT_S of the budget."""
+        return limits.SCRIPT_ATTEMPTS_S_MAX - self._left_s > limits.SHARED_SCRIPT_S
+
     def begin_attempt(self) -> None:
         """Each attempt gets the same random numbers, so that it needs the keys that were loaded for the last one."""
         self._runs = 0

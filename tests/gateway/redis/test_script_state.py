@@ -59,6 +59,15 @@ def test_a_script_cannot_change_the_environment(users, change):
     assert users["reader"]("EVAL_RO", script, 0) == users["app"]("EVAL", script, 0) == [b"A", b"[0.25]", 0]
 
 
+@pytest.mark.parametrize("change", ["'stop'", "'setpause', 1e6", "'setstepmul', 1"])
+def test_a_setting_of_the_garbage_collector_lasts_for_one_call(redis, monkeypatch, change):
+    monkeypatch.setattr(limits, "SCRIPT_MEMORY_BYTES_MAX", 4 * 1024 * 1024)
+    assert redis("EVAL", f"collectgarbage({change}) return 1", 0) == 1
+    assert (
+        redis("EVAL", "local text = ('x'):rep(1e4) for i = 1, 2000 do local garbage = text .. i end return 1", 0) == 1
+    )
+
+
 def test_the_arguments_of_a_script_do_not_reach_a_function(redis):
     redis("FUNCTION", "LOAD", "#!lua name=lib\nredis.register_function('f', function() return ARGV end)")
     assert redis("EVAL", "return _G.ARGV", 0, "a") == [b"a"]

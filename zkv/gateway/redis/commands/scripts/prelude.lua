@@ -280,12 +280,26 @@ local function next_of(items, key)
   return next(contents[items] or items, key)
 end
 
+local is_collector_changed
+local function collect_garbage(option, ...)
+  is_collector_changed = is_collector_changed or option ~= 'count'
+  return collectgarbage(option, ...)
+end
+
+-- Garbage counts for the limit of memory, so each script begins with the default settings of Lua.
+local function reset_collector()
+  collectgarbage('setpause', 200)
+  collectgarbage('setstepmul', 200)
+  collectgarbage('restart')
+  is_collector_changed = false
+end
+
 local globals = {
   cjson = read_only(cjson), cmsgpack = read_only(library('message_pack')), bit = read_only(library('bit')),
   struct = read_only(library('struct')), os = read_only({clock = os.clock, time = os.time}),
   string = read_only(string), table = read_only(table), math = read_only(math), coroutine = read_only(coroutine),
   rawset = raw_writer(rawset), setmetatable = raw_writer(setmetatable),
-  next = next_of,
+  next = next_of, collectgarbage = collect_garbage,
   pairs = function(items)
     if type(items) ~= 'table' then checks.refuse_type(items, 1, 'pairs', 'table') end
     return contents[items] and next_of or next, items, nil
@@ -304,8 +318,8 @@ local globals = {
     return unless_ending(xpcall(run, function(failure) return ending or handle(failure) end))
   end,
 }
-for _, name in ipairs({'_VERSION', 'assert', 'collectgarbage', 'error', 'ipairs', 'rawequal', 'select', 'tonumber',
-                       'tostring', 'type', 'unpack'}) do
+for _, name in ipairs({'_VERSION', 'assert', 'error', 'ipairs', 'rawequal', 'select', 'tonumber', 'tostring',
+                       'type', 'unpack'}) do
   globals[name] = _G[name]
 end
 setmetatable(globals, {__index = function(_, name) error(nonexistent(name), 2) end})
@@ -395,6 +409,7 @@ local function guarded(handle)
   return function(...)
     ending, version, registered, statements, unanswered = nil, 2, nil, nil, 0
     reset_json()
+    if is_collector_changed then reset_collector() end
     if host.is_late then sethook(function() if host.is_late() then stop('time') end end, '', 100000) end
     local is_done, first, second = pcall(handle, ...)
     sethook()

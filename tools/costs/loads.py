@@ -67,6 +67,7 @@ async def prepare(cluster: Cluster) -> dict[str, Load]:
         "LPUSH": lambda _: _redis(plain, (b"LPUSH", b"list", _VALUE)),
         "16 pipelined SETs, four shards": partial(_pipeline, sharded),
         "16 pipelined SETs, by shard": partial(_pipeline, by_shard),
+        "SCAN": lambda _: _scan(sharded),
         "insert a document": partial(_insert, mongo),
         "find a document": partial(_find, mongo),
         "a script": lambda number: _redis(plain, (b"EVAL", _RATE_LIMIT, b"1", b"hits", b"%d" % number)),
@@ -103,6 +104,16 @@ async def _redis(connection: Connection, *commands: tuple[bytes, ...]) -> None:
 
 async def _pipeline(connection: Connection, number: int) -> None:
     await _redis(connection, *[(b"SET", _key(number * 16 + place), _VALUE) for place in range(16)])
+
+
+async def _scan(connection: Connection) -> None:
+    """Make one call in the middle of a pass over the keys of the pipelines."""
+    reader, writer = connection
+    writer.write(b"*2\r\n$4\r\nSCAN\r\n$4\r\n5000\r\n")
+    header = [await reader.readline() for _ in range(4)]
+    assert header[3] == b"*10\r\n", header
+    for _ in range(2 * 10):
+        await reader.readline()
 
 
 async def _mongo(connection: Connection, command: dict[str, object]) -> dict[str, Any]:

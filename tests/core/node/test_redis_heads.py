@@ -25,8 +25,8 @@ def trio() -> Trio:
     return trio
 
 
-def scanned(trio: Trio, node: NodeId, limit: int, *, reverse: bool = False) -> list[tuple[bytes, object]]:
-    (page,) = trio.answer(node, ScanKeys(9, SHARD, 1, 500, False, b"", b"", b"", limit, reverse))
+def scanned(trio: Trio, node: NodeId, limit: int, enough: int = 0, reverse: bool = False) -> list[tuple[bytes, object]]:
+    (page,) = trio.answer(node, ScanKeys(9, SHARD, 1, 500, False, b"", b"", b"", limit, reverse, enough))
     assert isinstance(page, Page)
     return [(key, value) for key, _, value in page.rows]
 
@@ -39,9 +39,17 @@ def test_a_scan_of_keys_reads_one_page_of_a_slot_and_returns_no_values(
     assert scanned(trio, trio.leader(), 1, reverse=True) == [(b"0002/hc", STRING)]
 
 
+@pytest.mark.parametrize(
+    ("limit", "enough", "count"), [(9, 0, 5), (9, 1, 2), (9, 2, 4), (9, 3, 4), (9, 4, 5), (3, 2, 3)]
+)
+def test_a_page_with_enough_keys_ends_where_a_slot_begins(trio: Trio, limit: int, enough: int, count: int) -> None:
+    trio.answer(trio.leader(), write(100, Put(b"0003/hd", STRING), Put(b"0003/he", STRING)))
+    assert len(scanned(trio, trio.leader(), limit, enough)) == count
+
+
 @pytest.mark.parametrize(("protocol", "value"), [(4, ROWS[b"0001/ha"]), (5, STRING)], ids=["4", "5"])
 def test_a_forwarded_scan_asks_only_for_keys_if_the_leader_knows_that(trio: Trio, protocol: int, value: bytes) -> None:
     leader = trio.leader()
     trio.machines[leader].protocol = protocol
     trio.pass_ms(1_000)
-    assert scanned(trio, trio.others(leader)[0], 1) == [(b"0001/ha", value)]
+    assert scanned(trio, trio.others(leader)[0], 1, enough=1) == [(b"0001/ha", value)]

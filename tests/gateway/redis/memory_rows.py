@@ -8,6 +8,7 @@ from zkv.core.shard.atomic_batch import PutLarge, PutWithTtl
 from zkv.core.shard.commands import Delete
 from zkv.core.shard.key_counts import KeyCounts
 from zkv.core.shard.large_values.messages import FIRST_BYTES, LargeValue
+from zkv.core.shardmap.known_tables import is_same_redis_slot
 from zkv.errors import TooLarge, ValueReplaced
 from zkv.gateway.redis.cluster.large_rows import LargeRows
 from zkv.gateway.redis.model import rows as r
@@ -137,12 +138,14 @@ class MemoryRows:
         heads = [one for one in self.rows if one.database == database and r.is_head(one.key)]
         return sorted((one.key, row.value) for one in heads if (row := self._get(one)))
 
-    async def heads(self, database, start, end, limit, *, reverse=False):
+    async def heads(self, database, start, end, limit, *, reverse=False, enough=0):
         await self.between()
         if self._sorted[0] != (database, self.version, len(self.rows), self.now_ms):
             self._sorted = (database, self.version, len(self.rows), self.now_ms), self._heads(database)
         heads = self._sorted[1]
         first, stop = bisect_left(heads, (start,)), bisect_left(heads, (end,))
+        places = range(first + enough, min(first + limit, stop)) if enough else ()
+        limit = next((at + 1 - first for at in places if not is_same_redis_slot(heads[at - 1][0], heads[at][0])), limit)
         found = heads[max(first, stop - limit) : stop][::-1] if reverse else heads[first : min(first + limit, stop)]
         self.listed += len(found)
         return found, None if stop - first <= limit else found[-1][0] + (b"" if reverse else b"\0")

@@ -47,6 +47,7 @@ class ScanWindow(NamedTuple):
     page_size: int = limits.SCAN_PAGE_ROWS_MAX
     is_count: bool = False  # see CountKeys
     only_keys: bool = False  # see ScanKeys
+    enough: int = 0  # see ScanKeys
 
 
 class ScanPage(NamedTuple):

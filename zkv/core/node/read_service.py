@@ -45,7 +45,7 @@ from zkv.core.shard.large_values.rows import USER_ENGINE_KEY_BYTES_MAX, has_head
 from zkv.core.shard.large_values.scans import scan_past_pieces
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shard.waiting.messages import Changed, WaitForChange
-from zkv.core.shardmap.known_tables import is_redis_key
+from zkv.core.shardmap.known_tables import REDIS_HEADER_BYTES, is_redis_key, is_same_redis_slot
 
 _NEXT_TURN_MS = 5
 _VERSION = Struct(">Q").unpack_from  # of a stored row
@@ -364,7 +364,9 @@ def read_page(
     bytes_read, last = 0, b""
     more, is_plain = False, view is None or not view.has_old_records
     stop = end if group.reverse else machine.rows.expired.slice_end(start, end)
-    only_keys = type(group) is ScanKeys
+    only_keys, enough, value_end = False, limit, None
+    if type(group) is ScanKeys:
+        only_keys, enough, value_end = True, group.enough or limit, ROW_HEADER_BYTES + REDIS_HEADER_BYTES
     if only_keys and not group.reverse:
         scanned = scan_past_pages(stored_rows, machine.spaces, start, stop)
     else:
@@ -381,16 +383,16 @@ def read_page(
         user_key = user(last)
         if (prefix and not user_key.startswith(prefix)) or (only_keys and not is_redis_key(user_key, b"")):
             continue
+        if only_keys and len(rows) >= enough and not is_same_redis_slot(rows[-1][0], user_key):
+            limit = len(rows) + 1
         if is_plain and not stored[FLAGS_AT]:  # the usual case, for speed
-            rows.append((user_key, _VERSION(stored)[0], stored[ROW_HEADER_BYTES:]))
+            rows.append((user_key, _VERSION(stored)[0], stored[ROW_HEADER_BYTES:value_end]))
         elif (row := stored if view is None else view.row(last, stored)) is not None:
-            value: StoredValue = row[ROW_HEADER_BYTES:]
+            value: StoredValue = row[ROW_HEADER_BYTES:value_end]
             if row[FLAGS_AT] & LARGE_HEADER:
                 value = decode_header(row[ROW_HEADER_BYTES:])
                 bytes_read += 0 if only_keys else value.size  # a client may load all values of a page
-            rows.append((user_key, _VERSION(row)[0], value))
-    if only_keys:
-        rows = [(key, version, type_and_expiry(value)) for key, version, value in rows]
+            rows.append((user_key, _VERSION(row)[0], type_and_expiry(value) if only_keys else value))
     if stop != end and not more:
         return Page(group.id, tuple(rows), True, stop)
     resume = last if group.reverse or not last else last + b"\0"

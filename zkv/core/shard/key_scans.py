@@ -2,15 +2,20 @@
 
 from msgspec.structs import astuple
 
+from zkv.core.shard.commands import Count
 from zkv.core.shard.large_values.read_groups import ScanHeaders
 
 
 class ScanKeys(ScanHeaders, tag=44, frozen=True, gc=False):
     """As ScanHeaders, but the page has only head rows, and of each value only the type and the time of expiry.
 
+    Once the page has `enough` rows, it ends with the first row of a further hash slot; 0: it is as long as `limit`.
+
     An older node gets a plain scan in its place. So the client must also accept other rows, and whole values.
     """
 
+    enough: Count = 0
+
     def with_values(self) -> ScanHeaders:
         """The same scan for a node of protocol 4."""
-        return ScanHeaders(*astuple(self))
+        return ScanHeaders(*astuple(self)[:-1])

@@ -222,19 +222,11 @@ class Batcher:
         assert shard_map is not None
         partitioner = shard_map.tables[info.table].partitioner
         low, high = bounds(window, partitioner)
-        only_keys = window.only_keys and self._endpoints.by_address[attempt.address].protocol >= KEYS_ONLY_SINCE
-        return (CountKeys if window.is_count else ScanKeys if only_keys else ScanGroup)(
-            attempt.id,
-            info.shard,
-            info.range_version,
-            budget_ms,
-            stale,
-            low,
-            high,
-            window.prefix,
-            rows_asked(window, partitioner),
-            window.reverse,
-        )
+        head = (attempt.id, info.shard, info.range_version, budget_ms, stale)
+        rows = (low, high, window.prefix, rows_asked(window, partitioner), window.reverse)
+        if window.only_keys and self._endpoints.by_address[attempt.address].protocol >= KEYS_ONLY_SINCE:
+            return ScanKeys(*head, *rows, window.enough)
+        return (CountKeys if window.is_count else ScanGroup)(*head, *rows)
 
 
 def _needs_protocol(part: SubRequest, stated: int) -> bool:

@@ -228,10 +228,10 @@ class ClusterRows:
             return False
 
     async def heads(
-        self, database: int, start: bytes, end: bytes, limit: int, *, reverse: bool = False
+        self, database: int, start: bytes, end: bytes, limit: int, *, reverse: bool = False, enough: int = 0
     ) -> tuple[list[tuple[bytes, bytes]], bytes | None]:
         """See Rows.heads."""
-        return await scan_heads(self._client, table_name(database), start, end, limit, reverse=reverse)
+        return await scan_heads(self._client, table_name(database), start, end, limit, reverse=reverse, enough=enough)
 
     async def names(self, database: int, names: Names) -> list[tuple[bytes, str]]:
         """See Rows.names."""

@@ -14,6 +14,7 @@ from collections.abc import Sequence
 from hashlib import blake2b
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from zkv.core.shardmap.known_tables import is_same_redis_slot
 from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.model.key_heads import ALL_NAMES, Head, HeadList, Names, last_row_key, read_heads
 from zkv.gateway.redis.protocol import limits
@@ -75,14 +76,16 @@ class KeyPage(NamedTuple):
 async def next_keys(rows: "Rows", database: int, cursor: int, names: Names, count: int) -> KeyPage:
     """About `count` heads from a cursor on."""
     place = await find_place(rows, database, cursor, names)
-    heads = await read_heads(rows, database, names, place.row_key, heads_needed(place, count))
+    heads = await read_heads(
+        rows, database, names, place.row_key, heads_needed(place, count), _reply_keys(place, count)
+    )
     page = cut_page(heads, place, names, count)
     rows.places.returned(database, page)
     return page
 
 
 def heads_needed(place: Place, count: int) -> int:
-    """How many heads `cut_page` must get, unless no further ones follow."""
+    """How many heads `cut_page` must get, unless no further ones follow, or a slot begins after those of a reply."""
     return _reply_keys(place, count) + limits.SCAN_EXTRA_KEYS + 1
 
 
@@ -92,8 +95,9 @@ def _reply_keys(place: Place, count: int) -> int:
 
 def cut_page(heads: Sequence[Head], place: Place, names: Names, count: int) -> KeyPage:
     """The page of the heads from a place on. It has some more than `count` if it then ends with a slot."""
-    least, slots = _reply_keys(place, count), [one.row_key[: r.SLOT_BYTES] for one in heads]
-    stop = next((at for at in range(least, len(heads)) if slots[at] != slots[at - 1]), None)
+    least = _reply_keys(place, count)
+    ends = (at for at in range(least, len(heads)) if not is_same_redis_slot(heads[at - 1].row_key, heads[at].row_key))
+    stop = next(ends, None)
     if stop is None and len(heads) < heads_needed(place, count):
         return KeyPage(heads)
     shown, row_key = heads[: stop or least], heads[stop or least].row_key

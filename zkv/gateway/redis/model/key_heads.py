@@ -8,6 +8,7 @@ from bisect import bisect, bisect_left
 from collections.abc import AsyncIterator, Iterable
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from zkv.core.shardmap.known_tables import is_same_redis_slot
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.protocol import limits
@@ -47,7 +48,9 @@ class Names(NamedTuple):
 
     def slot_from(self, row_key: bytes) -> int | None:
         """The first slot that can have such a name at this row key or after it."""
-        place = bisect(self.slots, row_key, key=self.end_in)
+        place = bisect(self.slots, row_key, key=r.SLOT_FORMAT.__mod__)  # `slot_prefix` would be a call in each step
+        if place and row_key < self.end_in(self.slots[place - 1]):
+            place -= 1
         return self.slots[place] if place < len(self.slots) else None
 
     def first_from(self, row_key: bytes) -> bytes | None:
@@ -84,11 +87,13 @@ class HeadList:
         self.heads: list[Head] = []
         self._database = database
 
-    async def read(self, rows: "Rows", count: int) -> None:
-        """Add so many heads, or as many as there are."""
-        wanted = len(self.heads) + count
-        while self.end is not None and len(self.heads) < wanted:
-            self.heads += await self._next_page(rows, wanted - len(self.heads))
+    async def read(self, rows: "Rows", count: int, enough: int = 0) -> None:
+        """Add so many heads, or as many as there are. It can stop once a slot begins after the first `enough` heads."""
+        heads, wanted = self.heads, len(self.heads) + count
+        while self.end is not None and len(heads) < wanted:
+            heads += await self._next_page(rows, wanted - len(heads), max(enough - len(heads), 0))
+            if 0 < enough < len(heads) and not is_same_redis_slot(heads[enough - 1].row_key, heads[-1].row_key):
+                return
 
     async def pages(self, rows: "Rows") -> AsyncIterator[list[Head]]:
         """The remaining heads in growing pages, which the list does not keep."""
@@ -97,10 +102,10 @@ class HeadList:
             yield await self._next_page(rows, count)
             count = min(2 * count, limits.SCAN_ROWS_MAX)
 
-    async def _next_page(self, rows: "Rows", count: int) -> list[Head]:
+    async def _next_page(self, rows: "Rows", count: int, enough: int = 0) -> list[Head]:
         assert self.end is not None
-        stop = self.names.end_in(self.names.slots[-1])
-        found, position = await rows.heads(self._database, self.end, stop, min(count, limits.SCAN_ROWS_MAX))
+        stop, limit = self.names.end_in(self.names.slots[-1]), min(count, limits.SCAN_ROWS_MAX)
+        found, position = await rows.heads(self._database, self.end, stop, limit, enough=enough)
         self.end = None if position is None else self.names.first_from(position)
         return heads_of(found)
 
@@ -117,13 +122,15 @@ class HeadList:
 def heads_of(rows: Iterable[tuple[bytes, bytes]]) -> list[Head]:
     """The heads for some head rows, as of now."""
     now_ms = r.now_ms()
-    return [Head(key, name[1] if (name := r.name_of(key, row, now_ms)) else "") for key, row in rows]
+    return [Head(key, r.kind_of(row, now_ms)) for key, row in rows]
 
 
-async def read_heads(rows: "Rows", database: int, names: Names, start: bytes, count: int) -> list[Head]:
-    """So many heads from a row key on, or as many as there are."""
+async def read_heads(
+    rows: "Rows", database: int, names: Names, start: bytes, count: int, enough: int = 0
+) -> list[Head]:
+    """So many heads from a row key on, or as many as there are. `enough`: see `HeadList.read`."""
     found = HeadList(database, names, start)
-    await found.read(rows, count)
+    await found.read(rows, count, enough)
     return found.heads
 
 

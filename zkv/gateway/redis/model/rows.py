@@ -39,6 +39,7 @@ from zkv.limits import TTL_MS_MAX
 from zkv.net import machine
 
 SLOTS: Final = 16_384
+SLOT_FORMAT: Final = b"%04x/"
 SLOT_BYTES: Final = 5  # four hexadecimal digits and the delimiter
 KEY_BYTES_MAX: Final = ROW_KEY_BYTES_MAX - SLOT_BYTES - 1  # of a key; a command with a longer one is refused
 _RECENT_KEYS: Final = 2_000  # whose row keys are not computed again; at most 16 MiB
@@ -128,7 +129,7 @@ def large_page_number(secret: bytes, place: int) -> int:
 
 def slot_prefix(slot: int) -> bytes:
     """Return the prefix of all rows of a hash slot."""
-    return b"%04x/" % slot
+    return SLOT_FORMAT % slot
 
 
 def heads_prefix(slot: bytes) -> bytes:
@@ -176,9 +177,14 @@ def generation_of(row: bytes) -> bytes:
 
 def name_of(row_key: bytes, row: bytes, at_ms: int) -> tuple[bytes, str] | None:
     """Return the key and the name of its type, if this is the head row of a key that exists at that time."""
-    if not is_head(row_key) or state_of(row, at_ms) in (NO_KEY, EXPIRED):
-        return None
-    return row_key[SLOT_BYTES + 1 :], "string" if row[0] == _STRING else _TYPES[row[0]].name
+    kind = kind_of(row, at_ms) if is_head(row_key) else ""
+    return (row_key[SLOT_BYTES + 1 :], kind) if kind else None
+
+
+def kind_of(row: bytes, at_ms: int) -> str:
+    """Return the name of the type of a head row; empty if its key does not exist at that time."""
+    state = state_of(row, at_ms)
+    return "string" if state == LIVE_STRING else _TYPES[row[0]].name if state == LIVE_COLLECTION else ""
 
 
 def now_ms() -> int:

@@ -110,10 +110,11 @@ class Rows(Protocol):
         """Return True when the row has another version, or False after the timeout."""
 
     async def heads(
-        self, database: int, start: bytes, end: bytes, limit: int, *, reverse: bool = False
+        self, database: int, start: bytes, end: bytes, limit: int, *, reverse: bool = False, enough: int = 0
     ) -> tuple[list[tuple[bytes, bytes]], bytes | None]:
         """The first head rows of a range, at most `limit`, each with at least its type and time of expiry.
 
+        With `enough`, they can end at the first row of a further hash slot after so many rows.
         The second result is where the range continues, also if no row was found; None: it has ended.
         """
 

@@ -104,10 +104,10 @@ async def scan_pages(
 
 
 async def scan_heads(
-    client: AsyncClient, table: str, start: bytes, end: bytes, limit: int, *, reverse: bool = False
+    client: AsyncClient, table: str, start: bytes, end: bytes, limit: int, *, reverse: bool = False, enough: int = 0
 ) -> tuple[list[tuple[bytes, bytes]], bytes | None]:
     """See Rows.heads. It is one request, which shows a range of one shard at one moment."""
-    window = ScanWindow(start, end, b"", limit, reverse, None, only_keys=True)
+    window = ScanWindow(start, end, b"", limit, reverse, None, only_keys=True, enough=enough)
     size = len(start) + len(end) + OPERATION_BYTES
     request = KeyRequest[ScanPage](SCAN, table, LINEARIZABLE, (window,), lambda page, _: page, size)
     try:

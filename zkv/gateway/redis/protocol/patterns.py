@@ -52,6 +52,7 @@ class Glob:
         self._last = parts[-1] if len(parts) > 1 else None
         self.prefix, self.is_literal = parts[0].prefix, len(parts) == 1 and parts[0].regex is None
         self._length = sum([part.length for part in parts])
+        self._is_prefix = len(parts) == 2 and self._length == len(self.prefix)
         widest = max([part.length for part in self._middle if part.regex is not None], default=0)
         if widest > limits.PATTERN_PART_BYTES_MAX:
             raise above_limit("a part with wildcards between two stars of the pattern", limits.PATTERN_PART_BYTES_MAX)
@@ -60,6 +61,8 @@ class Glob:
 
     def fullmatch(self, name: bytes) -> bool:
         """Whether the pattern fits the whole name."""
+        if self._is_prefix:  # the usual case, for speed
+            return name.startswith(self.prefix)
         if len(name) < self._length or not self._first.is_at(name, 0):
             return False
         if self._last is None:

@@ -83,6 +83,27 @@ def test_server_is_copied_followed_and_compared(
         assert not any(b"secret" in key + value for key, value in client.scan(table=TABLE))
 
 
+def test_a_secondary_completes_no_import_and_no_comparison(
+    port: int, zkv_cluster: Cluster, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    uri = f"mongodb://127.0.0.1:{port}/direct?directConnection=true"
+    command = ["import", "--from", uri, "--address", zkv_cluster.address]
+    with pymongo.MongoClient(uri) as source:
+        source.direct.users.insert_one({})
+        monkeypatch.setattr(
+            "zkv.moving.move._follow", lambda move, run: source.admin.command("replSetStepDown", 600, force=True)
+        )
+        try:
+            for words in (["--follow"], ["--verify"], ["--replace"]):  # the first one begins at the primary
+                assert run([*command, *words]) != 0
+                assert "the source is not the primary" in capsys.readouterr().err
+        finally:
+            source.admin.command("replSetFreeze", 0)
+            real_servers.wait_until(lambda: source.admin.command("hello")["isWritablePrimary"], "it is the primary")
+        assert run([*command, "--verify"]) == 0
+        source.drop_database("direct")
+
+
 @pytest.mark.parametrize("uri", ["mongodb://u:12/secret@127.0.0.1", "mongodb://u:sec:ret@@127.0.0.1", "x://u:secret@h"])
 def test_invalid_uri_is_not_quoted(uri: str, zkv_cluster: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["import", "--from", uri, "--address", zkv_cluster.address]) == 2

@@ -20,7 +20,7 @@ from pymongo.errors import ConnectionFailure, OperationFailure, PyMongoError
 from zkv.documents.errors import Code
 from zkv.documents.store.bson_codec import Document, decode
 from zkv.documents.store.exact_bson import only_id
-from zkv.errors import AccessDeniedError, HistoryGone, InvalidRequest, Unavailable, ZkvError
+from zkv.errors import AccessDeniedError, HistoryGone, InvalidRequest, NotPossible, Unavailable, ZkvError
 from zkv.moving.mongo.source import VIEW, Changed, Changes, CollectionGone, Definition, Id, definition_of
 
 T = TypeVar("T")
@@ -113,13 +113,12 @@ class Server:
 
     def present_position(self) -> Document | None:
         """See Source."""
-        if not self._has_stream:
-            return None
         self.set_goal()
-        return {"start_at_operation_time": self._goal}
+        return {"start_at_operation_time": self._goal} if self._has_stream else None
 
     def set_goal(self) -> None:
         """See Source. A router asks all shards for the command, and so learns their times."""
+        self._require_primary()
         if self._has_stream:
             with _translated():
                 command = {"listDatabases": 1, "nameOnly": True, "authorizedDatabases": True}
@@ -159,6 +158,14 @@ class Server:
         # Several events can share one time. A router holds them back until all shards have passed it.
         has_reached_goal = time > self._goal or (time == self._goal and is_drained and not self._is_router)
         return Changes(documents, len(documents) < len(events), self._position, has_reached_goal)
+
+    def _require_primary(self) -> None:
+        """With `directConnection`, pymongo also reads a secondary, which can lack writes from before the goal."""
+        with _translated():
+            hello = _repeated(lambda: self._client.admin.command("isMaster"))
+        if not hello["ismaster"]:
+            advice = "remove directConnection from the URI, or name the primary"
+            raise NotPossible("the source is not the primary of its replica set, and can lack writes", advice=advice)
 
     def _close_stream(self) -> None:
         if self._stream is not None:

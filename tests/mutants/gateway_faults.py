@@ -348,7 +348,7 @@ FAULTS = (
         "scan leaves a slot when the key of its cursor is gone",
         "44",
         "a pass of SCAN that changes its gateway misses keys",
-        (Edit(_REDIS + "model/key_cursors.py", '(r.slot_prefix(slot), b"") if', '(r.slot_prefix(slot + 1), b"") if'),),
+        (Edit(_REDIS + "model/key_cursors.py", "or Place(r.slot_prefix(slot))", "or Place(r.slot_prefix(slot + 1))"),),
         seeds=0,
         tests=("tests/gateway/redis/test_scan.py",),
         why="few steps of a load delete the key of a cursor and then change the gateway",

@@ -5,6 +5,7 @@ from random import Random
 
 import pytest
 
+from zkv.gateway.redis.model import key_cursors
 from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.model.key_cursors import Places
 from zkv.gateway.redis.protocol import limits
@@ -107,6 +108,26 @@ def test_a_pass_ends_in_a_queue_that_moves_as_fast_as_it(redis, ask):
         store(redis, [next(jobs) for _ in page])
 
     assert len(pages(ask, between=move)) < 40
+
+
+@pytest.mark.parametrize(("lead", "gateways"), [(0, 1), (0, 2), (5, 1)])
+def test_a_pass_ends_in_a_queue_whose_last_key_stays(redis, rows, monkeypatch, lead, gateways):
+    """The queue moves as fast as the pass, or by `lead` keys faster."""
+    if not lead:
+        monkeypatch.setattr(key_cursors, "_PASSED_PER_KEY", 20)
+    jobs, places = (f"{{mail}}:{number:06}" for number in count()), cycle([Places() for _ in range(gateways)])
+    queue, rows.places = [next(jobs) for _ in range(60)], next(places)
+    store(redis, [*queue, "{mail}:wait"])
+
+    def move(page):
+        moved = len(page) + lead
+        queue.extend(next(jobs) for _ in range(moved))
+        store(redis, queue[-moved:])
+        redis("DEL", *[queue.pop(0) for _ in range(moved)])
+        rows.places = next(places)
+
+    found = pages(redis, between=move)
+    assert ("{mail}:wait" in found[-1], len(found) < 200) == (True, True)
 
 
 @pytest.mark.parametrize("seed", range(4))

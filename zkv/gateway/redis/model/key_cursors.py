@@ -6,7 +6,9 @@ and searches the slot for that of any other. If that key is gone, the pass begin
 release 0.3.0, which reads only the slot.
 
 A pass must also end in a slot whose keys come and go. So the replies for the rest of the slot grow each time that the
-pass begins it again, or gets beyond what was its last key. The cursor counts these setbacks.
+pass begins it again, or gets beyond what was its last key. The cursor counts these setbacks. New keys can also keep
+coming before a last key that stays, as the jobs of a queue do. So the replies also grow slowly with the keys that the
+pass has returned from the slot, and by one key each time that the key of its cursor is gone.
 """
 
 from collections import OrderedDict
@@ -25,6 +27,7 @@ if TYPE_CHECKING:
 
 _LEAST_KEYS: Final = (0, 100, 1_000, 5_000)  # of a reply, by setbacks; after a further one, it has the rest of the slot
 _DIGESTS: Final = 2**53 // (r.SLOTS * len(_LEAST_KEYS))
+_PASSED_PER_KEY: Final = 5_000  # a reply has at least one key for so many that the pass has returned from its slot
 _LATEST: Final = -1  # in place of a cursor: the last one of a slot
 _SAMPLED: Final = -2  # likewise: where the last sample of a slot has ended
 
@@ -33,12 +36,14 @@ class Place(NamedTuple):
     """Where a pass continues.
 
     `last`: the last row key that it has seen the slot to have; empty: unknown. `least`: keys of the next reply.
+    `passed`: the keys that it has returned from the slot, and _PASSED_PER_KEY for each cursor whose key was gone.
     """
 
     row_key: bytes
     setbacks: int = 0
     last: bytes = b""
     least: int = 0
+    passed: int = 0
 
 
 class Places:
@@ -90,7 +95,7 @@ def heads_needed(place: Place, count: int) -> int:
 
 
 def _reply_keys(place: Place, count: int) -> int:
-    return max(min(count, limits.SCAN_KEYS), _LEAST_KEYS[place.setbacks], place.least)
+    return max(min(count, limits.SCAN_KEYS), _LEAST_KEYS[place.setbacks], place.least, place.passed // _PASSED_PER_KEY)
 
 
 def cut_page(heads: Sequence[Head], place: Place, names: Names, count: int) -> KeyPage:
@@ -107,7 +112,8 @@ def cut_page(heads: Sequence[Head], place: Place, names: Names, count: int) -> K
     if shown[-1].row_key < names.start_in(slot):
         return KeyPage(shown, slot, Place(r.slot_prefix(slot)))
     is_same_slot = place.row_key.startswith(r.slot_prefix(slot))
-    following = Place(row_key, place.setbacks, place.last) if is_same_slot else Place(row_key)
+    passed = place.passed + len(shown) + _PASSED_PER_KEY * (shown[0].row_key != place.row_key)
+    following = Place(row_key, place.setbacks, place.last, passed=passed) if is_same_slot else Place(row_key)
     return KeyPage(shown, slot + r.SLOTS * (following.setbacks + len(_LEAST_KEYS) * _digest(row_key)), following)
 
 
@@ -127,12 +133,12 @@ async def find_place(rows: "Rows", database: int, cursor: int, names: Names) -> 
     rest, slot = divmod(cursor, r.SLOTS)
     (digest, setbacks), names = divmod(rest, len(_LEAST_KEYS)), names.in_slot(slot)
     found = rows.places.get(database, slot, cursor) or await _search(rows, database, names, slot, digest)
-    row_key, last = (r.slot_prefix(slot), b"") if found is None else (found.row_key, found.last)
+    row_key, _, last, _, passed = found or Place(r.slot_prefix(slot))
     if not last or row_key > last:
         setbacks += found is None or bool(last)
         last = await last_row_key(rows, database, names, slot)
     if setbacks < len(_LEAST_KEYS):
-        return Place(row_key, setbacks, last)
+        return Place(row_key, setbacks, last, passed=passed)
     remaining = sum([len(page) async for page in HeadList(database, names, row_key).pages(rows)])
     return Place(row_key, setbacks - 1, last, 2 * remaining)
 
@@ -143,7 +149,7 @@ async def _search(rows: "Rows", database: int, names: Names, slot: int, digest: 
     for start in [*([latest] if latest else []), Place(b"")]:
         async for page in HeadList(database, names, start.row_key).pages(rows):
             if found := [one.row_key for one in page if _digest(one.row_key) == digest]:
-                return Place(found[0], last=start.last)
+                return Place(found[0], last=start.last, passed=start.passed)
             if latest and start is not latest and page and page[-1].row_key >= latest.row_key:
                 break
     return None

@@ -1,6 +1,7 @@
 """Transactions, scripts and commands on the same keys that share a commit behave as if each had its own."""
 
 import asyncio
+from hashlib import sha1
 from random import Random
 
 import hiredis
@@ -176,6 +177,15 @@ def test_neighbouring_scripts_of_a_pipeline_share_a_commit(redis, rows, loop):
     scripts, before = [("EVAL", TAKE, 2, "count", f"job:{number}") for number in range(20)], rows.commits
     replies, counts = pipeline(redis, loop, [*scripts[:18], ("INCR", "count"), ("INCR", "count"), *scripts[18:]])
     assert (replies, counts, rows.commits - before) == ([*range(1, 23)], [16, 2, 2, 2], 4)
+
+
+@pytest.mark.parametrize("slow_s", [100, -1], ids=["together", "in halves"])
+def test_eval_makes_its_script_known_only_to_the_later_commands_of_a_pipeline(redis, loop, monkeypatch, slow_s):
+    monkeypatch.setattr(limits, "SHARED_SCRIPT_S", slow_s)
+    script = "return redis.call('INCR', 'n')"  # it runs again, because the key is not in KEYS
+    stored = ("EVALSHA", sha1(script.encode()).hexdigest(), 0)
+    first, *others = pipeline(redis, loop, [stored, ("EVAL", script, 0), stored, stored])[0]
+    assert (str(first)[:8], others) == ("NOSCRIPT", [1, 2, 3])
 
 
 def test_a_killed_script_of_a_pipeline_fails_alone_and_runs_once(redis, loop, monkeypatch):

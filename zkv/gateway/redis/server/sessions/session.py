@@ -284,6 +284,8 @@ class Session:
             return False
         before = calls[-1].command.flags if calls else command.flags
         if (before | command.flags) & RUNS_SCRIPT:
+            if command.name == "eval" and any(call.command.name == "evalsha" for call in calls):
+                return False  # or a second run of that EVALSHA could find this script
             is_plain = self.may_take_shortcut and len(calls) < limits.PIPELINE_SCRIPTS_MAX
             return is_plain and command.name in _SHARING_SCRIPTS and bool(before & RUNS_SCRIPT)
         return bool(command.flags & PUBLISHES or not before & PUBLISHES)  # messages are sent after the commit

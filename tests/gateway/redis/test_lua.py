@@ -10,6 +10,7 @@ VALUES = [
     ("cjson.encode({0.1, 1e20, 123456789012345678})", b"[0.1,1e+20,1.2345678901235e+17]"),
     ("cjson.encode('/\\n\\0\\127\\255')", b'"\\/\\n\\u0000\\u007f\xff"'),
     ('cjson.decode(\'{"a":[null,2.5,"\\\\u00e9"]}\').a[3]', "é".encode()),
+    ("cjson.encode(('/\\n\\0\\127\\255'):rep(20))", b'"' + b"\\/\\n\\u0000\\u007f\xff" * 20 + b'"'),
     ("cjson.decode('[null]')[1] == cjson.null", 1),
     ("cjson.encode({[1] = 1, [100] = 1})", "excessively sparse array"),
     ("{cjson.decode('[1')}", "user_script:1: Expected a comma or a closing bracket at character 3"),

@@ -8,24 +8,27 @@ import re
 import sys
 from array import array
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from hashlib import sha1
 from json import JSONDecoder
 from json.encoder import encode_basestring
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, cast
 
 import msgpack
 
 _SOURCES: Final = {path.stem.encode(): path.read_bytes() for path in Path(__file__).parent.glob("*.lua")}
 _IS_BIG_ENDIAN: Final = sys.byteorder == "big"
 _PAIRED_SURROGATES: Final = re.compile(rb"(?is)(?:[^\\]++|\\ud[89ab]..\\ud[c-f]|\\(?!ud[89a-f]).)*+")
+_STRING: Final = re.compile(r'(?s)"(?:[^"\\]++|\\.)*+"?')
 _read_json: Final = JSONDecoder(strict=False).raw_decode
 
 
 def library_host(lupa: Any, lua: Any) -> dict[bytes, Any]:
     """The entries of the table `host` from which prelude.lua builds the libraries."""
-    return {b"sources": _SOURCES, b"helpers": _HELPERS | {b"plain_table": partial(_plain_table, lua)}}
+    with_tables = {b"plain_table": partial(_plain_table, lua), b"escaped_strings": partial(_escaped_strings, lua)}
+    return {b"sources": _SOURCES, b"helpers": _HELPERS | with_tables}
 
 
 def _plain_table(lua: Any, data: bytes) -> Any:
@@ -48,15 +51,15 @@ def _quoted(text: bytes) -> bytes:
     return encode_basestring(text.decode("latin-1")).replace("/", "\\/").replace("\x7f", "\\u007f").encode("latin-1")
 
 
-def _unquoted(content: bytes) -> bytes | None:
-    """The string that JSON has between two quotes; None if an escape is wrong."""
-    if b"\\u" in content and not _PAIRED_SURROGATES.fullmatch(content):
-        return None
-    try:
-        text: str = _read_json(f'"{content.decode(errors="surrogateescape")}"')[0]
-    except ValueError:
-        return None
-    return text.encode(errors="surrogateescape")
+def _escaped_strings(lua: Any, text: bytes) -> Any:
+    """The values of the strings in JSON that have an escape. They end before the first with a wrong one."""
+    paired = text[: cast(re.Match[bytes], _PAIRED_SURROGATES.match(text)).end()]
+    values: list[bytes] = []
+    with suppress(ValueError):
+        for one in _STRING.findall(paired.decode(errors="surrogateescape")):
+            if "\\" in one:
+                values.append(_read_json(one)[0].encode(errors="surrogateescape"))
+    return lua.table_from(values)
 
 
 def _without_escaped_quotes(text: bytes) -> bytes:
@@ -89,7 +92,6 @@ def _float_of(data: bytes, is_big_endian: bool) -> float:
 
 _HELPERS: Final[dict[bytes, Callable[..., object]]] = {
     b"quoted": _quoted,
-    b"unquoted": _unquoted,
     b"without_escaped_quotes": _without_escaped_quotes,
     b"integer_bytes": _integer_bytes,
     b"integer_of": _integer_of,

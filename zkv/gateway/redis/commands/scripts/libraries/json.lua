@@ -2,7 +2,7 @@
 -- Returns the table, and a function that restores its default settings and says whether a script had changed one.
 local checks, helpers, contents, read_only = ...
 local next, rawget, select, setmetatable, tonumber, type = next, rawget, select, setmetatable, tonumber, type
-local byte, find, format, match, sub = string.byte, string.find, string.format, string.match, string.sub
+local byte, find, format, gsub, match, sub = string.byte, string.find, string.format, string.gsub, string.match, string.sub
 local concat, metatable_of, fail, quoted = table.concat, debug.getmetatable, checks.fail, helpers.quoted
 
 -- Scripts build names from the text of null, so it must not have an address.
@@ -22,6 +22,12 @@ local DEFAULTS = {
 }
 
 -- Encoding -------------------------------------------------------------------------------------------------------------
+
+local PLAIN, SPECIAL = '^[ !#-.0-[%]^-~\128-\255]*$', '[%z\1-\31"/\\\127]'
+local ESCAPES = setmetatable({}, {__index = function(escapes, special)
+  escapes[special] = sub(quoted(special), 2, -2)
+  return escapes[special]
+end})
 
 local function number_text(number, settings)
   if number - number ~= 0 then
@@ -53,7 +59,8 @@ end
 local function put(parts, count, before, value, depth, settings)
   local kind, text = type(value), nil
   if kind == 'string' then
-    if #value < 64 and find(value, '^[ !#-.0-[%]^-~\128-\255]*$') then -- a short string that needs no escape
+    if #value < 64 then -- a call of Python pays only for a longer string
+      if not find(value, PLAIN) then value = gsub(value, SPECIAL, ESCAPES) end
       parts[count + 1] = before .. '"' .. value .. '"'
       return count + 1
     end
@@ -101,6 +108,7 @@ end
 
 local text, options
 local masked -- the text without escaped quotes, or nil if it has no backslash
+local escaped, escaped_count -- the values of the strings that have an escape, and how many of them were read
 
 local QUOTE, COMMA, COLON, ARRAY, ARRAY_END, OBJECT, OBJECT_END, POINT = byte('",:[]{}.', 1, -1)
 local IS_SPACE = {[9] = true, [10] = true, [13] = true, [32] = true}
@@ -120,7 +128,8 @@ local function read_string(place)
   local last = find(masked or text, '"', place + 1, true) or expected('the end of a string', #text + 1)
   local content = sub(text, place + 1, last - 1)
   if masked and find(content, '\\', 1, true) then
-    content = helpers.unquoted(content) or expected('a string with valid escapes', place)
+    escaped_count = escaped_count + 1
+    content = escaped[escaped_count] or expected('a string with valid escapes', place)
   end
   return content, last + 1
 end
@@ -169,9 +178,10 @@ local function decode(given, settings)
   text, options = checks.text(given, 1, 'decode'), settings
   if #text == 1 and type(given) == 'string' and #given > 1 then fail('The JSON text must not be UTF-16 or UTF-32') end
   masked = find(text, '\\', 1, true) and helpers.without_escaped_quotes(text)
+  escaped, escaped_count = masked and helpers.escaped_strings(text), 0
   local value, place = read(0, token(1))
   if token(place) then expected('the end', place) end
-  text, masked = nil, nil
+  text, masked, escaped = nil, nil, nil
   return value
 end
 

@@ -406,6 +406,23 @@ def test_client_unblock_replies_1_only_if_no_element_is_delivered(redis, other, 
     assert unblocked == (popped != [b"jobs", b"job"]) == remote("LLEN", "jobs")
 
 
+@pytest.mark.parametrize("has_element", [False, True])
+def test_client_unblock_waits_for_the_first_read_of_a_pop(redis, other, remote, loop, has_element):
+    """A client that has seen the pop in CLIENT LIST cannot know whether that read has ended."""
+
+    async def race():
+        if has_element:
+            await remote.ask("RPUSH", "jobs", "job")
+        pop = loop.create_task(redis.ask("BLPOP", "jobs", 1))
+        await asyncio.sleep(0)
+        assert b"cmd=blpop" in await other.ask("CLIENT", "LIST")
+        assert not redis.session.executor.blocked
+        assert not pop.done()
+        return await other.ask("CLIENT", "UNBLOCK", redis.session.number), await pop
+
+    assert loop.run_until_complete(race()) == ((0, [b"jobs", b"job"]) if has_element else (1, None))
+
+
 def test_a_pop_that_keeps_losing_its_page_takes_no_snapshot(redis, remote, rows, monkeypatch):
     """A snapshot would read the whole list, and its commit would conflict again."""
     monkeypatch.setattr(limits, "PAGE_BYTES", 50)

@@ -40,6 +40,7 @@ class BlockedClients:
         self.ready: dict[BlockedCommand, asyncio.Event] = {}
         self.by_key: dict[RowAddress, dict[BlockedCommand, None]] = {}
         self._by_session: dict[int, BlockedCommand] = {}
+        self._first_attempts: dict[int, asyncio.Event] = {}  # their ends, by session
 
     def __len__(self) -> int:
         return len(self._by_session)
@@ -52,6 +53,15 @@ class BlockedClients:
             "total_blocking_keys": len(self.by_key),
             "total_blocking_keys_on_nokey": len({*chain.from_iterable(streams)}),
         }
+
+    @contextmanager
+    def first_attempt(self, session: int) -> Iterator[None]:
+        """During the block, the command of a session finds out whether it must wait."""
+        self._first_attempts[session] = asyncio.Event()
+        try:
+            yield
+        finally:
+            self._first_attempts.pop(session).set()
 
     @contextmanager
     def waiting(self, session: int, batch: CommandBatch, timeout_s: float) -> Iterator[BlockedCommand]:
@@ -95,6 +105,8 @@ class BlockedClients:
 
     async def unblock(self, session: int, reply: Reply) -> bool:
         """End the command of a session with this reply. False: there was none, or it has got its own reply first."""
+        if session in self._first_attempts:
+            await self._first_attempts[session].wait()
         command = self._by_session.get(session)
         if command is not None and command in self.ready:
             await self.ready[command].wait()

@@ -397,7 +397,10 @@ class Session:
     async def _execute_until_ready(self, call: Call) -> Reply:
         """Execute one command. A blocking one is repeated when one of its keys has changed."""
         batch = CommandBatch([call], version=self.version, rights=self.rights)
-        (reply,) = await self.execute(batch)
+        if not call.command.flags & BLOCKS:
+            return (await self.execute(batch))[0]
+        with self.executor.blocked.first_attempt(self.number):
+            (reply,) = await self.execute(batch)
         if not isinstance(reply, Blocked):
             return reply
         loop, blocked, began_s = asyncio.get_running_loop(), self.executor.blocked, machine.monotonic_s()

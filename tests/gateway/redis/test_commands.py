@@ -199,3 +199,11 @@ def test_flushall_is_a_step_of_a_transaction(redis):
 def test_scripts_get_the_version_that_clients_get(redis):
     text, number = redis("EVAL", "return {redis.REDIS_VERSION, redis.REDIS_VERSION_NUM}", 0)
     assert text == redis("HELLO", 3)[b"version"] == b"%d.%d.%d" % tuple(number.to_bytes(3, "big"))
+
+
+@pytest.mark.parametrize(
+    "command",
+    ["größe", "NOTHING größe", "CLIENT größe", "CLIENT SETINFO größe 1", "EXPIRE key 1 größe", "CONFIG SET größe 1"],
+)
+def test_an_error_repeats_a_word_as_the_client_sent_it(redis, command):
+    assert "größe" in redis(*command.split())

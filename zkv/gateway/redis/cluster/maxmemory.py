@@ -65,7 +65,7 @@ class MaxMemory:
 
 def invalid_setting(name: bytes, why: str) -> RedisError:
     """Redis's error for a setting that CONFIG SET cannot change."""
-    return RedisError(f"ERR CONFIG SET failed (possibly related to argument '{name.decode('latin-1')}') - {why}")
+    return RedisError(f"ERR CONFIG SET failed (possibly related to argument '{name.decode(errors='replace')}') - {why}")
 
 
 def _parse_bytes(text: bytes) -> int:

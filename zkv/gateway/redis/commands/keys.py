@@ -118,7 +118,7 @@ def _expire(c: Context, name: str, key: bytes, time: int, unit: int, base_ms: in
     flags = {word.upper() for word in words}
     for word in words:
         if word.upper() not in (b"NX", b"XX", b"GT", b"LT"):
-            raise RedisError(f"ERR Unsupported option {word.decode('latin-1')}")
+            raise RedisError(f"ERR Unsupported option {word.decode(errors='replace')}")
     if b"NX" in flags and len(flags) > 1:
         raise RedisError("ERR NX and XX, GT or LT options at the same time are not compatible")
     if {b"GT", b"LT"} <= flags:

@@ -281,7 +281,7 @@ async def function_list(c: ScriptContext, *words: bytes) -> Reply:
                 raise RedisError("ERR library name argument was not given")
             wanted = compile_glob(options.value().lower())
         else:
-            raise RedisError(f"ERR Unknown argument {word.decode('latin-1')}")
+            raise RedisError(f"ERR Unknown argument {word.decode(errors='replace')}")
     shown: list[Reply] = []
     for name, source in sorted(_libraries(c).items()):
         if wanted is not None and not wanted.fullmatch(name.lower()):

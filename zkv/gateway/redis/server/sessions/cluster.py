@@ -99,7 +99,7 @@ async def _keyslot(session: Session, words: Words) -> Reply:
 @session_command("cluster|slaves", 3, "Return an empty list: all gateways are masters", right=ANY_USER)
 async def _replicas(session: Session, words: Words) -> Reply:
     if words[0] not in [one.node_id.encode() for one in _cluster(session).members]:
-        raise RedisError(f"ERR Unknown node {words[0][:128].decode('latin-1')}")
+        raise RedisError(f"ERR Unknown node {words[0][:128].decode(errors='replace')}")
     return []
 
 

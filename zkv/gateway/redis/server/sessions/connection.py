@@ -140,7 +140,7 @@ async def _client_id(session: Session, words: Words) -> Reply:
 async def _client_setinfo(session: Session, words: Words) -> Reply:
     name = words[0].decode("latin-1").upper()
     if name not in ("LIB-NAME", "LIB-VER"):
-        raise RedisError(f"ERR Unrecognized option '{words[0].decode('latin-1')}'")
+        raise RedisError(f"ERR Unrecognized option '{words[0].decode(errors='replace')}'")
     session.library[name] = _checked_name(words[1], words[0].decode())
     return OK
 
@@ -159,7 +159,7 @@ async def _client_list(session: Session, words: Words) -> Reply:
         chosen = [one for one in chosen if one.number in numbers]
     elif kind == b"TYPE" and len(words) == 2:
         if words[1].lower() not in (b"normal", b"pubsub", b"master", b"replica", b"slave"):
-            raise RedisError(f"ERR Unknown client type '{words[1].decode('latin-1')}'")
+            raise RedisError(f"ERR Unknown client type '{words[1].decode(errors='replace')}'")
         is_listening = {b"normal": False, b"pubsub": True}.get(words[1].lower())
         chosen = [one for one in chosen if bool(one.subscriptions.total) is is_listening]
     elif words:

@@ -449,11 +449,11 @@ def _refusal_of(arguments: Words) -> str:
 
 
 def _unknown(words: Words) -> str:
-    name = words[0][:128].decode("latin-1")
+    name = words[0][:128].decode(errors="replace")
     if name.lower() in SUBCOMMANDS and len(words) > 1:
-        return f"ERR unknown subcommand '{words[1][:128].decode('latin-1')}'. Try {name.upper()} HELP."
+        return f"ERR unknown subcommand '{words[1][:128].decode(errors='replace')}'. Try {name.upper()} HELP."
     if name.lower() in SUBCOMMANDS:
         return wrong_arity(name.lower())
     harmless = takewhile(lambda word: not word.upper().startswith(b"AUTH"), [word[:128] for word in words[:20]])
-    shown = "".join([f"'{word.decode('latin-1')}' " for word in islice(harmless, 1, None)])  # no password
+    shown = "".join([f"'{word.decode(errors='replace')}' " for word in islice(harmless, 1, None)])  # no password
     return f"ERR unknown command '{name}', with args beginning with: {shown}"

@@ -97,7 +97,7 @@ def _named(words: Words) -> dict[bytes, bytes]:
     for word, value in zip(words[::2], words[1::2], strict=True):
         name = word.lower()
         if name not in fixed and name not in _CHANGEABLE:
-            shown = word.decode("latin-1")
+            shown = word.decode(errors="replace")
             raise RedisError(f"ERR Unknown option or number of arguments for CONFIG SET - '{shown}'")
         if name in settings:
             raise invalid_setting(word, "duplicate parameter")

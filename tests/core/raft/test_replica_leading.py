@@ -208,6 +208,17 @@ def test_follower_is_as_fresh_as_returned_timestamp() -> None:
     assert one.complete_as_of_ms() == stamp_ms
 
 
+def test_read_of_a_new_leader_waits_for_the_first_entry_of_its_term() -> None:
+    """Until then, the leader does not know which earlier entries are committed."""
+    leader = elected(replica())
+    ticket = leader.request_read_index()
+    assert ticket is not None
+    leader.ready()
+    leader.step(reply(leader, 2, 0, round_=ticket.round))
+    assert leader.read_state(ticket) is ReadState.WAIT
+    assert commit_all(leader).read_state(ticket) is ReadState.READY
+
+
 def test_reads_are_lost_when_the_term_ends() -> None:
     leader = commit_all(elected(replica()))
     ticket = leader.request_read_index()

@@ -19,7 +19,7 @@ FAULTS = (
             Edit(
                 _MULTIRAFT,
                 "if not self.pipeline.send_after_flush(delayed):\n                self.send(*delayed)",
-                "self.send(*send_after_flush)",
+                "self.send(*delayed)",
             ),
         ),
     ),
@@ -204,7 +204,7 @@ FAULTS = (
                 "        space = self._host.lifecycle.new_space()\n",
                 "        there = self._host.lifecycle.replica(offer.target)\n"
                 "        live = there.machine if there is not None else None\n"
-                "        space = live.pieces.space if live is not None else self._host.lifecycle.new_space()\n",
+                "        space = live.spaces.space if live is not None else self._host.lifecycle.new_space()\n",
             ),
             Edit(
                 _LIFECYCLE,

@@ -13,6 +13,7 @@ from tests.mutants.mutant import Mutant, OutdatedMutant, copy_tree
 
 _LIMIT_S = 1_800.0  # for one process of pytest or of the simulator
 _SEED = "simulator, seed "
+_UNKNOWN_NAME = re.compile(r"NameError|AttributeError: (?!'NoneType')")
 _FAILED_TEST = re.compile(r"^(?:FAILED|ERROR) (\S+?::[^\s\[]+(?:\[.*?\])?)(?: - |$)", re.MULTILINE)
 
 
@@ -100,6 +101,8 @@ class Hunter:
         if ended.returncode != 0:
             raise NoVerdict(f"the simulator has crashed: {ended.stderr[-300:]}")
         found = json.loads(ended.stdout)
+        if found is not None and _UNKNOWN_NAME.match(found["failure"]):
+            raise NoVerdict(f"the mutant uses a name that the tree does not have: {found['failure']}")
         return None if found is None else (f"{_SEED}{found['seed']}", found["failure"])
 
     def _failed_test(self, *tests: str) -> str:

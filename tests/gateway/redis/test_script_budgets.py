@@ -105,7 +105,7 @@ def has_ended(pid):
         slow("repeat until pcall(function() while true do end end)"),
         slow("coroutine.wrap(function() while true do end end)()"),
         slow("local t = {1} for i = 1, 100 do t = {t, t} end return cjson.encode(t)"),
-        slow("local t = {1} for i = 1, 100 do t = {t, t} end return cmsgpack.pack(t)"),
+        slow("local t = {1} for i = 1, 100 do t = {t, t, t, t} end return cmsgpack.pack(t)"),  # it packs 16 levels
     ],
 )
 def test_an_endless_script_is_killed_and_writes_nothing(ada, monkeypatch, script):

@@ -17,7 +17,7 @@ from tests.cluster.waits import wait_until
 from zkv.backup.collection_writer import CollectionWriter
 from zkv.cli.main import run
 from zkv.client import documents
-from zkv.documents.store.garbage import collect_garbage
+from zkv.documents.store.catalogue.garbage import collect_garbage
 from zkv.testing import Cluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.release]

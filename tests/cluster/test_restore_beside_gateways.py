@@ -23,9 +23,9 @@ from zkv.client import documents
 from zkv.client.aio import AsyncClient
 from zkv.core.client import admin
 from zkv.core.shardmap.messages import Partitioner
-from zkv.documents.store.collection import Namespace
-from zkv.documents.store.housekeeping import collect_garbage
-from zkv.documents.store.keys import CATALOGUE_LEASES
+from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.layout.keys import CATALOGUE_LEASES
+from zkv.documents.store.operations.housekeeping import collect_garbage
 from zkv.documents.store.spreading.cuts import cut_collection
 from zkv.gateway.redis.engine.sweeper import Sweeper
 from zkv.testing import Cluster

@@ -15,7 +15,7 @@ from pymongo.collection import Collection
 import zkv
 from tests.cluster.released_cluster import GATEWAYS, Load, ReleasedCluster, cluster
 from tests.cluster.waits import wait_until
-from zkv.documents.store.keys import CATALOGUE, PIECE, TABLE, kind_of
+from zkv.documents.store.layout.keys import CATALOGUE, PIECE, TABLE, kind_of
 
 __all__ = ["cluster"]
 

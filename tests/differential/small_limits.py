@@ -5,7 +5,7 @@ from contextlib import contextmanager
 from unittest import mock
 
 from zkv.documents import limits as query_limits
-from zkv.documents.store import limits as document_limits
+from zkv.documents.store.layout import limits as document_limits
 from zkv.gateway.redis.protocol import limits as redis_limits
 
 _REDIS = {"PAGE_BYTES": 300, "PAGES_AHEAD": 8, "CACHE_BYTES": 20_000, "PIPELINE_COMMANDS_MAX": 3}

@@ -6,7 +6,7 @@ from typing import Any
 from zkv.core.client.steps import Steps
 from zkv.documents.aggregation.stage import Document, Find, Item, Wait
 from zkv.documents.query import compile_filter, compile_sort
-from zkv.documents.store.parallel import at_once
+from zkv.documents.store.layout.parallel import at_once
 
 
 class Listed:

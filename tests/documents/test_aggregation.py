@@ -13,7 +13,7 @@ from zkv.documents.aggregation import Find, Pipeline, compile_pipeline
 from zkv.documents.aggregation.stage import Item, Wait
 from zkv.documents.environment import Environment
 from zkv.documents.errors import DocumentError
-from zkv.documents.store.parallel import at_once
+from zkv.documents.store.layout.parallel import at_once
 
 Document = dict[str, Any]
 RANDOM = itertools.cycle((0.7, 0.1, 0.4))

@@ -19,7 +19,7 @@ from bson.raw_bson import RawBSONDocument
 from tests.documents.shapes import polygon, star
 from tests.gateway.redis.repeated_fields import stream_with_shared_field
 from zkv.documents.limits import ICU_CHARACTERS_MAX
-from zkv.documents.store.bson_codec import enclosed
+from zkv.documents.store.layout.bson_codec import enclosed
 from zkv.gateway.redis.protocol.limits import SCRIPT_WALL_S_MAX
 from zkv.testing.gateway import Gateway
 

@@ -8,8 +8,8 @@ from typing import Any
 import bson
 
 from tests.documents.store.shop import Shop
-from zkv.documents.store.collection import Namespace
-from zkv.documents.store.exact_bson import only_id
+from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.layout.exact_bson import only_id
 from zkv.errors import HistoryGone
 from zkv.moving.mongo.mongo_move import MongoMove
 from zkv.moving.mongo.source import Changed, Changes, CollectionGone, Definition, Id

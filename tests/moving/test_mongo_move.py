@@ -8,8 +8,8 @@ import pytest
 
 from tests.documents.store.shop import USERS
 from tests.moving.model import Importer, Model
-from zkv.documents.store.bson_codec import enclosed
-from zkv.documents.store.collection import Namespace
+from zkv.documents.store.layout.bson_codec import enclosed
+from zkv.documents.store.layout.collection import Namespace
 from zkv.errors import HistoryGone, NotPossible
 from zkv.moving.mongo import mongo_move
 from zkv.moving.mongo.target import SHARED_ID

@@ -126,11 +126,11 @@ FAULTS = (
         "two documents get one place, and cursors miss one",
         (
             Edit(
-                _STORE + "capped/writes.py",
+                _STORE + "writing/capped_writes.py",
                 "[totals.put(collection), ",
                 "[Put(totals_key(collection), totals.put(collection).value), ",
             ),
-            Edit(_STORE + "capped/writes.py", "import Delete", "import Delete, Put"),
+            Edit(_STORE + "writing/capped_writes.py", "import Delete", "import Delete, Put"),
         ),
         seeds=0,
         tests=("tests/documents/store/test_capped.py",),
@@ -140,7 +140,7 @@ FAULTS = (
         "stream skips the changes from before a cut",
         "65",
         "a change stream that lags loses events",
-        (Edit(_STORE + "change_streams/feed.py", "and one.position < end]", "and not one.position]"),),
+        (Edit(_STORE + "changes/feed.py", "and one.position < end]", "and not one.position]"),),
         include=("mongo growth", "quiet"),
         tests=("tests/documents/store/test_spreading.py",),
     ),
@@ -239,7 +239,7 @@ FAULTS = (
         "createIndexes replies that a unique index exists, and duplicates are accepted",
         (
             Edit(
-                _STORE + "catalogue.py",
+                _STORE + "catalogue/catalogue.py",
                 "if all(is_current(known, bucket, rows[key]) for bucket, key in enumerate(keys)):",
                 "if True:",
             ),
@@ -277,7 +277,7 @@ FAULTS = (
         "retry ignores the outcome of the first attempt",
         "42",
         "a write takes effect twice",
-        (Edit(_STORE + "sessions.py", "return row.outcome(self.id.number, statement)", "return None"),),
+        (Edit(_STORE + "layout/sessions.py", "return row.outcome(self.id.number, statement)", "return None"),),
         include=("mongo appends", "quiet"),
     ),
     Mutant(
@@ -286,7 +286,7 @@ FAULTS = (
         "a listed index cannot be used, or admits duplicates",
         (
             Edit(
-                _STORE + "administration.py",
+                _STORE + "operations/administration.py",
                 "for index in collection.ready_indexes:",
                 "for index in collection.indexes:",
             ),
@@ -297,7 +297,7 @@ FAULTS = (
         "index build does not check the row of descriptions",
         "43",
         "an index keeps the entry of a value that an update has replaced",
-        (Edit(_STORE + "indexes/backfill.py", "batch += [marker] if marker is not None else []", "pass"),),
+        (Edit(_STORE + "index_builds/backfill.py", "batch += [marker] if marker is not None else []", "pass"),),
         seeds=0,
         tests=("tests/documents/store/test_plans.py",),
         why="it needs one update within a page, after a page without any",
@@ -315,7 +315,7 @@ FAULTS = (
         "rows of a drop stay after its gateway has ended",
         "43",
         "the documents of a dropped collection use space for ever",
-        (Edit(_STORE + "housekeeping.py", ", garbage.collect_garbage()]", "]"),),
+        (Edit(_STORE + "operations/housekeeping.py", ", garbage.collect_garbage()]", "]"),),
         include=("mongo model", "quiet"),
     ),
     Mutant(
@@ -324,7 +324,7 @@ FAULTS = (
         "a cursor ends early without an error",
         (
             Edit(
-                _STORE + "reading/open_collection.py",
+                _STORE + "sources/open_collection.py",
                 "if found is None or not found.continues(known):\n            raise ChangedCollection",
                 "if found is None or not found.continues(known):\n            return",
             ),
@@ -427,7 +427,7 @@ FAULTS = (
         "a transaction misses a new document that matches its filter",
         (
             Edit(
-                _STORE + "transactions/searches.py",
+                _STORE + "reading/searches.py",
                 "for found in pages.values()) != search.found:",
                 "for found in ()):",
             ),
@@ -480,11 +480,11 @@ FAULTS = (
         "a reader of a view joins any collection",
         (
             Edit(
-                _STORE + "views/reads.py",
+                _STORE + "operations/view_reads.py",
                 "        require_rights(self.state, view.namespace, pipeline)\n",
                 "        pass\n",
             ),
-            Edit(_STORE + "aggregates.py", "    require_rights(state, namespace, pipeline)\n", ""),
+            Edit(_STORE + "operations/aggregates.py", "    require_rights(state, namespace, pipeline)\n", ""),
         ),
         seeds=0,
         tests=("tests/gateway/mongo/test_views.py",),

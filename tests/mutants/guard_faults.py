@@ -25,7 +25,7 @@ FAULTS = (
         "63",
         "an index that was dropped meanwhile is reported as damaged",
         Edit(
-            _STORE + "indexes/integrity.py",
+            _STORE + "index_builds/integrity.py",
             "(later.id, later.versions) == (collection.id, collection.versions)",
             "True",
         ),
@@ -94,7 +94,7 @@ FAULTS = (
         "outcomes of a session have no owner",
         "47",
         "a user gets the result of another user's write, and loses its own write",
-        Edit(_STORE + "sessions.py", 'if whole.get("o", owner) == owner:', "if True:"),
+        Edit(_STORE + "layout/sessions.py", 'if whole.get("o", owner) == owner:', "if True:"),
         _TEST_OWNERS,
     ),
     _fault(

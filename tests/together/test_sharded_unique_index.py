@@ -9,9 +9,9 @@ import pytest
 
 from zkv.client.documents import new_store, run
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store.collection import Namespace
 from zkv.documents.store.document_store import DocumentStore
-from zkv.documents.store.requests import Steps
+from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.layout.requests import Steps
 from zkv.testing import Cluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.release]

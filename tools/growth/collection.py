@@ -22,8 +22,8 @@ from pymongo.errors import BulkWriteError, DuplicateKeyError, PyMongoError
 import zkv
 from zkv.client.documents import environment, run
 from zkv.core.client import admin
-from zkv.documents.store.collection import Namespace
 from zkv.documents.store.document_store import DocumentStore
+from zkv.documents.store.layout.collection import Namespace
 from zkv.limits import SPLIT_BYTES, SPLIT_BYTES_MIN
 from zkv.testing import Cluster
 

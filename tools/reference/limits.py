@@ -17,7 +17,7 @@ SECTIONS = {
     "zkv/gateway/redis/protocol/limits.py": "Redis",
     "zkv/gateway/mongo/limits.py": "MongoDB",
     "zkv/documents/limits.py": "Queries and pipelines",
-    "zkv/documents/store/limits.py": "Stored documents",
+    "zkv/documents/store/layout/limits.py": "Stored documents",
 }
 # Limits that stand beside the format or the rule that they belong to: section, path, names.
 OTHERS = (

@@ -10,11 +10,11 @@ import zkv
 from zkv.backup.format import Content, LargePart, Rows
 from zkv.client import documents
 from zkv.documents.errors import DocumentError
-from zkv.documents.store.catalogue import check_new_name
-from zkv.documents.store.collection import Namespace
-from zkv.documents.store.collection_restores import SavedCollection
-from zkv.documents.store.requests import Steps
-from zkv.documents.store.views.view import IsView
+from zkv.documents.store.catalogue.catalogue import check_new_name
+from zkv.documents.store.catalogue.view import IsView
+from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.operations.collection_restores import SavedCollection
 from zkv.errors import InvalidRequest, NotPossible, TableExists, ZkvError
 
 T = TypeVar("T")

@@ -23,10 +23,10 @@ from zkv.backup.users import restore_access
 from zkv.client import documents
 from zkv.core.protocol.quotas import Quota
 from zkv.core.shardmap.known_tables import is_redis_database
-from zkv.documents.store.collection import Namespace
-from zkv.documents.store.collection_restores import SavedCatalogue, SavedCollection
-from zkv.documents.store.keys import TABLE as DOCUMENTS
-from zkv.documents.store.restores import SavedRow, is_restored_last, restore_catalogue
+from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.layout.keys import TABLE as DOCUMENTS
+from zkv.documents.store.operations.collection_restores import SavedCatalogue, SavedCollection
+from zkv.documents.store.operations.restores import SavedRow, is_restored_last, restore_catalogue
 from zkv.errors import NoSuchTable, TableExists, ZkvError
 from zkv.monitoring import gateways
 from zkv.monitoring.process_status import NodeStatus

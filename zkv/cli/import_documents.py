@@ -39,7 +39,7 @@ def import_documents(
         _show(islice(lines, _DRY_RUN_ROWS))
         return
     from zkv.client.documents import new_store, run
-    from zkv.documents.store.collection import Namespace
+    from zkv.documents.store.layout.collection import Namespace
 
     stored = 0
     errors: list[tuple[int, str]] = []

@@ -24,7 +24,7 @@ from zkv.core.client.durations import Duration
 from zkv.core.client.steps import Steps
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.methods import CollectionMethods, CursorReader, Projection, QueryBuilder, SortSpec, Spec
-from zkv.documents.store.collection import Namespace
+from zkv.documents.store.layout.collection import Namespace
 
 P = ParamSpec("P")
 T = TypeVar("T")

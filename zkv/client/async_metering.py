@@ -19,7 +19,7 @@ from zkv.core.client.request import Request
 from zkv.documents import limits
 from zkv.documents.errors import LIMITS_OF_PYTHON, refusal_for
 from zkv.documents.meter import CURRENT, Meter, NotBrief
-from zkv.documents.store.requests import Steps
+from zkv.documents.store.layout.requests import Steps
 from zkv.errors import ZkvError
 from zkv.net import machine
 

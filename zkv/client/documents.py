@@ -30,9 +30,9 @@ from zkv.documents.methods import (
     Spec,
     argument_check,
 )
-from zkv.documents.store.bson_codec import Document as Document
-from zkv.documents.store.collection import Namespace
 from zkv.documents.store.document_store import DocumentStore
+from zkv.documents.store.layout.bson_codec import Document as Document
+from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.transactions.transaction import DocumentTransaction
 from zkv.net import machine
 

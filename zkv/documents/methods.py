@@ -11,12 +11,12 @@ from types import TracebackType
 from typing import Any, NamedTuple, Self
 
 from zkv.documents.errors import FAILURES, Code, DocumentError, DocumentTooLarge, UnsupportedArgument, after_writes
-from zkv.documents.store.bson_codec import Document, decode
-from zkv.documents.store.collection import Namespace
 from zkv.documents.store.document_store import DocumentStore
-from zkv.documents.store.exact_bson import as_decoded
+from zkv.documents.store.layout.bson_codec import Document, decode
+from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.layout.exact_bson import as_decoded
+from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.reading.cursors import Cursor
-from zkv.documents.store.requests import Steps
 from zkv.errors import Effect, InvalidRequest, ZkvError
 
 _INSERT_MAX = 1_000  # documents in one command

@@ -14,8 +14,8 @@ from operator import itemgetter
 from random import Random
 from typing import Any, Final
 
-from zkv.documents.store.keys import TABLE
-from zkv.documents.store.restores import SavedRow
+from zkv.documents.store.layout.keys import TABLE
+from zkv.documents.store.operations.restores import SavedRow
 from zkv.errors import ZkvError
 from zkv.loads.backups import backup, restore
 from zkv.loads.driver import Document, Driver, Refused, Unanswered

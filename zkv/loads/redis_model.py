@@ -10,7 +10,7 @@ from copy import deepcopy
 from random import Random
 from typing import Any, Final
 
-from zkv.documents.store.restores import SavedRow
+from zkv.documents.store.operations.restores import SavedRow
 from zkv.errors import ZkvError
 from zkv.gateway.redis.model.tables import table_name
 from zkv.loads.backups import backup, restore

@@ -9,9 +9,9 @@ from zkv.client.documents import environment
 from zkv.client.runners import run_async
 from zkv.core.client import admin
 from zkv.core.shard.descriptor import ShardDescriptor
-from zkv.documents.store.authority import ALL_RIGHTS
-from zkv.documents.store.catalogue import Catalogue
-from zkv.documents.store.keys import TABLE, is_in_head
+from zkv.documents.store.catalogue.authority import ALL_RIGHTS
+from zkv.documents.store.catalogue.catalogue import Catalogue
+from zkv.documents.store.layout.keys import TABLE, is_in_head
 from zkv.documents.store.spreading.cuts import cut_collection
 from zkv.errors import ZkvError
 from zkv.loads.driver import Unanswered

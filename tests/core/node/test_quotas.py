@@ -20,7 +20,7 @@ from zkv.core.shard.large_values.messages import LargeValue
 from zkv.core.shard.transactions.records import CommitShard
 from zkv.core.shardmap import known_tables
 from zkv.core.shardmap.known_tables import layout_of
-from zkv.documents.store import keys as document_keys
+from zkv.documents.store.layout import keys as document_keys
 from zkv.gateway.http.transactions import REQUESTS_TABLE
 from zkv.gateway.redis.model import rows as redis_rows
 from zkv.gateway.redis.model import tables as redis_tables

@@ -7,7 +7,7 @@ import bson
 
 from tests.documents.store.shop import USERS, Shop
 from zkv.core.client.request import Request
-from zkv.documents.store.collection import Namespace
+from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.transactions.transaction import DocumentTransaction
 
 ORDERS = Namespace("shop", "orders")

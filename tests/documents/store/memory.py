@@ -45,8 +45,8 @@ from zkv.core.shard.key_layout import FLAGS_AT, pack_row
 from zkv.core.shard.large_values.messages import LargeValue, StoredValue
 from zkv.core.shard.large_values.rows import with_flags
 from zkv.core.shardmap.messages import Partitioner
-from zkv.documents.store import limits
-from zkv.documents.store.keys import TABLE
+from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.keys import TABLE
 from zkv.errors import NoSuchTable, SnapshotGone, ZkvError
 
 T = TypeVar("T")

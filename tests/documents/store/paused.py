@@ -4,7 +4,7 @@ from typing import Any
 
 from tests.documents.store.shop import Shop
 from zkv.core.client.request import Request
-from zkv.documents.store.requests import Steps
+from zkv.documents.store.layout.requests import Steps
 from zkv.errors import ZkvError
 
 

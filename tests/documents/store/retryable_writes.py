@@ -5,10 +5,10 @@ from typing import Any
 
 from tests.documents.store.shop import USERS, Shop
 from zkv.documents.errors import DocumentError
-from zkv.documents.store.collection import Namespace
 from zkv.documents.store.document_store import DocumentStore
-from zkv.documents.store.requests import Steps
-from zkv.documents.store.sessions import RetryId
+from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.layout.sessions import RetryId
 
 RETRY = RetryId(b"session-of-a-pal", 5)
 ORDERS = Namespace("shop", "orders")

@@ -10,8 +10,8 @@ from bson import ObjectId
 from tests.documents.store.memory import MemoryStore
 from zkv.core.client.request import Request
 from zkv.documents.environment import Environment
-from zkv.documents.store.collection import Namespace
 from zkv.documents.store.document_store import DocumentStore
+from zkv.documents.store.layout.collection import Namespace
 
 T = TypeVar("T")
 USERS = Namespace("shop", "users")

@@ -9,10 +9,10 @@ import pytest
 
 from tests.documents.store.shop import Shop
 from zkv.documents.errors import DocumentError
-from zkv.documents.store import limits
-from zkv.documents.store.collection import Namespace
 from zkv.documents.store.indexes.entries import entries_of
-from zkv.documents.store.keys import (
+from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.layout.keys import (
     CATALOGUE_DROPPED,
     CATALOGUE_FAILURES,
     CATALOGUE_FORMER,
@@ -21,9 +21,9 @@ from zkv.documents.store.keys import (
     kind_of,
     name_key,
 )
+from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.layout.stored_documents import encoded_id
 from zkv.documents.store.reading.cursors import Cursor
-from zkv.documents.store.requests import Steps
-from zkv.documents.store.stored_documents import encoded_id
 from zkv.documents.store.writing.changes import entry_key
 from zkv.errors import ZkvError
 

@@ -7,7 +7,7 @@ import pytest
 from tests.documents.store.shop import USERS, Shop
 from zkv import limits
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store.collection import Namespace
+from zkv.documents.store.layout.collection import Namespace
 
 PEOPLE = Namespace("shop", "people")
 
@@ -123,7 +123,7 @@ def test_sort_beyond_memory_needs_a_disk_or_an_index(monkeypatch: pytest.MonkeyP
 
 
 def test_document_with_too_many_index_entries_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("zkv.documents.store.limits.INDEX_ENTRIES_MAX", 950)
+    monkeypatch.setattr("zkv.documents.store.layout.limits.INDEX_ENTRIES_MAX", 950)
     shop = Shop()
     shop.run(shop.client.create_indexes(USERS, [{"key": {"tags": 1}}]))
     answer = shop.insert({"_id": 1, "tags": list(range(limits.BATCH_OPERATIONS_MAX))})

@@ -7,7 +7,7 @@ import pytest
 
 from tests.documents.store.shop import Shop
 from zkv.documents.errors import DocumentError
-from zkv.documents.store.collection import Namespace
+from zkv.documents.store.layout.collection import Namespace
 
 ORDERS = Namespace("shop", "orders")
 TOTALS = Namespace("shop", "totals")

@@ -8,8 +8,8 @@ import pytest
 from bson import Binary, Code, DBRef, Decimal128, Int64, MaxKey, MinKey, ObjectId, Regex, Timestamp
 
 from zkv.documents.errors import DocumentError
-from zkv.documents.store import bson_codec, bson_pieces
-from zkv.documents.store.bson_codec import decode, enclosed, encode, encodes_to
+from zkv.documents.store.layout import bson_codec, bson_pieces
+from zkv.documents.store.layout.bson_codec import decode, enclosed, encode, encodes_to
 
 SCALARS = [1.5, "text", Binary(b"ab", 128), ObjectId(bytes(12)), True, datetime.datetime(2020, 1, 1), None]
 SCALARS += [Regex("a", "i"), Code("f"), 1, Timestamp(1, 2), Int64(3), Decimal128("1.5"), MinKey(), MaxKey()]

@@ -15,7 +15,7 @@ from zkv.documents import limits
 from zkv.documents.errors import DocumentError
 from zkv.documents.meter import held_bytes, ordered
 from zkv.documents.regex import pattern
-from zkv.documents.store.requests import Steps
+from zkv.documents.store.layout.requests import Steps
 from zkv.errors import Timeout
 from zkv.net import machine
 

@@ -10,9 +10,9 @@ from tests.documents.store.shop import USERS, Shop
 from tests.documents.store.stepping import Running, all_of, at_each_step, tiny_pages  # noqa: F401  a fixture
 from zkv.core.client.request import KeyRequest, Request
 from zkv.documents.errors import Code
-from zkv.documents.store.collection import Namespace
 from zkv.documents.store.document_store import DocumentStore
-from zkv.documents.store.requests import Steps
+from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.layout.requests import Steps
 from zkv.errors import Unavailable
 
 PEOPLE = Namespace("shop", "people")

@@ -9,8 +9,8 @@ import pytest
 from tests.documents.store.shop import USERS, Shop
 from zkv.core.client.request import Request
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store import limits
-from zkv.documents.store.keys import DOCUMENT, ENTRY, NUMBER, ORDER, PIECE, UNIQUE_ENTRY, kind_of
+from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.keys import DOCUMENT, ENTRY, NUMBER, ORDER, PIECE, UNIQUE_ENTRY, kind_of
 from zkv.documents.store.reading.matches import Query
 
 

@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 from tests.documents.store.change_streams import all_events, events, kinds, watch
 from tests.documents.store.shop import USERS, Shop
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store.change_streams.differences import differences
-from zkv.documents.store.collection import Namespace
+from zkv.documents.store.changes.differences import differences
+from zkv.documents.store.layout.collection import Namespace
 
 ORDERS = Namespace("shop", "orders")
 CHANGE = {"$changeStream": {}}

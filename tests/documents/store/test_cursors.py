@@ -18,10 +18,10 @@ from tests.documents.store.stepping import (
     tiny_pages,  # noqa: F401  a fixture
 )
 from zkv.documents.errors import Code
-from zkv.documents.store import limits
-from zkv.documents.store.collection import Namespace
 from zkv.documents.store.document_store import DocumentStore
-from zkv.documents.store.requests import Steps
+from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.layout.requests import Steps
 
 pytestmark = pytest.mark.usefixtures("tiny_pages")
 

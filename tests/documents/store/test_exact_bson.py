@@ -8,8 +8,8 @@ import pytest
 from tests.documents.store.raw_bson import FIELDS, ID, SYMBOL, Z, document, element
 from tests.documents.store.shop import USERS, Shop
 from zkv.documents.errors import DocumentError
-from zkv.documents.store.bson_codec import encode
-from zkv.documents.store.collection import Namespace
+from zkv.documents.store.layout.bson_codec import encode
+from zkv.documents.store.layout.collection import Namespace
 
 
 def stored(shop: Shop) -> bytes:

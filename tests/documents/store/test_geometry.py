@@ -16,9 +16,9 @@ from zkv.documents.geo.cells import cell_named
 from zkv.documents.geo.near import parse_near
 from zkv.documents.geo.shapes import stored_parts
 from zkv.documents.query import compile_filter
-from zkv.documents.store import limits
-from zkv.documents.store.collection import Index
 from zkv.documents.store.indexes.geo import SPHERE
+from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.collection import Index
 
 needs_s2 = pytest.mark.skipif(find_spec("s2geometry") is None, reason="needs the extra geo")
 PLACES = [(0, 0), (180, 10), (-180, -60), (30, 90), (0, -90), (8.5, 47.4)]

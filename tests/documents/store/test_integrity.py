@@ -8,8 +8,8 @@ import pytest
 from tests.documents.store.shop import USERS, Shop
 from zkv.core.client.transactions.snapshot_requests import PageRequest, SnapshotRequest
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store import limits
-from zkv.documents.store.keys import COUNT, DOCUMENT, ENTRY, PIECE, UNIQUE_ENTRY, kind_of
+from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.keys import COUNT, DOCUMENT, ENTRY, PIECE, UNIQUE_ENTRY, kind_of
 
 INDEXES = [
     {"key": {"mail": 1}, "name": "mail", "unique": True},

@@ -16,9 +16,9 @@ from zkv.documents import limits as query_limits
 from zkv.documents.errors import Code, refusal_for
 from zkv.documents.meter import CURRENT, Meter, held_bytes
 from zkv.documents.regex import compile_pattern
-from zkv.documents.store import limits
 from zkv.documents.store.document_store import DocumentStore
-from zkv.documents.store.requests import Steps
+from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.requests import Steps
 from zkv.errors import Timeout, ZkvError
 
 INCREMENT = {"$inc": {"n": 1}}

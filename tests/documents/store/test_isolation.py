@@ -11,13 +11,13 @@ from tests.documents.store.paused import Paused
 from tests.documents.store.shop import USERS, Shop
 from zkv.core.shard.commands import ConditionError, Failed
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store import limits
-from zkv.documents.store.bson_codec import decode
-from zkv.documents.store.collection import Namespace
 from zkv.documents.store.document_store import DocumentStore
-from zkv.documents.store.keys import transaction_key
-from zkv.documents.store.requests import Steps
-from zkv.documents.store.sessions import RetryId
+from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.bson_codec import decode
+from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.layout.keys import transaction_key
+from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.layout.sessions import RetryId
 from zkv.documents.store.transactions.transaction import DocumentTransaction, commit_again
 from zkv.errors import Overloaded
 

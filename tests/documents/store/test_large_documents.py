@@ -11,10 +11,10 @@ from zkv.core.client.request import KeyRequest, Request
 from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.methods import CollectionMethods
-from zkv.documents.store import limits
-from zkv.documents.store.keys import CATALOGUE_GARBAGE, CATALOGUE_PIECES, TABLE
-from zkv.documents.store.limits import DOCUMENT_BYTES_MAX
-from zkv.documents.store.sessions import RetryId
+from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.keys import CATALOGUE_GARBAGE, CATALOGUE_PIECES, TABLE
+from zkv.documents.store.layout.limits import DOCUMENT_BYTES_MAX
+from zkv.documents.store.layout.sessions import RetryId
 from zkv.documents.store.transactions.transaction import commit_again
 from zkv.errors import TooLarge, Unavailable
 

@@ -11,11 +11,11 @@ from tests.documents.store.shop import USERS, Shop
 from tests.documents.store.stepping import all_of
 from zkv.core.client.request import CommitRequest
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store import limits
-from zkv.documents.store.collection import Namespace
 from zkv.documents.store.document_store import DocumentStore
-from zkv.documents.store.requests import Steps
-from zkv.documents.store.sessions import RetryId
+from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.layout.sessions import RetryId
 from zkv.documents.store.transactions import reads
 from zkv.documents.store.transactions.transaction import DocumentTransaction
 

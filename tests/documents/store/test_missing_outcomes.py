@@ -6,10 +6,10 @@ from tests.documents.store.paused import Paused
 from tests.documents.store.retryable_writes import ORDERS, RETRY, WRITES, new_shop, pay, user
 from tests.documents.store.shop import USERS, Shop
 from zkv.documents.errors import Code
-from zkv.documents.store import limits
 from zkv.documents.store.document_store import DocumentStore
-from zkv.documents.store.keys import SESSION_TTL_MS
-from zkv.documents.store.sessions import RetryId
+from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.keys import SESSION_TTL_MS
+from zkv.documents.store.layout.sessions import RetryId
 from zkv.documents.store.transactions.transaction import commit_again
 
 

@@ -10,9 +10,9 @@ from tests.documents.store.paused import Paused
 from tests.documents.store.shop import USERS, Shop
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.methods import CollectionMethods
-from zkv.documents.store import limits
 from zkv.documents.store.document_store import DocumentStore
-from zkv.documents.store.requests import Steps
+from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.requests import Steps
 from zkv.errors import Overloaded, Timeout
 from zkv.gateway.mongo.error_replies import error_reply
 

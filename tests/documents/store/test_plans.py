@@ -12,7 +12,7 @@ from tests.documents.store.paused import Paused
 from tests.documents.store.shop import USERS, Shop
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.query import compile_filter, compile_sort
-from zkv.documents.store import limits
+from zkv.documents.store.layout import limits
 
 LONG = ["z" * 2_500 + end for end in "dacb"]
 KEYS = [{"a": 1, "c": 1}, {"b": 1, "c": 1}, {"d": -1, "c": 1, "_id": 1}, {"c": -1}, {"b": 1, "d": 1, "c": -1}]

@@ -7,9 +7,9 @@ from tests.documents.store.shop import USERS, Shop
 from tests.documents.store.stepping import restore
 from zkv.documents.environment import Environment
 from zkv.documents.errors import DocumentError
-from zkv.documents.store.collection_restores import SavedCatalogue
-from zkv.documents.store.keys import TABLE
-from zkv.documents.store.restores import SavedRow, is_restored_last, restore_catalogue
+from zkv.documents.store.layout.keys import TABLE
+from zkv.documents.store.operations.collection_restores import SavedCatalogue
+from zkv.documents.store.operations.restores import SavedRow, is_restored_last, restore_catalogue
 
 
 def test_collection_that_was_created_during_a_restore_is_replaced_for_all_clients() -> None:

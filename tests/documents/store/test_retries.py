@@ -9,8 +9,8 @@ from tests.documents.store.retryable_writes import ORDERS, RETRY, WRITES, insert
 from tests.documents.store.shop import USERS, Shop
 from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.documents.errors import Code
-from zkv.documents.store import limits
-from zkv.documents.store.sessions import RetryId
+from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.sessions import RetryId
 from zkv.errors import Unavailable
 
 

@@ -10,10 +10,10 @@ from tests.documents.store.paused import Paused
 from tests.documents.store.retryable_writes import ORDERS, RETRY, WRITES, insert, new_shop, pay, reply, update, user
 from tests.documents.store.shop import USERS, Shop
 from tests.documents.store.stepping import all_of
-from zkv.documents.store import limits
 from zkv.documents.store.document_store import DocumentStore
-from zkv.documents.store.keys import CATALOGUE_FORMER
-from zkv.documents.store.sessions import RetryId
+from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.keys import CATALOGUE_FORMER
+from zkv.documents.store.layout.sessions import RetryId
 
 
 def drop(shop: Shop, other: DocumentStore) -> None:

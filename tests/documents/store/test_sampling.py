@@ -7,7 +7,7 @@ import bson
 import pytest
 
 from tests.documents.store.shop import USERS, Shop
-from zkv.documents.store import limits
+from zkv.documents.store.layout import limits
 
 
 def sample(shop: Shop, size: int) -> list[Any]:

@@ -16,12 +16,12 @@ from zkv.core.client.request import Request
 from zkv.core.client.transactions.open_snapshot import OpenSnapshot, ShardPin
 from zkv.core.client.transactions.snapshot_requests import EntryPage, PageRequest, SnapshotRequest
 from zkv.documents.errors import Code
-from zkv.documents.store import limits, requests
-from zkv.documents.store.collection import Namespace
 from zkv.documents.store.document_store import DocumentStore
-from zkv.documents.store.keys import TABLE
+from zkv.documents.store.layout import limits, requests
+from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.layout.keys import TABLE
+from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.reading.kept_rows import KeptRows
-from zkv.documents.store.requests import Steps
 from zkv.errors import NoSuchTable, SnapshotGone, Timeout, ZkvError
 
 pytestmark = pytest.mark.usefixtures("tiny_pages")

@@ -17,8 +17,8 @@ from zkv.documents.environment import Environment
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import held_bytes
 from zkv.documents.spilling.files import File
-from zkv.documents.store.collection import Namespace
 from zkv.documents.store.document_store import DocumentStore
+from zkv.documents.store.layout.collection import Namespace
 from zkv.net import machine
 
 OTHERS = Namespace("shop", "others")
@@ -167,7 +167,7 @@ def test_dropped_cursor_has_kept_little_and_leaves_nothing(
 
 def test_output_does_not_read_what_it_has_written(shop: Spilling, monkeypatch: pytest.MonkeyPatch) -> None:
     make_small(monkeypatch)
-    monkeypatch.setattr("zkv.documents.store.limits.PAGE_ROWS", 5)
+    monkeypatch.setattr("zkv.documents.store.layout.limits.PAGE_ROWS", 5)
     shop.results([{"$set": {"_id": {"$add": ["$_id", COUNT]}}}, {"$merge": "users"}])
     assert [one["_id"] for one in shop.find()] == list(range(2 * COUNT))
     assert shop.files

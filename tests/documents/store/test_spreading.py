@@ -13,11 +13,11 @@ from tests.documents.store.cut_memory import CutMemory
 from tests.documents.store.paused import Paused
 from tests.documents.store.shop import USERS, Shop
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store import limits
-from zkv.documents.store.collection import Namespace
-from zkv.documents.store.keys import COPIES, HAS_HEAD, PIECE, TABLE, kind_of
-from zkv.documents.store.restores import SavedRow, is_restored_last, restore_catalogue
-from zkv.documents.store.sessions import RetryId
+from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.layout.keys import COPIES, HAS_HEAD, PIECE, TABLE, kind_of
+from zkv.documents.store.layout.sessions import RetryId
+from zkv.documents.store.operations.restores import SavedRow, is_restored_last, restore_catalogue
 
 BY_MAIL = [{"key": {"mail": 1}, "name": "by_mail", "unique": True}]
 CASELESS = {"collation": {"locale": "en", "strength": 2}}

@@ -71,7 +71,7 @@ def test_error_of_a_cached_document_is_not_the_answer() -> None:
 def test_insert_is_not_refused_by_a_dropped_index_or_validator(
     document: dict[str, Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("zkv.documents.store.limits.INDEX_ENTRIES_MAX", 10)
+    monkeypatch.setattr("zkv.documents.store.layout.limits.INDEX_ENTRIES_MAX", 10)
     shop = Shop()
     shop.run(shop.client.create_collection(USERS, {"validator": {"refused": None}}))
     shop.run(shop.client.create_indexes(USERS, [{"key": {"a": 1, "b": 1}}]))

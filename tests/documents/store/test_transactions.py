@@ -11,8 +11,8 @@ from tests.documents.store.bank import ORDERS, bank, found, move
 from tests.documents.store.shop import USERS, Shop
 from zkv.core.client.request import READ, KeyRequest
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store import limits
-from zkv.documents.store.sessions import RetryId
+from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.sessions import RetryId
 from zkv.documents.store.transactions.transaction import DocumentTransaction, commit_again
 
 

@@ -24,9 +24,9 @@ from zkv.core.shard.atomic_batch import CheckVersion
 from zkv.core.shard.commands import Put
 from zkv.documents.errors import Code
 from zkv.documents.methods import CollectionMethods
-from zkv.documents.store.collection import Namespace
 from zkv.documents.store.document_store import DocumentStore
-from zkv.documents.store.requests import Steps
+from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.layout.requests import Steps
 from zkv.errors import Timeout
 
 pytestmark = pytest.mark.usefixtures("tiny_pages")

@@ -17,7 +17,7 @@ from tests.fuzz.gateways.mutations import Trees, damaged
 from tests.scenarios import recorded
 from tests.scenarios.documents_script import VERBS
 from zkv.documents.errors import DocumentError
-from zkv.documents.store.exact_bson import encode_exactly
+from zkv.documents.store.layout.exact_bson import encode_exactly
 from zkv.documents.values.order import Verbatim
 
 _HEADER = struct.Struct("<iiii")  # length, id, id of the request, operation

@@ -5,7 +5,7 @@ import pytest
 from tests.gateway.connections.clients import PING, PONG, MemoryGateway, command, documents, settle, until
 from tests.gateway.connections.loops import in_loop
 from tests.gateway.mongo.frames import message, section, sequence
-from zkv.documents.store import bson_pieces
+from zkv.documents.store.layout import bson_pieces
 from zkv.gateway import limits
 from zkv.gateway.mongo.frames import has_large_body
 

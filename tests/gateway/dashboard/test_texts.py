@@ -9,7 +9,7 @@ from bson import Binary, Decimal128, Int64, ObjectId, Regex, Timestamp
 from hypothesis import given
 from hypothesis import strategies as st
 
-from zkv.documents.store.bson_codec import enclosed
+from zkv.documents.store.layout.bson_codec import enclosed
 from zkv.errors import InvalidRequest
 from zkv.gateway.dashboard.document_texts import edited, parsed, text_of_document
 from zkv.gateway.dashboard.texts import bytes_of, line_of, text_of

@@ -17,7 +17,7 @@ from zkv.core.client.request import AdminRequest
 from zkv.core.coordinator.admin.users import changed_policy
 from zkv.core.protocol.access_messages import PolicyChange
 from zkv.core.shardmap.messages import ClusterSettings
-from zkv.documents.store.bson_codec import encode
+from zkv.documents.store.layout.bson_codec import encode
 from zkv.gateway.mongo.call import Gateway, Peer
 from zkv.gateway.mongo.dispatch import reply_to
 from zkv.gateway.mongo.fail_points import FailPoints

@@ -6,7 +6,7 @@ import pymongo
 import pytest
 
 from tests.cluster.waits import wait_until
-from zkv.documents.store.keys import CATALOGUE_GARBAGE, CATALOGUE_LEASES, TABLE
+from zkv.documents.store.layout.keys import CATALOGUE_GARBAGE, CATALOGUE_LEASES, TABLE
 from zkv.testing import Cluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.release]

@@ -15,7 +15,7 @@ from tests.gateway.mongo.secured import Secured, frame
 from zkv.client.async_metering import run_metered
 from zkv.documents.errors import Code
 from zkv.documents.spilling.files import SpillFile
-from zkv.documents.store.parallel import at_once
+from zkv.documents.store.layout.parallel import at_once
 from zkv.errors import Timeout
 from zkv.gateway import threaded_files
 from zkv.gateway.threaded_files import ThreadedFile

@@ -12,9 +12,9 @@ from tests.gateway.mongo.secured import SESSION, Document, Secured, frame
 from zkv.core.client.request import READ, CommitRequest, KeyRequest, Request
 from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.core.shard.commands import PutIf
-from zkv.documents.store.collection import Namespace
-from zkv.documents.store.keys import DOCUMENT, SESSION_TTL_MS, kind_of
-from zkv.documents.store.sessions import RetryId
+from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.layout.keys import DOCUMENT, SESSION_TTL_MS, kind_of
+from zkv.documents.store.layout.sessions import RetryId
 from zkv.documents.store.transactions.transaction import commit_again
 from zkv.gateway.mongo import limits
 from zkv.gateway.mongo.call import Peer

@@ -17,10 +17,10 @@ from zkv.core.client.changefeeds.cursor import RangePosition, decode_cursor, enc
 from zkv.core.client.request import READ, SCAN, KeyRequest
 from zkv.core.shard.changefeed.records import position_after, position_of
 from zkv.documents.errors import Code
-from zkv.documents.store import catalogue
+from zkv.documents.store.catalogue import catalogue
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken, parse_token
-from zkv.documents.store.collection import decode_name_row
-from zkv.documents.store.keys import CATALOGUE_NAMES, name_key
+from zkv.documents.store.layout.collection import decode_name_row
+from zkv.documents.store.layout.keys import CATALOGUE_NAMES, name_key
 
 SECRET = "of-another-database"
 UNKNOWN_FIELD = 40415

@@ -12,9 +12,9 @@ from tests.gateway.mongo.examples import pipeline
 from tests.gateway.mongo.secured import SESSION, Document, Secured, frame
 from zkv.client.documents import new_store
 from zkv.documents.errors import Code
-from zkv.documents.store import limits as store_limits
-from zkv.documents.store.collection import Namespace
-from zkv.documents.store.sessions import RetryId
+from zkv.documents.store.layout import limits as store_limits
+from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.layout.sessions import RetryId
 from zkv.documents.store.transactions.transaction import commit_again
 from zkv.gateway.mongo import limits
 

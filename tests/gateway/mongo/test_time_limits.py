@@ -12,8 +12,8 @@ from tests.documents.store.time_slices import ENDLESS
 from zkv.client.cache import NO_CACHE
 from zkv.core.client.request import Request as ClusterRequest
 from zkv.documents.errors import Code
-from zkv.documents.store import limits as store_limits
 from zkv.documents.store.document_store import DocumentStore
+from zkv.documents.store.layout import limits as store_limits
 from zkv.errors import Timeout
 from zkv.gateway.mongo import limits
 from zkv.gateway.mongo.call import Gateway, Peer

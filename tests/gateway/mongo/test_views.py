@@ -120,7 +120,7 @@ def test_statistics_count_views_apart_from_collections(shop: Secured) -> None:
 
 def test_views_have_a_greatest_depth(shop: Secured, monkeypatch: pytest.MonkeyPatch) -> None:
     shop.ok("admin", {"create": "joining", "viewOn": "secrets", "pipeline": [{"$unionWith": "public"}]})
-    monkeypatch.setattr("zkv.documents.store.limits.VIEW_LEVELS_MAX", 1)
+    monkeypatch.setattr("zkv.documents.store.layout.limits.VIEW_LEVELS_MAX", 1)
     assert shop.run("admin", {"create": "second", "viewOn": "public"})["code"] == Code.ViewDepthLimitExceeded
     assert shop.run("admin", aggregate("secrets", {"$unionWith": "joining"}))["code"] == Code.ViewDepthLimitExceeded
 

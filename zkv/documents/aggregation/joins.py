@@ -17,7 +17,7 @@ from zkv.documents.meter import Hold, each
 from zkv.documents.query import compile_filter
 from zkv.documents.scalars.sizes import check_array_size
 from zkv.documents.spilling.table import Table, key_bytes
-from zkv.documents.store.exact_bson import as_decoded
+from zkv.documents.store.layout.exact_bson import as_decoded
 from zkv.documents.values import MISSING, lookup
 from zkv.documents.values.collated import sort_key
 from zkv.documents.values.order import unwrapped

@@ -16,37 +16,43 @@ from zkv.documents.errors import DocumentError
 from zkv.documents.expressions import define_variables, variables_of
 from zkv.documents.query import is_plain
 from zkv.documents.spilling.files import Disk
-from zkv.documents.store import administration, counts, database_drops, explanations, housekeeping
-from zkv.documents.store.authority import ALL, ALL_RIGHTS, Authority
-from zkv.documents.store.bson_codec import Document
-from zkv.documents.store.capped.tailing import open_tail
-from zkv.documents.store.catalogue import Catalogue
+from zkv.documents.store.catalogue.authority import ALL, ALL_RIGHTS, Authority
+from zkv.documents.store.catalogue.catalogue import Catalogue
+from zkv.documents.store.catalogue.recent_documents import RecentDocuments, RecentEntries
+from zkv.documents.store.catalogue.segments import RecentSegments
+from zkv.documents.store.catalogue.state import StoreState
+from zkv.documents.store.catalogue.usage import Reads
+from zkv.documents.store.catalogue.view import IsView, View
 from zkv.documents.store.change_streams.options import parse_options
 from zkv.documents.store.change_streams.stream import ChangeStream, open_stream
-from zkv.documents.store.collection import Collection, Namespace
-from zkv.documents.store.collection_restores import CollectionRestore, SavedCollection
-from zkv.documents.store.explanations import Verbosity, query_of
-from zkv.documents.store.indexes import builds, integrity
-from zkv.documents.store.parallel import RunAll, one_by_one, together
-from zkv.documents.store.reading.bounds import Hint
+from zkv.documents.store.document_snapshot import DocumentSnapshot
+from zkv.documents.store.index_builds import builds, integrity
+from zkv.documents.store.layout.bson_codec import Document
+from zkv.documents.store.layout.collection import Collection, Namespace
+from zkv.documents.store.layout.parallel import RunAll, one_by_one, together
+from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.layout.sessions import RetryId, Sessions
+from zkv.documents.store.operations import (
+    administration,
+    counts,
+    database_drops,
+    explanations,
+    housekeeping,
+    view_reads,
+)
+from zkv.documents.store.operations.collection_restores import CollectionRestore, SavedCollection
+from zkv.documents.store.operations.explanations import Verbosity, query_of
+from zkv.documents.store.operations.view_reads import Aggregation, CursorOrView, only_result, or_view, query_on
+from zkv.documents.store.planning.bounds import Hint
+from zkv.documents.store.planning.plans import single_id
 from zkv.documents.store.reading.cursors import Cursor, FindCursor
 from zkv.documents.store.reading.distinct import distinct
-from zkv.documents.store.reading.document_snapshot import DocumentSnapshot
 from zkv.documents.store.reading.id_cursor import IdCursor
 from zkv.documents.store.reading.matches import Matches, Query
-from zkv.documents.store.reading.plans import single_id
-from zkv.documents.store.recent_documents import RecentDocuments, RecentEntries
-from zkv.documents.store.requests import Steps
-from zkv.documents.store.segments import RecentSegments
-from zkv.documents.store.sessions import RetryId, Sessions
+from zkv.documents.store.reading.tailing import open_tail
 from zkv.documents.store.spreading import cuts, shard_keys
 from zkv.documents.store.spreading.distribution import ShardPart, distribution
-from zkv.documents.store.state import StoreState
 from zkv.documents.store.transactions.transaction import DocumentTransaction
-from zkv.documents.store.usage import Reads
-from zkv.documents.store.views import reads as view_reads
-from zkv.documents.store.views.reads import Aggregation, CursorOrView, only_result, or_view, query_on
-from zkv.documents.store.views.view import IsView, View
 from zkv.documents.store.writing import statements
 from zkv.documents.store.writing.insert import insert
 

@@ -13,8 +13,8 @@ from bson.errors import BSONError
 
 from zkv.documents.errors import DocumentError
 from zkv.documents.scalars.depth import check_depth
-from zkv.documents.store.bson_codec import Document, encode_exactly
-from zkv.documents.store.exact_bson import decode_exactly
+from zkv.documents.store.layout.bson_codec import Document, encode_exactly
+from zkv.documents.store.layout.exact_bson import decode_exactly
 from zkv.documents.values.order import Verbatim
 from zkv.errors import InvalidRequest
 from zkv.gateway.dashboard.texts import INVISIBLE

@@ -9,8 +9,8 @@ from bson import ObjectId
 from bson.raw_bson import RawBSONDocument
 
 from zkv.documents.errors import DocumentError
-from zkv.documents.store.bson_codec import Document, decode, encode_exactly
-from zkv.documents.store.exact_bson import decode_exactly, only_id, single_fields, with_id
+from zkv.documents.store.layout.bson_codec import Document, decode, encode_exactly
+from zkv.documents.store.layout.exact_bson import decode_exactly, only_id, single_fields, with_id
 from zkv.errors import InvalidRequest, NotPossible, TooLarge
 from zkv.gateway.dashboard.document_texts import edited, line_of_value, parsed, text_of_document
 from zkv.gateway.dashboard.mongo_commands import RAW, MongoCommands

@@ -9,10 +9,10 @@ from zkv.client.aio import AsyncClient
 from zkv.core.client import operations as ops
 from zkv.core.node.stats.hot_keys import HotKey
 from zkv.core.shardmap.known_tables import is_of_gateways
-from zkv.documents.store import keys
-from zkv.documents.store.collection import Namespace
-from zkv.documents.store.exact_bson import only_id
-from zkv.documents.store.headers import is_header
+from zkv.documents.store.layout import keys
+from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.layout.exact_bson import only_id
+from zkv.documents.store.layout.headers import is_header
 from zkv.gateway.dashboard.documents import named
 from zkv.gateway.dashboard.history import Answers
 from zkv.gateway.dashboard.sources import Shown

@@ -9,7 +9,7 @@ from bson import Binary, Int64
 from bson.raw_bson import RawBSONDocument
 
 from zkv.documents.errors import Code
-from zkv.documents.store.bson_codec import encode
+from zkv.documents.store.layout.bson_codec import encode
 from zkv.errors import AccessDeniedError, InvalidRequest, Timeout, Unavailable, ZkvError
 from zkv.gateway.access.logins import Login
 from zkv.gateway.dashboard.sources import changed

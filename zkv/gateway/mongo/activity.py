@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, Final
 
-from zkv.documents.store.usage import IndexUses
+from zkv.documents.store.catalogue.usage import IndexUses
 from zkv.gateway.mongo import limits
 from zkv.gateway.mongo.descriptions import describe, namespace_of
 from zkv.net import machine

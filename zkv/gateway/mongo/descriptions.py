@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from bson import Code, DBRef, Regex
 
-from zkv.documents.store.limits import NAMESPACE_BYTES_MAX
+from zkv.documents.store.layout.limits import NAMESPACE_BYTES_MAX
 from zkv.gateway.mongo import limits
 
 if TYPE_CHECKING:

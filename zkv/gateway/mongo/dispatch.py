@@ -9,8 +9,8 @@ import bson
 from bson import Int64, Timestamp
 
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store.exact_bson import Inexact, with_exact_literals
-from zkv.documents.store.parallel import at_once
+from zkv.documents.store.layout.exact_bson import Inexact, with_exact_literals
+from zkv.documents.store.layout.parallel import at_once
 from zkv.errors import ZkvError
 from zkv.gateway.mongo.call import Call, Gateway, Peer, Reply
 from zkv.gateway.mongo.commands import (  # noqa: F401 - each module declares its commands

@@ -13,11 +13,11 @@ from typing import Any, Final, TypeVar
 from zkv.core.client.changefeeds.changefeed import ChangeBatch
 from zkv.core.client.scan import ScanPage
 from zkv.documents.meter import Hold, held_bytes
-from zkv.documents.store.authority import Authority
-from zkv.documents.store.catalogue import Catalogue
-from zkv.documents.store.recent_documents import RecentEntries
-from zkv.documents.store.requests import Steps
-from zkv.documents.store.state import StoreState
+from zkv.documents.store.catalogue.authority import Authority
+from zkv.documents.store.catalogue.catalogue import Catalogue
+from zkv.documents.store.catalogue.recent_documents import RecentEntries
+from zkv.documents.store.catalogue.state import StoreState
+from zkv.documents.store.layout.requests import Steps
 from zkv.errors import ZkvError
 
 T = TypeVar("T")

@@ -10,9 +10,9 @@ from bson.errors import BSONError
 
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import can_pause
-from zkv.documents.store import bson_pieces
-from zkv.documents.store.bson_codec import encode, encodes_to
-from zkv.documents.store.exact_bson import documents_in, with_bytes
+from zkv.documents.store.layout import bson_pieces
+from zkv.documents.store.layout.bson_codec import encode, encodes_to
+from zkv.documents.store.layout.exact_bson import documents_in, with_bytes
 from zkv.errors import BadFrame
 from zkv.gateway.mongo import limits
 

@@ -7,7 +7,7 @@ from functools import partial
 
 from zkv.client.async_metering import run_metered
 from zkv.documents.meter import CURRENT, Meter
-from zkv.documents.store.parallel import at_once
+from zkv.documents.store.layout.parallel import at_once
 from zkv.gateway.mongo.frames import Request, parse_request
 
 

@@ -15,9 +15,9 @@ from zkv.core.shard.descriptor import ShardDescriptor, leader_of
 from zkv.core.shardmap.messages import MapSnapshot, NodeAdminState, NodeState
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store.bson_codec import Document, decode
-from zkv.documents.store.collection import Collection
-from zkv.documents.store.keys import TABLE
+from zkv.documents.store.layout.bson_codec import Document, decode
+from zkv.documents.store.layout.collection import Collection
+from zkv.documents.store.layout.keys import TABLE
 from zkv.gateway.mongo.call import Call
 from zkv.gateway.mongo.commands.diagnostics import VERSION
 from zkv.net import machine

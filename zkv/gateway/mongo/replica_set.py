@@ -21,8 +21,8 @@ from zkv.core.client.retry_policy import is_temporary
 from zkv.core.client.scan import VersionedRow
 from zkv.core.client.transactions.transaction import scan_range
 from zkv.core.client.transactions.waiting import wait_for_range
-from zkv.documents.store.keys import TABLE
-from zkv.documents.store.requests import create_table
+from zkv.documents.store.layout.keys import TABLE
+from zkv.documents.store.layout.requests import create_table
 from zkv.errors import ConditionFailed, TableExists, Timeout, ZkvError
 from zkv.gateway.background import keep_running
 from zkv.gateway.presence import LEAVE_S, Presence, Renewal

@@ -9,10 +9,10 @@ from typing import Any, Final
 
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.query import compile_filter, compile_projection, compile_sort
-from zkv.documents.store.aggregates import NO_COLLECTION
-from zkv.documents.store.bson_codec import Document, decode, encode
-from zkv.documents.store.collection import Namespace
-from zkv.documents.store.parallel import at_once
+from zkv.documents.store.layout.bson_codec import Document, decode, encode
+from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.layout.parallel import at_once
+from zkv.documents.store.operations.aggregates import NO_COLLECTION
 from zkv.documents.store.reading.cursors import Cursor, ResultCursor
 from zkv.gateway.mongo import placement
 from zkv.gateway.mongo.call import Call, Reply

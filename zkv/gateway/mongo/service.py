@@ -6,8 +6,8 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from zkv.client.aio import AsyncClient
-from zkv.documents.store.authority import ALL_RIGHTS
-from zkv.documents.store.requests import Steps
+from zkv.documents.store.catalogue.authority import ALL_RIGHTS
+from zkv.documents.store.layout.requests import Steps
 from zkv.errors import StartError, ZkvError
 from zkv.gateway import client_log, limits
 from zkv.gateway.access.access import Access

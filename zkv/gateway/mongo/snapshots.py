@@ -11,8 +11,8 @@ from typing import Any, Final
 
 from bson import Timestamp
 
+from zkv.documents.store.document_snapshot import DocumentSnapshot, too_old
 from zkv.documents.store.document_store import DocumentStore
-from zkv.documents.store.reading.document_snapshot import DocumentSnapshot, too_old
 from zkv.gateway.mongo import limits
 from zkv.gateway.mongo.cursors import Cursors
 from zkv.gateway.mongo.owners import Owner, Shares

@@ -10,7 +10,7 @@ from zkv.client.async_metering import run_metered
 from zkv.client.runners import submit
 from zkv.core.client.request import CommitRequest, Request
 from zkv.core.client.steps import TimeLimited
-from zkv.documents.store.requests import Steps
+from zkv.documents.store.layout.requests import Steps
 from zkv.errors import Timeout, Unavailable
 from zkv.gateway.mongo import limits
 

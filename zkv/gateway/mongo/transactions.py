@@ -8,7 +8,7 @@ from functools import partial
 from zkv.budget import Charge
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.document_store import DocumentStore
-from zkv.documents.store.sessions import RetryId
+from zkv.documents.store.layout.sessions import RetryId
 from zkv.documents.store.transactions.transaction import DocumentTransaction
 from zkv.gateway.mongo import limits
 from zkv.gateway.mongo.owners import Owner, Selection, Shares, keep

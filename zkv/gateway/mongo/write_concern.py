@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store.keys import TABLE
+from zkv.documents.store.layout.keys import TABLE
 from zkv.gateway.mongo.call import Call
 from zkv.limits import DEFAULT_REPLICAS
 

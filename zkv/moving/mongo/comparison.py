@@ -4,8 +4,8 @@ from collections.abc import Iterator, Sequence
 from hashlib import blake2b
 from typing import Any, Final
 
-from zkv.documents.store.bson_codec import Document, encode
-from zkv.documents.store.exact_bson import only_id
+from zkv.documents.store.layout.bson_codec import Document, encode
+from zkv.documents.store.layout.exact_bson import only_id
 from zkv.moving.mongo.copies import MODIFIABLE
 from zkv.moving.mongo.source import VIEW, CollectionGone, Definition, Source
 from zkv.moving.mongo.target import SHARED_ID, Target, described, digest, shared_ids

@@ -9,9 +9,9 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from zkv.documents.errors import DocumentError
-from zkv.documents.store.bson_codec import Document, decode, encode
-from zkv.documents.store.collection import Namespace
-from zkv.documents.store.validation import IMAGES
+from zkv.documents.store.catalogue.validation import IMAGES
+from zkv.documents.store.layout.bson_codec import Document, decode, encode
+from zkv.documents.store.layout.collection import Namespace
 from zkv.moving.mongo.source import VIEW, Definition, Id
 from zkv.moving.mongo.target import Refusals, Target
 from zkv.moving.move import Run

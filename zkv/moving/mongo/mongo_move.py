@@ -10,8 +10,8 @@ from contextlib import suppress
 from itertools import islice
 from typing import Final
 
-from zkv.documents.store.bson_codec import Document, decode, encode
-from zkv.documents.store.exact_bson import only_id
+from zkv.documents.store.layout.bson_codec import Document, decode, encode
+from zkv.documents.store.layout.exact_bson import only_id
 from zkv.errors import HistoryGone, NotPossible
 from zkv.moving.mongo.comparison import compare
 from zkv.moving.mongo.copies import Copies, Copy

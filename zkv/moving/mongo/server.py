@@ -18,8 +18,8 @@ from pymongo.database import Database
 from pymongo.errors import ConnectionFailure, OperationFailure, PyMongoError
 
 from zkv.documents.errors import Code
-from zkv.documents.store.bson_codec import Document, decode
-from zkv.documents.store.exact_bson import only_id
+from zkv.documents.store.layout.bson_codec import Document, decode
+from zkv.documents.store.layout.exact_bson import only_id
 from zkv.errors import AccessDeniedError, HistoryGone, InvalidRequest, NotPossible, Unavailable, ZkvError
 from zkv.moving.mongo.source import VIEW, Changed, Changes, CollectionGone, Definition, Id, definition_of
 

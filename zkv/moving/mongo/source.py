@@ -3,8 +3,8 @@
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple, Protocol
 
-from zkv.documents.store.bson_codec import Document
-from zkv.documents.store.collection import ID_INDEX, Namespace
+from zkv.documents.store.layout.bson_codec import Document
+from zkv.documents.store.layout.collection import ID_INDEX, Namespace
 
 Id = bytes  # the BSON of a document that has only the `_id`
 VIEW: Final = "view"

@@ -5,9 +5,9 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from zkv.documents.errors import DocumentError
-from zkv.documents.store.bson_codec import Document, encode
-from zkv.documents.store.catalogue import check_name
-from zkv.documents.store.collection import Namespace
+from zkv.documents.store.catalogue.catalogue import check_name
+from zkv.documents.store.layout.bson_codec import Document, encode
+from zkv.documents.store.layout.collection import Namespace
 from zkv.moving.mongo.source import VIEW, Definition
 from zkv.moving.mongo.target import Target
 

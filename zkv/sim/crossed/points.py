@@ -10,7 +10,7 @@ from zkv.backup.points.segment import Point
 from zkv.core.client.steps import Pause, Steps
 from zkv.core.client.transactions.open_snapshot import OpenSnapshot
 from zkv.core.shardmap.partitioner import partition_key
-from zkv.documents.store import keys
+from zkv.documents.store.layout import keys
 from zkv.errors import NoSuchTable, Overloaded, SnapshotGone, Timeout, Unavailable, ValueReplaced
 from zkv.sim.backups import Files, State, read_cluster
 from zkv.sim.crossed import matrix

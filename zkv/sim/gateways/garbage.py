@@ -3,7 +3,7 @@
 from contextlib import suppress
 
 from zkv.client.aio import AsyncClient
-from zkv.documents.store import keys
+from zkv.documents.store.layout import keys
 from zkv.errors import NoSuchTable
 from zkv.gateway.redis.model.rows import generation_of_page
 from zkv.gateway.redis.model.tables import SYSTEM_DATABASE, table_name

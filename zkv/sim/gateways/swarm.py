@@ -23,7 +23,7 @@ _SQUEEZED: Final = (
     "SNAPSHOT_CHUNK_BYTES",
     "SESSIONS_PER_SHARD_MAX",
 )
-_REDIS, _STORE = "zkv.gateway.redis.protocol.limits.", "zkv.documents.store.limits."
+_REDIS, _STORE = "zkv.gateway.redis.protocol.limits.", "zkv.documents.store.layout.limits."
 _ALWAYS: Final[dict[str, tuple[int, ...]]] = {
     _REDIS + "PAGE_BYTES": (30, 100, 300),
     _REDIS + "SWEEP_INTERVAL_S": (3,),

@@ -5,8 +5,8 @@ from typing import Any, Final, NamedTuple
 
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.scalars.numbers import is_number
-from zkv.documents.store.collection import Collection
-from zkv.documents.store.state import StoreState
+from zkv.documents.store.catalogue.state import StoreState
+from zkv.documents.store.layout.collection import Collection
 
 _BYTES_MAX: Final = 2**50
 _ANY_COUNT: Final = 2**31 - 1  # what MongoDB stores for a `max` that is not positive

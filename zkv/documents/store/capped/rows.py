@@ -10,10 +10,10 @@ from typing import Final, NamedTuple
 from zkv.core.client.scan import ScanRow
 from zkv.core.shard.commands import Put, PutIf
 from zkv.core.shard.key_layout import Row
-from zkv.documents.store import requests
-from zkv.documents.store.collection import Collection
-from zkv.documents.store.keys import NUMBER, ORDER, TOTALS
-from zkv.documents.store.requests import Steps
+from zkv.documents.store.layout import requests
+from zkv.documents.store.layout.collection import Collection
+from zkv.documents.store.layout.keys import NUMBER, ORDER, TOTALS
+from zkv.documents.store.layout.requests import Steps
 
 _TOTALS: Final = Struct(">4Q")
 _NUMBER_BYTES: Final = 8

@@ -1,0 +1,1 @@
+"""Serves MongoDB's change streams from what `changes` has recorded. Begin with `stream`."""

@@ -12,11 +12,11 @@ between two versions of that row. These prove which one it was:
 from typing import Final
 
 from zkv.core.client.changefeeds.changefeed import Change
-from zkv.documents.store.catalogue import NameSpan, dropped_name, earlier_names, is_temporary
-from zkv.documents.store.change_streams.feed import RowFeed
-from zkv.documents.store.change_streams.records import RENAME, descriptions
-from zkv.documents.store.collection import Collection, Namespace
-from zkv.documents.store.keys import (
+from zkv.documents.store.catalogue.catalogue import NameSpan, dropped_name, earlier_names, is_temporary
+from zkv.documents.store.changes.feed import RowFeed
+from zkv.documents.store.changes.records import RENAME, descriptions
+from zkv.documents.store.layout.collection import Collection, Namespace
+from zkv.documents.store.layout.keys import (
     COLLECTION_ID_BYTES,
     DESCRIPTION,
     INDEXES,
@@ -24,7 +24,7 @@ from zkv.documents.store.keys import (
     bucket_prefix_of,
     group_of,
 )
-from zkv.documents.store.requests import Steps
+from zkv.documents.store.layout.requests import Steps
 
 _NO_END: Final = 2**64
 _SEARCH_S: Final = 10.0  # without progress

@@ -6,11 +6,11 @@ from typing import Any, Final, NamedTuple
 from zkv.documents.aggregation.pipeline import compile_event_stages
 from zkv.documents.aggregation.stage import Stages, parse_stage
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store.authority import ALL, ALL_DOCUMENTS
-from zkv.documents.store.catalogue import check_database
+from zkv.documents.store.catalogue.authority import ALL, ALL_DOCUMENTS
+from zkv.documents.store.catalogue.catalogue import check_database
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken, other_collection, parse_token
-from zkv.documents.store.collection import Namespace
-from zkv.documents.store.keys import COLLECTION_ID_BYTES
+from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.layout.keys import COLLECTION_ID_BYTES
 
 _UNKNOWN_FIELD: Final = 40415
 _TWO_STARTS: Final = 50674

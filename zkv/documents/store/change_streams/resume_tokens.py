@@ -9,8 +9,8 @@ from zkv.core.client.changefeeds.cursor import decode_cursor, encode_cursor
 from zkv.core.shard.key_layout import VERSION_BYTES
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store.bson_codec import decode, encode
-from zkv.documents.store.keys import SLASH
+from zkv.documents.store.layout.bson_codec import decode, encode
+from zkv.documents.store.layout.keys import SLASH
 from zkv.errors import InvalidRequest
 
 _NOT_A_TOKEN = 40647

@@ -3,9 +3,8 @@
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
-from zkv.documents.store.bson_codec import Document
-from zkv.documents.store.change_streams.copies import copies_in
-from zkv.documents.store.change_streams.records import (
+from zkv.documents.store.changes.copies import copies_in
+from zkv.documents.store.changes.records import (
     DELETE,
     DROP_DATABASE,
     INSERT,
@@ -14,9 +13,10 @@ from zkv.documents.store.change_streams.records import (
     UPDATE,
     descriptions,
 )
-from zkv.documents.store.exact_bson import exact_document, exact_form
-from zkv.documents.store.headers import is_header
-from zkv.documents.store.keys import (
+from zkv.documents.store.layout.bson_codec import Document
+from zkv.documents.store.layout.exact_bson import exact_document, exact_form
+from zkv.documents.store.layout.headers import is_header
+from zkv.documents.store.layout.keys import (
     BUCKETS,
     COLLECTION_ID_BYTES,
     COPIES,
@@ -27,7 +27,7 @@ from zkv.documents.store.keys import (
     SLASH,
     bucket_prefix_of,
 )
-from zkv.documents.store.stored_documents import encoded_id
+from zkv.documents.store.layout.stored_documents import encoded_id
 
 DROP: Final = "drop"
 _BEFORE: Final = "fullDocumentBeforeChange"

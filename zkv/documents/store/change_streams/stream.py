@@ -14,25 +14,25 @@ from zkv.documents.aggregation.stage import Chain, Context
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions import variables_of
 from zkv.documents.meter import tick
-from zkv.documents.store import limits, requests
-from zkv.documents.store.authority import ALL_DOCUMENTS
-from zkv.documents.store.bson_codec import Document, encode_result
-from zkv.documents.store.change_streams.feed import RowFeed
+from zkv.documents.store.catalogue.authority import ALL_DOCUMENTS
+from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.change_streams.names import ProvenNames
 from zkv.documents.store.change_streams.options import Scope, StreamOptions
 from zkv.documents.store.change_streams.progress import Progress
-from zkv.documents.store.change_streams.records import DROP_DATABASE, RENAME, SHARD, UPDATE
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken, other_collection
 from zkv.documents.store.change_streams.row_events import DROP, Event, RowEvents
-from zkv.documents.store.collection import Collection, Namespace
-from zkv.documents.store.exact_bson import exact_document
-from zkv.documents.store.headers import as_bytes
-from zkv.documents.store.keys import KEEP_CHANGES_S, TABLE
+from zkv.documents.store.changes.feed import RowFeed
+from zkv.documents.store.changes.records import DROP_DATABASE, RENAME, SHARD, UPDATE
+from zkv.documents.store.layout import limits, requests
+from zkv.documents.store.layout.bson_codec import Document, encode_result
+from zkv.documents.store.layout.collection import Collection, Namespace
+from zkv.documents.store.layout.exact_bson import exact_document
+from zkv.documents.store.layout.headers import as_bytes
+from zkv.documents.store.layout.keys import KEEP_CHANGES_S, TABLE
+from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.operations.foreign import Foreign
 from zkv.documents.store.reading.cursors import BATCH_BYTES_MAX
-from zkv.documents.store.reading.foreign import Foreign
-from zkv.documents.store.reading.large_documents import complete_content
-from zkv.documents.store.requests import Steps
-from zkv.documents.store.state import StoreState
+from zkv.documents.store.sources.large_documents import complete_content
 from zkv.errors import AccessDeniedError, HistoryGone, NoSuchTable, TableExists
 
 _FINAL: Final = {"errorLabels": ["NonResumableChangeStreamError"]}

@@ -12,11 +12,11 @@ from zkv.documents.collation.scopes import filter_in
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import each, ordered, tick
 from zkv.documents.query import Filter, compile_filter
-from zkv.documents.store import limits
-from zkv.documents.store.bson_codec import Document, decode, encode
-from zkv.documents.store.collection import Index
+from zkv.documents.store.catalogue.libraries import require_readable
 from zkv.documents.store.indexes.kinds import KINDS
-from zkv.documents.store.indexes.libraries import require_readable
+from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.bson_codec import Document, decode, encode
+from zkv.documents.store.layout.collection import Index
 from zkv.documents.values import encode_key, index_entries, is_exact, lookup
 from zkv.documents.values.order import MISSING
 

@@ -16,10 +16,10 @@ from zkv.documents.geo.sphere import Shape, Spot
 from zkv.documents.meter import each
 from zkv.documents.query.path_search import values_at
 from zkv.documents.scalars.numbers import is_number
-from zkv.documents.store import limits
-from zkv.documents.store.bson_codec import Document
-from zkv.documents.store.collection import Index
 from zkv.documents.store.indexes.kind import Definition, Field, Kind, check_path, ordered_field
+from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.bson_codec import Document
+from zkv.documents.store.layout.collection import Index
 from zkv.documents.values.index_entries import index_values
 
 _VERSION: Final = "2dsphereIndexVersion"

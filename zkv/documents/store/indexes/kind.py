@@ -4,8 +4,8 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store.bson_codec import Document
-from zkv.documents.store.collection import Index
+from zkv.documents.store.layout.bson_codec import Document
+from zkv.documents.store.layout.collection import Index
 from zkv.documents.values.paths import as_document
 
 Field = tuple[str, bool]  # a column of the entries: its path, and whether it is descending

@@ -5,9 +5,9 @@ from typing import Any, Final
 
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.scalars.types import shown
-from zkv.documents.store.bson_codec import Document
-from zkv.documents.store.collection import Collection, Index
 from zkv.documents.store.indexes.specs import check_options
+from zkv.documents.store.layout.bson_codec import Document
+from zkv.documents.store.layout.collection import Collection, Index
 
 _CHANGEABLE: Final = ("expireAfterSeconds", "hidden")
 _NAMES: Final = ("name", "keyPattern")

@@ -11,11 +11,11 @@ from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import each, tick
 from zkv.documents.query import compile_filter
 from zkv.documents.query.conditions import is_operators
-from zkv.documents.store import limits
-from zkv.documents.store.collection import ID_INDEX, Collection, Index
+from zkv.documents.store.catalogue.libraries import own_library
 from zkv.documents.store.indexes.kind import Definition, ordered_field
 from zkv.documents.store.indexes.kinds import kind_of_key
-from zkv.documents.store.indexes.libraries import own_library
+from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.collection import ID_INDEX, Collection, Index
 from zkv.documents.values import encode_key
 
 _IGNORED: Final = frozenset(("background", "v", "ns", "comment", "dropDups"))

@@ -6,9 +6,9 @@ from typing import Any, Final
 from zkv.documents.collation import parse_collation
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import each
-from zkv.documents.store.bson_codec import Document
-from zkv.documents.store.collection import Index
 from zkv.documents.store.indexes.kind import Definition, Kind, check_path, ordered_field, single_value
+from zkv.documents.store.layout.bson_codec import Document
+from zkv.documents.store.layout.collection import Index
 from zkv.documents.text.fields import ALL_FIELDS, TextFields
 from zkv.documents.text.languages import language_named
 from zkv.documents.values.order import is_string

@@ -8,10 +8,10 @@ from typing import Any, Final
 
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import each
-from zkv.documents.store import limits
-from zkv.documents.store.bson_codec import Document
-from zkv.documents.store.collection import Index
 from zkv.documents.store.indexes.kind import Definition, Field, Kind, check_path, ordered_field, single_value
+from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.bson_codec import Document
+from zkv.documents.store.layout.collection import Index
 from zkv.documents.values.paths import as_document
 
 PATH: Final = "zkv:path"  # the column of the paths; they are bytes, which no collation changes

@@ -6,11 +6,11 @@ from functools import partial
 from typing import Any, Final, Protocol
 
 from zkv.documents.meter import tick
-from zkv.documents.store.bson_codec import Document, encode, encode_result
-from zkv.documents.store.parallel import at_once
+from zkv.documents.store.layout.bson_codec import Document, encode, encode_result
+from zkv.documents.store.layout.parallel import at_once
+from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.layout.stored_documents import Stored
 from zkv.documents.store.reading.matches import Matches
-from zkv.documents.store.requests import Steps
-from zkv.documents.store.stored_documents import Stored
 
 BATCH_BYTES_MAX: Final = 16 * 1024 * 1024
 

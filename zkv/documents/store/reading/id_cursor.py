@@ -4,18 +4,18 @@ from collections.abc import Mapping
 from typing import Any
 
 from zkv.core.shard.key_layout import Row
-from zkv.documents.store import requests
-from zkv.documents.store.catalogue import is_current
-from zkv.documents.store.collection import Collection, Namespace
-from zkv.documents.store.headers import is_header
-from zkv.documents.store.keys import INDEXES
+from zkv.documents.store.catalogue.catalogue import is_current
+from zkv.documents.store.catalogue.state import StoreState
+from zkv.documents.store.layout import requests
+from zkv.documents.store.layout.collection import Collection, Namespace
+from zkv.documents.store.layout.headers import is_header
+from zkv.documents.store.layout.keys import INDEXES
+from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.layout.stored_documents import Stored, document_key
 from zkv.documents.store.reading.cursors import BATCH_BYTES_MAX, FindCursor
-from zkv.documents.store.reading.large_documents import complete_some
 from zkv.documents.store.reading.matches import Matches, Query
-from zkv.documents.store.reading.open_collection import OpenCollection, read_checked
-from zkv.documents.store.requests import Steps
-from zkv.documents.store.state import StoreState
-from zkv.documents.store.stored_documents import Stored, document_key
+from zkv.documents.store.sources.large_documents import complete_some
+from zkv.documents.store.sources.open_collection import OpenCollection, read_checked
 
 
 class IdCursor:

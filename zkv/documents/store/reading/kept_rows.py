@@ -15,11 +15,11 @@ from zkv.core.shard.key_layout import Row
 from zkv.core.shardmap.messages import Partitioner
 from zkv.documents.meter import Hold
 from zkv.documents.spilling.files import Disk, Place, SpillFile
-from zkv.documents.store import limits
-from zkv.documents.store.headers import as_bytes
-from zkv.documents.store.keys import TABLE
+from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.headers import as_bytes
+from zkv.documents.store.layout.keys import TABLE
+from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.reading.snapshot_rows import border_after, position_after, shard_of
-from zkv.documents.store.requests import Steps
 from zkv.limits import SCAN_PAGE_BYTES_MAX
 
 _BLOCK_OVERHEAD_BYTES: Final = 200  # of the Python objects that name a block

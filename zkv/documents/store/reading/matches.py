@@ -16,23 +16,23 @@ from zkv.documents.meter import each
 from zkv.documents.query import Filter, compile_filter, compile_sort, is_plain
 from zkv.documents.query.projection import Project, compile_projection
 from zkv.documents.query.variables import NO_VARIABLES
-from zkv.documents.store import limits
-from zkv.documents.store.collection import Collection, Namespace
-from zkv.documents.store.indexes.libraries import require_readable
-from zkv.documents.store.keys import DOCUMENT, PIECE
-from zkv.documents.store.reading.bounds import Hint
+from zkv.documents.store.catalogue.libraries import require_readable
+from zkv.documents.store.catalogue.state import StoreState
+from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.collection import Collection, Namespace
+from zkv.documents.store.layout.keys import DOCUMENT, PIECE
+from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.layout.stored_documents import Stored
+from zkv.documents.store.planning.bounds import Hint
+from zkv.documents.store.planning.plan import Plan
+from zkv.documents.store.planning.plans import is_id_hint, make_plan, single_id
+from zkv.documents.store.planning.text_plans import no_text_index, with_scores
 from zkv.documents.store.reading.moments import at_one_moment
-from zkv.documents.store.reading.open_collection import ChangedCollection, OpenCollection, read_checked, read_on
-from zkv.documents.store.reading.plan import Plan
-from zkv.documents.store.reading.plans import is_id_hint, make_plan, single_id
 from zkv.documents.store.reading.sampling import Sampler
+from zkv.documents.store.reading.searches import searching
 from zkv.documents.store.reading.sorting import SortedDocuments
-from zkv.documents.store.reading.sources import Source
-from zkv.documents.store.reading.text_plans import no_text_index, with_scores
-from zkv.documents.store.requests import Steps
-from zkv.documents.store.state import StoreState
-from zkv.documents.store.stored_documents import Stored
-from zkv.documents.store.transactions.searches import searching
+from zkv.documents.store.sources.open_collection import ChangedCollection, OpenCollection, read_checked, read_on
+from zkv.documents.store.sources.sources import Source
 from zkv.documents.text.scores import scored_projection, scored_sort, uses_score
 from zkv.documents.text.search import TextSearch, search_of, with_search
 from zkv.errors import ZkvError

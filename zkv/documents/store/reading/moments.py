@@ -18,9 +18,10 @@ from zkv.core.client.steps import Together, result_of
 from zkv.core.client.transactions.open_snapshot import OpenSnapshot
 from zkv.core.client.transactions.snapshot_requests import CloseRequest, SnapshotRequest
 from zkv.documents.meter import tick
-from zkv.documents.store import limits, requests
 from zkv.documents.store.capped.options import cap_of
-from zkv.documents.store.keys import (
+from zkv.documents.store.catalogue.state import StoreState
+from zkv.documents.store.layout import limits, requests
+from zkv.documents.store.layout.keys import (
     CATALOGUE,
     COUNT,
     INDEXES,
@@ -33,10 +34,9 @@ from zkv.documents.store.keys import (
     group_of,
     kind_of,
 )
-from zkv.documents.store.reading.open_collection import ChangedCollection, OpenCollection
+from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.reading.snapshot_rows import SnapshotRows, TooCostly, cost_of
-from zkv.documents.store.requests import Steps
-from zkv.documents.store.state import StoreState
+from zkv.documents.store.sources.open_collection import ChangedCollection, OpenCollection
 from zkv.errors import SnapshotGone, ValueReplaced, ZkvError
 
 T = TypeVar("T")

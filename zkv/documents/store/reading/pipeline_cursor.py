@@ -10,13 +10,13 @@ from zkv.documents.meter import Hold, tick
 from zkv.documents.scalars.sizes import Size
 from zkv.documents.spilling.files import Disk
 from zkv.documents.spilling.sorter import Sorter
-from zkv.documents.store.bson_codec import Document, encode_result
-from zkv.documents.store.exact_bson import exact_document
+from zkv.documents.store.layout.bson_codec import Document, encode_result
+from zkv.documents.store.layout.exact_bson import exact_document
+from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.layout.stored_documents import exact_page
 from zkv.documents.store.reading.cursors import BATCH_BYTES_MAX
 from zkv.documents.store.reading.matches import Matches
 from zkv.documents.store.reading.sorting import failed_before
-from zkv.documents.store.requests import Steps
-from zkv.documents.store.stored_documents import exact_page
 from zkv.errors import ZkvError
 
 T = TypeVar("T")

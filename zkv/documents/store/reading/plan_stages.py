@@ -1,9 +1,9 @@
 """A plan as the stages that `explain` shows."""
 
-from zkv.documents.store.bson_codec import Document
+from zkv.documents.store.layout.bson_codec import Document
+from zkv.documents.store.planning.plan import Plan
 from zkv.documents.store.reading.matches import Query
-from zkv.documents.store.reading.plan import Plan
-from zkv.documents.store.reading.sources import KeyRange, Scan
+from zkv.documents.store.sources.sources import KeyRange, Scan
 
 
 def stages(plan: Plan, query: Query) -> Document:

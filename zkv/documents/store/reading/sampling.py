@@ -13,19 +13,19 @@ from zkv.core.client.scan import ScanPage, ScanRow
 from zkv.core.shard.key_layout import Row
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.meter import tick
-from zkv.documents.store import limits, requests
-from zkv.documents.store.bson_codec import Document
-from zkv.documents.store.collection import Index
-from zkv.documents.store.keys import COUNT, DOCUMENT
-from zkv.documents.store.parallel import RunAll
-from zkv.documents.store.reading.large_documents import CompleteSource
-from zkv.documents.store.reading.open_collection import OpenCollection
-from zkv.documents.store.reading.plan import Plan
-from zkv.documents.store.reading.sources import Source
-from zkv.documents.store.requests import Steps
-from zkv.documents.store.segments import Segments
-from zkv.documents.store.state import StoreState
-from zkv.documents.store.stored_documents import Stored
+from zkv.documents.store.catalogue.segments import Segments
+from zkv.documents.store.catalogue.state import StoreState
+from zkv.documents.store.layout import limits, requests
+from zkv.documents.store.layout.bson_codec import Document
+from zkv.documents.store.layout.collection import Index
+from zkv.documents.store.layout.keys import COUNT, DOCUMENT
+from zkv.documents.store.layout.parallel import RunAll
+from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.layout.stored_documents import Stored
+from zkv.documents.store.planning.plan import Plan
+from zkv.documents.store.sources.large_documents import CompleteSource
+from zkv.documents.store.sources.open_collection import OpenCollection
+from zkv.documents.store.sources.sources import Source
 
 _DRAWS_MAX: Final = 20  # for each wanted document; with more, the collection has shrunk, and all of it is read
 

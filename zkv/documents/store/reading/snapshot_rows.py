@@ -13,13 +13,13 @@ from zkv.core.client.transactions.open_snapshot import OpenSnapshot
 from zkv.core.client.transactions.snapshot_requests import EntryPage, TableReader
 from zkv.core.shard.key_layout import Row
 from zkv.core.shardmap.messages import Partitioner
-from zkv.documents.store import limits
-from zkv.documents.store.catalogue import is_current
-from zkv.documents.store.collection import Collection, index_row_keys
-from zkv.documents.store.headers import as_bytes
-from zkv.documents.store.keys import DOCUMENT, INDEXES, SLASH, TABLE, group_of, kind_of
-from zkv.documents.store.reading.open_collection import ChangedCollection
-from zkv.documents.store.requests import Steps
+from zkv.documents.store.catalogue.catalogue import is_current
+from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.collection import Collection, index_row_keys
+from zkv.documents.store.layout.headers import as_bytes
+from zkv.documents.store.layout.keys import DOCUMENT, INDEXES, SLASH, TABLE, group_of, kind_of
+from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.sources.open_collection import ChangedCollection
 
 _ROW_OVERHEAD_BYTES: Final = 200  # of the Python objects
 _BYTES_PER_ROW: Final = 1024

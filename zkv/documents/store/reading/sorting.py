@@ -10,8 +10,8 @@ from zkv.documents.meter import each
 from zkv.documents.scalars.sizes import OBJECT_BYTES, Size
 from zkv.documents.spilling.files import Disk
 from zkv.documents.spilling.sorter import Sorter
-from zkv.documents.store import limits
-from zkv.documents.store.stored_documents import Stored
+from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.stored_documents import Stored
 
 
 class SortedDocuments:

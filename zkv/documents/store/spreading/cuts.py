@@ -8,14 +8,14 @@ from zkv.core.client.group_cuts import keys_to_cut_at, shards_of
 from zkv.core.shardmap.key_groups import group_start
 from zkv.core.shardmap.messages import MapSnapshot
 from zkv.core.shardmap.partitioner import after_prefix
-from zkv.documents.store import limits, requests
-from zkv.documents.store.catalogue import Catalogue
-from zkv.documents.store.collection import Collection
-from zkv.documents.store.gate import allows_new_forms
-from zkv.documents.store.keys import BUCKETS, COLLECTION_ID_BYTES, DOCUMENT, SLASH, TABLE, is_in_head
-from zkv.documents.store.parallel import each
-from zkv.documents.store.requests import Steps
-from zkv.documents.store.state import StoreState, attempts
+from zkv.documents.store.catalogue.catalogue import Catalogue
+from zkv.documents.store.catalogue.state import StoreState, attempts
+from zkv.documents.store.layout import limits, requests
+from zkv.documents.store.layout.collection import Collection
+from zkv.documents.store.layout.gate import allows_new_forms
+from zkv.documents.store.layout.keys import BUCKETS, COLLECTION_ID_BYTES, DOCUMENT, SLASH, TABLE, is_in_head
+from zkv.documents.store.layout.parallel import each
+from zkv.documents.store.layout.requests import Steps
 from zkv.errors import ZkvError
 
 _SAMPLE_MIN: Final = 256  # keys, of a bucket that has more

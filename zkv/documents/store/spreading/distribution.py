@@ -7,12 +7,12 @@ from zkv.core.client.group_cuts import shards_of
 from zkv.core.shard.descriptor import ShardDescriptor, leader_of
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.meter import tick
-from zkv.documents.store import limits, requests
-from zkv.documents.store.collection import Collection, Namespace
-from zkv.documents.store.headers import size_of
-from zkv.documents.store.keys import DOCUMENT, TABLE
-from zkv.documents.store.requests import Steps
-from zkv.documents.store.state import StoreState
+from zkv.documents.store.catalogue.state import StoreState
+from zkv.documents.store.layout import limits, requests
+from zkv.documents.store.layout.collection import Collection, Namespace
+from zkv.documents.store.layout.headers import size_of
+from zkv.documents.store.layout.keys import DOCUMENT, TABLE
+from zkv.documents.store.layout.requests import Steps
 
 Key = bytes  # a field of ShardPart has that name
 

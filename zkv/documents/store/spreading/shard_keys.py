@@ -4,13 +4,13 @@ from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store import limits
-from zkv.documents.store.collection import HASHED_ID, ID_INDEX, Collection, Index, Namespace
-from zkv.documents.store.gate import require_new_forms
-from zkv.documents.store.indexes.builds import create_indexes
-from zkv.documents.store.requests import Steps
+from zkv.documents.store.catalogue.state import StoreState, attempts
+from zkv.documents.store.index_builds.builds import create_indexes
+from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.collection import HASHED_ID, ID_INDEX, Collection, Index, Namespace
+from zkv.documents.store.layout.gate import require_new_forms
+from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.spreading.cuts import can_be_cut, spread_at_once
-from zkv.documents.store.state import StoreState, attempts
 
 _HASHED: Final = "hashed"
 _ALREADY_INITIALIZED: Final = 23

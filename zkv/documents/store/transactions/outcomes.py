@@ -8,10 +8,10 @@ from typing import Final, NamedTuple
 
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion, PutWithTtl
 from zkv.core.shard.key_layout import Row
-from zkv.documents.store import requests
-from zkv.documents.store.keys import OUTCOME_TTL_MS, PLACEHOLDER_TTL_MS, SLASH, transaction_key
-from zkv.documents.store.requests import Steps
-from zkv.documents.store.sessions import OutdatedNumber, RetryId
+from zkv.documents.store.layout import requests
+from zkv.documents.store.layout.keys import OUTCOME_TTL_MS, PLACEHOLDER_TTL_MS, SLASH, transaction_key
+from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.layout.sessions import OutdatedNumber, RetryId
 
 COMMITTED: Final = b"committed"
 ABORTED: Final = b"aborted"

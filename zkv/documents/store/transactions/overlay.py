@@ -22,10 +22,10 @@ from zkv.core.shard.commands import (
 from zkv.core.shard.key_layout import Row
 from zkv.documents.errors import Code, DocumentError, DocumentTooLarge
 from zkv.documents.meter import each, ordered
-from zkv.documents.store.change_streams.copies import copy_rows
-from zkv.documents.store.change_streams.records import only_of, shortened
-from zkv.documents.store.keys import DESCRIPTION, DOCUMENT, INDEXES, bucket_prefix_of, kind_of
-from zkv.documents.store.stored_documents import encoded_id
+from zkv.documents.store.changes.copies import copy_rows
+from zkv.documents.store.changes.records import only_of, shortened
+from zkv.documents.store.layout.keys import DESCRIPTION, DOCUMENT, INDEXES, bucket_prefix_of, kind_of
+from zkv.documents.store.layout.stored_documents import encoded_id
 from zkv.documents.store.writing.changes import DESCRIPTION_BYTES_MAX
 from zkv.errors import TooLarge
 

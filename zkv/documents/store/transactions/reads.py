@@ -21,8 +21,8 @@ from zkv.core.shard.atomic_batch import AtomicOperation, CheckRange, CheckVersio
 from zkv.core.shard.key_layout import Row
 from zkv.documents.errors import DocumentTooLarge
 from zkv.documents.meter import each
-from zkv.documents.store import limits, requests
-from zkv.documents.store.keys import (
+from zkv.documents.store.layout import limits, requests
+from zkv.documents.store.layout.keys import (
     COLLECTION_ID_BYTES,
     INDEXES,
     MARKERS,
@@ -33,9 +33,9 @@ from zkv.documents.store.keys import (
     head_of,
     kind_of,
 )
-from zkv.documents.store.requests import Steps
+from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.reading.searches import Search, scan_again
 from zkv.documents.store.transactions.overlay import ROW_OVERHEAD_BYTES, require_size
-from zkv.documents.store.transactions.searches import Search, scan_again
 from zkv.errors import Conflict, NoSuchTable
 from zkv.limits import BATCH_OPERATIONS_MAX
 

@@ -17,14 +17,14 @@ from zkv.core.shard.key_layout import Row
 from zkv.documents.errors import Code, DocumentError, DocumentTooLarge
 from zkv.documents.meter import each
 from zkv.documents.query import Filter
-from zkv.documents.store import limits, requests
-from zkv.documents.store.requests import Steps
-from zkv.documents.store.sessions import RetryId, Sessions
-from zkv.documents.store.state import attempts
+from zkv.documents.store.catalogue.state import attempts
+from zkv.documents.store.layout import limits, requests
+from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.layout.sessions import RetryId, Sessions
+from zkv.documents.store.reading.searches import Searching, range_check, search_of
 from zkv.documents.store.transactions.outcomes import ABORTED, COMMITTED, read_outcome
 from zkv.documents.store.transactions.overlay import Overlay
 from zkv.documents.store.transactions.reads import Reads
-from zkv.documents.store.transactions.searches import Searching, range_check, search_of
 from zkv.errors import Conflict, NoSuchTable, Unavailable, ValueReplaced, ZkvError
 from zkv.limits import BATCH_OPERATIONS_MAX
 

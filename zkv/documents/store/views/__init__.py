@@ -1,0 +1,1 @@
+"""Defines views in the catalogue, and follows a view to its collection. `operations.view_reads` reads them."""

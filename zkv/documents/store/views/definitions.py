@@ -8,16 +8,16 @@ from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.core.shard.commands import Delete, PutIf
 from zkv.documents.aggregation.pipeline import compile_pipeline
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store.authority import ALL_RIGHTS
-from zkv.documents.store.bson_codec import Document
-from zkv.documents.store.catalogue import Catalogue, check_name, check_new_name, random_bytes, read_rows
-from zkv.documents.store.collection import Collection, Namespace, encode_name_row
-from zkv.documents.store.gate import require_new_forms
-from zkv.documents.store.keys import SESSION_TTL_MS, bucket_prefixes, former_key, name_key
-from zkv.documents.store.requests import Steps
-from zkv.documents.store.state import StoreState, attempts
+from zkv.documents.store.catalogue.authority import ALL_RIGHTS
+from zkv.documents.store.catalogue.catalogue import Catalogue, check_name, check_new_name, random_bytes, read_rows
+from zkv.documents.store.catalogue.state import StoreState, attempts
+from zkv.documents.store.catalogue.view import VIEW_ON, IsView, View
+from zkv.documents.store.layout.bson_codec import Document
+from zkv.documents.store.layout.collection import Collection, Namespace, encode_name_row
+from zkv.documents.store.layout.gate import require_new_forms
+from zkv.documents.store.layout.keys import SESSION_TTL_MS, bucket_prefixes, former_key, name_key
+from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.views.resolution import collation_of, find_view, require_collation, require_depth
-from zkv.documents.store.views.view import VIEW_ON, IsView, View
 
 DEFINITION: Final = (VIEW_ON, "pipeline")
 

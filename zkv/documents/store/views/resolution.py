@@ -8,12 +8,12 @@ from typing import Any, NamedTuple
 
 from zkv.documents.collation import SIMPLE, Collation, effective, parse_collation
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store import limits
-from zkv.documents.store.authority import ALL_RIGHTS
-from zkv.documents.store.collection import Namespace
-from zkv.documents.store.requests import Steps
-from zkv.documents.store.state import StoreState
-from zkv.documents.store.views.view import IsView, View
+from zkv.documents.store.catalogue.authority import ALL_RIGHTS
+from zkv.documents.store.catalogue.state import StoreState
+from zkv.documents.store.catalogue.view import IsView, View
+from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.layout.requests import Steps
 
 
 class Resolved(NamedTuple):

@@ -9,13 +9,13 @@ from itertools import islice, takewhile
 from zkv.documents.collation.scopes import run_in
 from zkv.documents.errors import FAILURES, DocumentError, after_writes
 from zkv.documents.meter import tick
-from zkv.documents.store import limits
-from zkv.documents.store.collection import Collection, Namespace
-from zkv.documents.store.reading.large_documents import read_documents
+from zkv.documents.store.catalogue.state import StoreState
+from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.collection import Collection, Namespace
+from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.layout.stored_documents import Stored
 from zkv.documents.store.reading.matches import Matches, Query
-from zkv.documents.store.requests import Steps
-from zkv.documents.store.state import StoreState
-from zkv.documents.store.stored_documents import Stored
+from zkv.documents.store.sources.large_documents import read_documents
 from zkv.documents.store.writing.changes import Change, change_of
 from zkv.documents.store.writing.commits import Interfered, Refused, commit_changes, confirm, until_done
 from zkv.documents.store.writing.effects import Effect, Updating, updated

@@ -15,14 +15,14 @@ from zkv.core.shard.key_layout import Row
 from zkv.documents.errors import LIMITS_OF_PYTHON, DocumentError, after_writes
 from zkv.documents.meter import CURRENT, NotBrief, tick
 from zkv.documents.query import EVERYTHING, is_plain
-from zkv.documents.store import limits, requests
-from zkv.documents.store.collection import Collection, Namespace
-from zkv.documents.store.keys import DOCUMENT, INDEXES, kind_of
-from zkv.documents.store.reading.large_documents import read_documents
-from zkv.documents.store.requests import Steps
-from zkv.documents.store.sessions import Answer, Outcome, OutdatedNumber, RetryableWrite
-from zkv.documents.store.state import StoreState
-from zkv.documents.store.stored_documents import Stored, document_key
+from zkv.documents.store.catalogue.state import StoreState
+from zkv.documents.store.layout import limits, requests
+from zkv.documents.store.layout.collection import Collection, Namespace
+from zkv.documents.store.layout.keys import DOCUMENT, INDEXES, kind_of
+from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.layout.sessions import Answer, Outcome, OutdatedNumber, RetryableWrite
+from zkv.documents.store.layout.stored_documents import Stored, document_key
+from zkv.documents.store.sources.large_documents import read_documents
 from zkv.documents.store.writing.changes import Change, NewMultikey, change_of, duplicate
 from zkv.documents.store.writing.commits import (
     Interfered,

@@ -7,16 +7,16 @@ from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion
 from zkv.core.shard.commands import Delete, Increment, Put, PutIf
 from zkv.core.shard.key_layout import Row
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store import limits
-from zkv.documents.store.bson_codec import Document
-from zkv.documents.store.change_streams.records import DocumentChange, describe, describe_inserts
-from zkv.documents.store.collection import ID_INDEX, Collection, Index
+from zkv.documents.store.catalogue.libraries import OtherLibrary
+from zkv.documents.store.catalogue.validation import keeps_before, require_valid
+from zkv.documents.store.changes.records import DocumentChange, describe, describe_inserts
 from zkv.documents.store.indexes.entries import NO_ENTRIES, entries_of, has_same_entries, key_value, sorted_entries
-from zkv.documents.store.indexes.libraries import OtherLibrary
-from zkv.documents.store.keys import COUNT, DESCRIPTION, DOCUMENT, SLASH, UNIQUE_ENTRY, index_number_of, kind_of
-from zkv.documents.store.large_values import piece_keys
-from zkv.documents.store.stored_documents import NewDocument, Stored, document_key
-from zkv.documents.store.validation import keeps_before, require_valid
+from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.bson_codec import Document
+from zkv.documents.store.layout.collection import ID_INDEX, Collection, Index
+from zkv.documents.store.layout.keys import COUNT, DESCRIPTION, DOCUMENT, SLASH, UNIQUE_ENTRY, index_number_of, kind_of
+from zkv.documents.store.layout.large_values import piece_keys
+from zkv.documents.store.layout.stored_documents import NewDocument, Stored, document_key
 from zkv.documents.store.writing.effects import Effect
 from zkv.errors import TooLarge
 from zkv.limits import VALUE_BYTES_MAX

@@ -13,21 +13,21 @@ from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion, ExtendTtl
 from zkv.core.shard.commands import Delete, PutIf
 from zkv.core.shard.key_layout import Row
 from zkv.documents.errors import FAILURES, Code, DocumentError, DocumentTooLarge
-from zkv.documents.store import limits, requests
 from zkv.documents.store.capped.options import Cap, cap_of, refuse_in_transaction
-from zkv.documents.store.capped.writes import capped_write, in_queue
-from zkv.documents.store.catalogue import check, is_current
-from zkv.documents.store.change_streams.copies import copy_rows
-from zkv.documents.store.collection import Collection, Namespace
-from zkv.documents.store.former_collections import read_former, without_collection
-from zkv.documents.store.keys import DOCUMENT, INDEXES, PIECE, SESSION, SLASH, group_of, kind_of
-from zkv.documents.store.large_values import piece_keys, write_pieces
-from zkv.documents.store.pending_pieces import discard_pieces, keep_pieces
-from zkv.documents.store.reading.open_collection import ChangedCollection
-from zkv.documents.store.requests import LOCKED, Steps
-from zkv.documents.store.sessions import Answer, Outcome, RetryableWrite, read_sessions, store_placeholders
-from zkv.documents.store.state import StoreState, attempts
+from zkv.documents.store.catalogue.catalogue import check, is_current
+from zkv.documents.store.catalogue.state import StoreState, attempts
+from zkv.documents.store.changes.copies import copy_rows
+from zkv.documents.store.layout import limits, requests
+from zkv.documents.store.layout.collection import Collection, Namespace
+from zkv.documents.store.layout.keys import DOCUMENT, INDEXES, PIECE, SESSION, SLASH, group_of, kind_of
+from zkv.documents.store.layout.large_values import piece_keys, write_pieces
+from zkv.documents.store.layout.requests import LOCKED, Steps
+from zkv.documents.store.layout.sessions import Answer, Outcome, RetryableWrite, read_sessions, store_placeholders
+from zkv.documents.store.sources.open_collection import ChangedCollection
+from zkv.documents.store.writing.capped_writes import capped_write, in_queue
 from zkv.documents.store.writing.changes import Change, NewMultikey, duplicate, operations_of, shared_entries
+from zkv.documents.store.writing.former_collections import read_former, without_collection
+from zkv.documents.store.writing.pending_pieces import discard_pieces, keep_pieces
 from zkv.errors import NoSuchTable, TooLarge, Unavailable
 
 T = TypeVar("T")

@@ -5,12 +5,12 @@ from typing import Final
 from zkv.documents.collation import effective
 from zkv.documents.collation.scopes import run_in
 from zkv.documents.errors import DocumentError
-from zkv.documents.store.collection import Collection, Namespace
+from zkv.documents.store.catalogue.state import StoreState
+from zkv.documents.store.layout.collection import Collection, Namespace
+from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.layout.sessions import Answer, Outcome, RetryableWrite
+from zkv.documents.store.layout.stored_documents import Stored
 from zkv.documents.store.reading.matches import Matches
-from zkv.documents.store.requests import Steps
-from zkv.documents.store.sessions import Answer, Outcome, RetryableWrite
-from zkv.documents.store.state import StoreState
-from zkv.documents.store.stored_documents import Stored
 from zkv.documents.store.writing.by_id import Job, modify_by_id
 from zkv.documents.store.writing.changes import change_of
 from zkv.documents.store.writing.commits import (

@@ -13,15 +13,14 @@ from zkv.core.shard.commands import OPERATION_BYTES
 from zkv.documents.environment import Environment
 from zkv.documents.errors import FAILURES, DocumentError, after_writes
 from zkv.documents.meter import tick
-from zkv.documents.store import limits, requests
-from zkv.documents.store.bson_codec import decode, encode_exactly
-from zkv.documents.store.collection import Collection, Namespace
-from zkv.documents.store.former_collections import require_first_attempt
-from zkv.documents.store.requests import Steps
-from zkv.documents.store.sessions import Answer, Outcome, RetryableWrite, RetryId
-from zkv.documents.store.state import StoreState
-from zkv.documents.store.stored_documents import NewDocument, encoded_id, new_document
-from zkv.documents.store.views.view import IsView
+from zkv.documents.store.catalogue.state import StoreState
+from zkv.documents.store.catalogue.view import IsView
+from zkv.documents.store.layout import limits, requests
+from zkv.documents.store.layout.bson_codec import decode, encode_exactly
+from zkv.documents.store.layout.collection import Collection, Namespace
+from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.layout.sessions import Answer, Outcome, RetryableWrite, RetryId
+from zkv.documents.store.layout.stored_documents import NewDocument, encoded_id, new_document
 from zkv.documents.store.writing.changes import Change, change_of, duplicate
 from zkv.documents.store.writing.commits import (
     Interfered,
@@ -33,6 +32,7 @@ from zkv.documents.store.writing.commits import (
     until_done,
 )
 from zkv.documents.store.writing.effects import Effect
+from zkv.documents.store.writing.former_collections import require_first_attempt
 from zkv.documents.updates.update import with_timestamps
 
 Errors = dict[int, DocumentError]  # by the place of the document

@@ -10,20 +10,20 @@ from zkv.documents.errors import FAILURES, Code, DocumentError, after_writes
 from zkv.documents.expressions import Variables
 from zkv.documents.meter import tick
 from zkv.documents.query.variables import NO_VARIABLES
-from zkv.documents.store import limits
-from zkv.documents.store.bson_codec import Document
-from zkv.documents.store.collection import Namespace
-from zkv.documents.store.exact_bson import Inexact, decode_exactly, without_bytes
-from zkv.documents.store.former_collections import require_first_attempt
+from zkv.documents.store.catalogue.state import StoreState
+from zkv.documents.store.catalogue.view import IsView
+from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.bson_codec import Document
+from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.layout.exact_bson import Inexact, decode_exactly, without_bytes
+from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.layout.sessions import Answer, OutdatedNumber, RetryableWrite, RetryId
 from zkv.documents.store.reading.matches import Matches, Query
-from zkv.documents.store.requests import Steps
-from zkv.documents.store.sessions import Answer, OutdatedNumber, RetryableWrite, RetryId
-from zkv.documents.store.state import StoreState
-from zkv.documents.store.views.view import IsView
 from zkv.documents.store.writing.all_matches import modify_all
 from zkv.documents.store.writing.by_id import Job, JobGroup
 from zkv.documents.store.writing.effects import ComparingUpdate, Effect, InexactUpdate, Modification, Updating
 from zkv.documents.store.writing.first_match import modify
+from zkv.documents.store.writing.former_collections import require_first_attempt
 from zkv.documents.text.search import with_search
 from zkv.documents.updates import compile_update
 

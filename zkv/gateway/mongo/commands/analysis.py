@@ -4,10 +4,10 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from zkv.documents.errors import Code, DocumentError, no_javascript
-from zkv.documents.store.aggregates import NO_COLLECTION
-from zkv.documents.store.catalogue import check_name
+from zkv.documents.store.catalogue.catalogue import check_name
 from zkv.documents.store.change_streams.options import is_change_stream
-from zkv.documents.store.collection import Namespace
+from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.operations.aggregates import NO_COLLECTION
 from zkv.gateway.mongo.call import Call, Reply
 from zkv.gateway.mongo.commands.reads import first_batch
 from zkv.gateway.mongo.declarations import Needs, command

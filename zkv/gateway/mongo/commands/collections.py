@@ -8,10 +8,10 @@ import bson
 from zkv.core.access.rules import Right
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.query import compile_filter
-from zkv.documents.store.authority import ALL
-from zkv.documents.store.collection import Namespace
-from zkv.documents.store.parallel import at_once
-from zkv.documents.store.validation import IMAGES
+from zkv.documents.store.catalogue.authority import ALL
+from zkv.documents.store.catalogue.validation import IMAGES
+from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.layout.parallel import at_once
 from zkv.gateway.mongo.call import Call, Reply
 from zkv.gateway.mongo.declarations import Needs, command
 from zkv.gateway.mongo.fields import (

@@ -12,7 +12,7 @@ from bson import Int64
 
 import zkv
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store import limits as store_limits
+from zkv.documents.store.layout import limits as store_limits
 from zkv.gateway import limits as gateway_limits
 from zkv.gateway.mongo.call import Call, Reply
 from zkv.gateway.mongo.commands.logins import MECHANISM

@@ -6,7 +6,7 @@ from typing import Any, Final
 from bson import Int64, Timestamp
 
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store import limits as store_limits
+from zkv.documents.store.layout import limits as store_limits
 from zkv.gateway.mongo import limits
 from zkv.gateway.mongo.call import Call, Reply
 from zkv.gateway.mongo.commands.logins import speculative

@@ -10,10 +10,10 @@ from zkv.core.access.rules import CLUSTER, Right
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import each
 from zkv.documents.query import compile_filter
-from zkv.documents.store.authority import ALL
-from zkv.documents.store.catalogue import check_database
-from zkv.documents.store.collection import Namespace
-from zkv.documents.store.parallel import at_once
+from zkv.documents.store.catalogue.authority import ALL
+from zkv.documents.store.catalogue.catalogue import check_database
+from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.layout.parallel import at_once
 from zkv.gateway.mongo import limits
 from zkv.gateway.mongo.activity import PROFILE_ALL
 from zkv.gateway.mongo.call import Call, Peer, Reply

@@ -6,14 +6,14 @@ from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Any, Final, TypeGuard
 
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store.capped.tailing import TailCursor
 from zkv.documents.store.change_streams.stream import ChangeStream
-from zkv.documents.store.collection import Namespace
-from zkv.documents.store.reading.bounds import hint_of
+from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.layout.sessions import RetryId
+from zkv.documents.store.planning.bounds import hint_of
 from zkv.documents.store.reading.cursors import Cursor
 from zkv.documents.store.reading.matches import Query
-from zkv.documents.store.requests import Steps
-from zkv.documents.store.sessions import RetryId
+from zkv.documents.store.reading.tailing import TailCursor
 from zkv.errors import NoSuchTable
 from zkv.gateway.mongo import limits
 from zkv.gateway.mongo.call import Call, Reply

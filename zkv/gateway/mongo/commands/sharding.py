@@ -4,7 +4,7 @@ from datetime import UTC, datetime
 from typing import Any, Final
 
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store.collection import Namespace
+from zkv.documents.store.layout.collection import Namespace
 from zkv.gateway.mongo.call import Call, Reply
 from zkv.gateway.mongo.declarations import Needs, command
 from zkv.gateway.mongo.fields import DOCUMENT, FLAG, INTEGER, TEXT, Fields

@@ -11,7 +11,7 @@ from zkv.core.client.users import requests
 from zkv.core.protocol.addresses import is_loopback
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.query import compile_filter
-from zkv.documents.store.parallel import at_once
+from zkv.documents.store.layout.parallel import at_once
 from zkv.gateway.access.user_changes import await_changed_rules, changing_roles, new_verifier
 from zkv.gateway.mongo import roles
 from zkv.gateway.mongo.call import Call, Reply

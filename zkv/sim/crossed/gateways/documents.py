@@ -14,10 +14,10 @@ from zkv.client.documents import environment
 from zkv.client.runners import run_async
 from zkv.core.client import admin
 from zkv.documents.errors import Code
-from zkv.documents.store import keys
-from zkv.documents.store.authority import ALL_RIGHTS
-from zkv.documents.store.catalogue import Catalogue
-from zkv.documents.store.restores import SavedRow
+from zkv.documents.store.catalogue.authority import ALL_RIGHTS
+from zkv.documents.store.catalogue.catalogue import Catalogue
+from zkv.documents.store.layout import keys
+from zkv.documents.store.operations.restores import SavedRow
 from zkv.errors import Effect, ZkvError
 from zkv.loads.backups import restore
 from zkv.loads.driver import DATABASE, Document, Driver, MongoSession, Refused, Unanswered

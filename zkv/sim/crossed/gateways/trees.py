@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from zkv.core.client import admin
 from zkv.core.protocol.quotas import WhenFull
-from zkv.documents.store.restores import SavedRow
+from zkv.documents.store.operations.restores import SavedRow
 from zkv.errors import ZkvError
 from zkv.gateway.redis.model.rows import SLOT_BYTES, head_key
 from zkv.gateway.redis.model.tables import table_name

@@ -1,0 +1,566 @@
+"""Finds, creates, renames and drops collections, and caches what it has found.
+
+The cache can be old: another client may have dropped the collection or changed its indexes. Each such change gives the
+index rows new versions. So there are three ways to get a collection:
+
+- `current` reads it. Commands about collections and indexes use it.
+- `find` returns the cached one, for a write that requires these versions. If they differ, the writer calls `forget`.
+- `reading.open_collection.read_checked` starts a read with the cached one, and checks it before any result or error.
+
+Only the catalogue knows the keys of a collection. It gives them out, also from its cache, only if its authority has the
+right. Each write needs `find_to_write`, or a method here that changes the collection.
+"""
+
+import re
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from typing import Any, Final, NamedTuple, cast
+
+from zkv.core.access.rules import Right
+from zkv.core.client.scan import ScanRow
+from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion, PutWithTtl
+from zkv.core.shard.commands import Delete, Put, PutIf
+from zkv.core.shard.key_layout import Row
+from zkv.core.shardmap.partitioner import after_prefix
+from zkv.documents.environment import Environment
+from zkv.documents.errors import Code, DocumentError
+from zkv.documents.store.catalogue.authority import ALL, Authority
+from zkv.documents.store.catalogue.forgotten_collections import outdate_forgotten
+from zkv.documents.store.catalogue.libraries import id_index
+from zkv.documents.store.catalogue.validation import validation_of
+from zkv.documents.store.catalogue.view import VIEW_ON, IsView, View
+from zkv.documents.store.changes.records import describe_rename, describe_sharding
+from zkv.documents.store.layout import limits, requests
+from zkv.documents.store.layout.collection import (
+    Collection,
+    Index,
+    Namespace,
+    decode_name_row,
+    encode_former,
+    encode_indexes,
+    encode_name_row,
+    index_row_keys,
+    with_indexes,
+)
+from zkv.documents.store.layout.keys import (
+    CATALOGUE_DROPPED,
+    CATALOGUE_GARBAGE,
+    CATALOGUE_NAMES,
+    COUNT,
+    DESCRIPTION,
+    HAS_HEAD,
+    INDEXES,
+    RENAMED,
+    SESSION_TTL_MS,
+    bucket_prefixes,
+    former_key,
+    name_key,
+)
+from zkv.documents.store.layout.requests import Steps
+from zkv.errors import NoSuchTable, TableExists
+from zkv.limits import KEEP_CHANGES_MS_MAX
+
+TEMPORARY: Final = "tmp.out."  # and 24 hexadecimal digits: the results of `$out`, until they get the name of its target
+_TEMPORARY_NAME: Final = re.compile(re.escape(TEMPORARY) + "[0-9a-f]{24}")
+EARLIER_NAME_TTL_MS: Final = KEEP_CHANGES_MS_MAX + 86_400_000  # longer than any change is kept
+_COPIED_MAX: Final = 1_000  # cached collections that each transaction begins with
+_DATABASE_FORBIDDEN: Final = frozenset('/\\. "$*<>:|?\0')
+
+
+Requirement = Callable[[Collection | None], None]  # raises DocumentError if the collection is not as a command needs it
+
+
+class NameSpan(NamedTuple):
+    """The name of a collection at the versions [start, end) of one of its buckets."""
+
+    start: int
+    end: int
+    name: Namespace
+
+
+class Catalogue:
+    """The collections as one client knows them. Its methods raise AccessDeniedError if `authority` lacks the right."""
+
+    __slots__ = ("_collections", "_environment", "_requirements", "authority")
+
+    def __init__(self, environment: Callable[[], Environment], authority: Authority) -> None:
+        self.authority = authority
+        self._environment = environment
+        self._collections: dict[Namespace, Collection] = {}
+        self._requirements: dict[Namespace, Requirement] = {}
+
+    def acting_for(self, authority: Authority) -> "Catalogue":
+        """The same catalogue, with the same cache, for an operation with these rights."""
+        catalogue = Catalogue(self._environment, authority)
+        catalogue._collections, catalogue._requirements = self._collections, self._requirements
+        return catalogue
+
+    def copy(self) -> "Catalogue":
+        """A catalogue for a transaction or a snapshot, whose collections can differ from those that others see."""
+        copy = Catalogue(self._environment, self.authority)
+        copy._collections = dict(self._collections) if len(self._collections) <= _COPIED_MAX else {}
+        return copy
+
+    def requiring(self, namespace: Namespace, requirement: Requirement) -> "Catalogue":
+        """A catalogue for one command. It checks each state of the collection, so no write uses an unsuitable one."""
+        catalogue = Catalogue(self._environment, self.authority)
+        catalogue._requirements = {**self._requirements, namespace: requirement}
+        return catalogue
+
+    def find(self, namespace: Namespace) -> Steps[Collection | None]:
+        """The collection as it is cached: the caller checks its versions. None is never from the cache."""
+        known = self.known(namespace)
+        return known if known is not None else (yield from self.current(namespace))
+
+    def known(self, namespace: Namespace) -> Collection | None:
+        """As `find`, without a request. None: the collection is not cached."""
+        self.authority.require(Right.READ, namespace)
+        return self._collections.get(namespace)
+
+    def find_to_write(self, namespace: Namespace) -> Steps[Collection | None]:
+        """See `find`."""
+        self.authority.require(Right.WRITE, namespace)
+        known = self._collections.get(namespace)
+        return known if known is not None else (yield from self.current(namespace))
+
+    def current(self, namespace: Namespace) -> Steps[Collection | None]:
+        """The collection as it is at one moment during this call, or None."""
+        self.authority.require(Right.READ, namespace)
+        known = self._collections.get(namespace)
+        if known is not None:
+            keys = index_row_keys(known.heads)
+            rows = yield from read_rows(keys)
+            if all(is_current(known, bucket, rows[key]) for bucket, key in enumerate(keys)):
+                return known
+        check_name(namespace)
+        self.forget(namespace)
+        found = yield from _read_collection(namespace)
+        if namespace in self._requirements:
+            self._requirements[namespace](found)
+        if found is not None:
+            self._collections[namespace] = found
+        return found
+
+    def without_view(self, namespace: Namespace) -> Steps[Collection | None]:
+        """As `current`, which raises IsView for a view. Here a view counts as no collection."""
+        with suppress(IsView):
+            return (yield from self.current(namespace))
+        return None
+
+    def follow(self, collection: Collection) -> Steps[Collection | None]:
+        """The current state of this collection, also under another name; None: it was dropped."""
+        namespace: Namespace | None = collection.namespace
+        while namespace is not None:
+            found = yield from self.without_view(namespace)
+            if found is not None and found.id == collection.id:
+                return found
+            if not (yield from _has_index_row(collection)):
+                break
+            namespace = next((one.namespace for one in (yield from self.all_names()) if one.id == collection.id), None)
+        return None
+
+    def find_or_create(self, namespace: Namespace) -> Steps[Collection]:
+        """See `find`. If there is no collection, it is created, as the first insert does."""
+        while True:
+            found = yield from self.find_to_write(namespace)
+            if found is not None:
+                return found
+            yield from self.create(namespace)
+
+    def forget(self, namespace: Namespace) -> None:
+        """Read the collection again at its next use: its index rows have changed."""
+        self._collections.pop(namespace, None)
+
+    def create(
+        self, namespace: Namespace, options: Mapping[str, Any] | None = None, *, is_sharded: bool = False
+    ) -> Steps[bool]:
+        """Create a collection. The result: whether there was none."""
+        check_new_name(namespace)
+        return (yield from self._create(self._new(namespace, options or {}, (), is_sharded=is_sharded)))
+
+    def create_temporary(self, namespace: Namespace, like: Collection | None) -> Steps[None]:
+        """Create a temporary collection with the options, the ready indexes and the shard key of another one."""
+        check_name(namespace)
+        new = self._new(namespace, {}, (), is_sharded=False) if like is None else self._new_like(namespace, like)
+        yield from self._create(new)
+
+    def empty_count(self, collection: Collection) -> Steps[CheckVersion | None]:
+        """The condition that the collection stays without documents; None: it has some."""
+        keys = [prefix + COUNT for prefix in collection.heads]
+        rows = yield from read_rows(keys)
+        if collection.earlier_count + sum(int(row.value) for row in rows.values() if row is not None):
+            return None
+        return CheckVersion(keys[0], (rows[keys[0]] or (0, b""))[0])
+
+    def add_buckets(self, collection: Collection, empty: CheckVersion) -> Steps[bool]:
+        """Replace a collection of one bucket by one with all. `empty`: its `empty_count`. See `change_indexes`."""
+        sharded = self._new_like(collection.namespace, collection)
+        operations: list[AtomicOperation] = [
+            PutIf(name_key(*collection.namespace), encode_name_row(sharded), collection.name_versions[-1]),
+            empty,
+            Put(collection.heads[0] + DESCRIPTION, describe_sharding()),
+            *_removal(collection),
+            *_head_marks(sharded),
+            *index_rows(sharded),
+        ]
+        return (yield from self._change(collection, operations, losers=[collection]))
+
+    def add_heads(self, collection: Collection) -> Steps[bool]:
+        """Store the shard key, and give each bucket a head unless it has one. See `change_indexes`.
+
+        Clients that know no heads miss the old index rows. Sessions are found as those of a former collection.
+        """
+        new = collection.with_heads()
+        put = PutIf(name_key(*collection.namespace), encode_name_row(new), collection.name_versions[-1])
+        if collection.has_heads:
+            return (yield from self.change_indexes(collection, collection.indexes, also=[put]))
+        operations: list[AtomicOperation] = [
+            put,
+            *_loss_of_name(collection),
+            *_head_marks(new),  # before the other changes of the buckets, which change streams must leave out
+            *map(Delete, index_row_keys(collection.prefixes), collection.versions),
+            *index_rows(new._replace(versions=(0,) * len(new.heads))),
+            *[Put(prefix + COUNT, b"0") for prefix in new.heads],
+        ]
+        return (yield from self._change(collection, operations, renames=True, losers=[collection]))
+
+    def drop(self, namespace: Namespace) -> Steps[Collection | None]:
+        """Remove the collection from the catalogue. Its rows become garbage. The result: what was dropped, or None."""
+        while (collection := (yield from self.current(namespace))) is not None:
+            if (yield from self.remove(collection)):
+                break
+        return collection
+
+    def remove(self, collection: Collection, *, also: Sequence[AtomicOperation] = ()) -> Steps[bool]:
+        """Drop the collection as it was read. See `change_indexes`."""
+        # The versions of the index rows show that the collection still has this name.
+        operations = [Delete(name_key(*collection.namespace)), *_removal(collection), *also]
+        return (yield from self._change(collection, operations, losers=[collection]))
+
+    def rename(self, source: Namespace, target: Namespace, *, replaces: bool) -> Steps[Collection | None]:
+        """Give the collection another name. `replaces`: a collection that has the name is dropped and returned."""
+        for namespace in (source, target):
+            self.authority.require(Right.WRITE, namespace)
+        check_new_name(target)
+        if source == target:
+            raise DocumentError("Can't rename a collection to itself", Code.IllegalOperation)
+        while True:
+            collection = yield from self.current(source)
+            if collection is None:
+                raise DocumentError(f"Source collection {source} does not exist", Code.NamespaceNotFound)
+            try:
+                other = yield from self.current(target)
+            except IsView:
+                raise DocumentError(f"a view already exists with that name: {target}", Code.NamespaceExists) from None
+            if other is not None and not replaces:
+                raise DocumentError("target namespace exists", Code.NamespaceExists)
+            value = encode_name_row(collection._replace(name_versions=()))
+            operations: list[AtomicOperation] = [
+                Delete(name_key(*source), collection.name_versions[-1]),
+                PutIf(name_key(*target), value, other.name_versions[-1] if other is not None else 0),
+                *_loss_of_name(collection),
+                # The new versions show other clients that the collection has another name.
+                *index_rows(collection),
+                Put(collection.heads[0] + DESCRIPTION, describe_rename(source._asdict(), target._asdict())),
+                *(_removal(other) if other is not None else ()),
+            ]
+            losers = [collection] if other is None else [collection, other]
+            if (yield from self._change(collection, operations, renames=True, losers=losers)):
+                self.forget(target)
+                return other
+
+    def change_indexes(
+        self,
+        collection: Collection,
+        indexes: Sequence[Index],
+        next_index: int = 0,
+        *,
+        also: Sequence[AtomicOperation] = (),
+    ) -> Steps[bool]:
+        """Store other indexes. The result is False if they were changed meanwhile: read the collection again."""
+        changed = collection._replace(indexes=tuple(indexes), next_index=next_index or collection.next_index)
+        return (yield from self._change(collection, [*index_rows(changed), *also]))
+
+    def change_options(
+        self, collection: Collection, changes: Mapping[str, Any], indexes: Sequence[Index]
+    ) -> Steps[bool]:
+        """Change options of a collection together with its indexes. `None` removes one. See `change_indexes`."""
+        options = {name: value for name, value in {**collection.options, **changes}.items() if value is not None}
+        changed = collection._replace(options=options, validation=validation_of(options))
+        put = PutIf(name_key(*collection.namespace), encode_name_row(changed), collection.name_versions[-1])
+        return (yield from self.change_indexes(changed, indexes, also=[put]))
+
+    def all_names(self, database: str | None = None) -> Steps[list[Collection]]:
+        """The readable collections, or those of a database, by name and without their indexes."""
+        return [one for one in (yield from self._readable(database)) if VIEW_ON not in one.options]
+
+    def all_views(self, database: str | None = None) -> Steps[list[View]]:
+        """As `all_names`, the views."""
+        found = yield from self._readable(database)
+        return [View(one.namespace, one.options, one.name_versions[-1]) for one in found if VIEW_ON in one.options]
+
+    def _readable(self, database: str | None) -> Steps[list[Collection]]:
+        if database is not None:
+            check_database(database)
+        if not self.authority.may_some(Right.READ, database or ALL):
+            return []
+        found = yield from _listed(CATALOGUE_NAMES + (f"{database}\0".encode() if database is not None else b""))
+        return [one for one in found if self.authority.may(Right.READ, one.namespace)]
+
+    def all_ids(self) -> Steps[dict[bytes, Namespace]]:
+        """The names of all collections by their ids, also of those that were dropped lately. It opens none."""
+        # In this order, a collection that is dropped in between is in both lists.
+        found = {one.id: one.namespace for one in (yield from _listed(CATALOGUE_NAMES))}
+        for key, _, value in (yield from rows_with_prefix(CATALOGUE_DROPPED)):
+            found[key.removeprefix(CATALOGUE_DROPPED)] = _name_in(value)
+        return found
+
+    def write(self, operations: Sequence[AtomicOperation]) -> Steps[bool]:
+        """Write rows of the catalogue. The result: whether the conditions held."""
+        while (outcome := (yield from self._write_catalogue(operations))).failed == requests.LOCKED:
+            yield from _read_row(cast(PutIf, operations[0]).key)  # waits for the other transaction
+        return outcome.failed is None
+
+    def _create(self, collection: Collection) -> Steps[bool]:
+        self.authority.require(Right.WRITE, collection.namespace)
+        self.forget(collection.namespace)
+        put = PutIf(name_key(*collection.namespace), encode_name_row(collection), 0)
+        return (yield from self.write([put, *_head_marks(collection), *index_rows(collection)]))
+
+    def _change(
+        self,
+        collection: Collection,
+        operations: Sequence[AtomicOperation],
+        *,
+        renames: bool = False,
+        losers: Sequence[Collection] = (),
+    ) -> Steps[bool]:
+        """Write a change of the collection and of all its index rows. The result: whether its conditions held.
+
+        `losers`: the collections for which `operations` has a `_loss_of_name`.
+        """
+        namespace = collection.namespace
+        self.authority.require(Right.WRITE, namespace)
+        try:
+            for loser in losers:
+                yield from outdate_forgotten(loser)
+            outcome = yield from requests.written([*operations, *name_rows(collection, renames=renames)])
+        except NoSuchTable:
+            return False
+        finally:
+            self.forget(namespace)
+        return outcome.failed is None
+
+    def _write_catalogue(self, operations: Sequence[AtomicOperation]) -> Steps[requests.Outcome]:
+        """Write, and create the table first if this is the first collection."""
+        try:
+            outcome: requests.Outcome = yield requests.write(operations)
+        except NoSuchTable:
+            with suppress(TableExists):  # another client was first
+                yield requests.create_table(self._environment().random)
+            outcome = yield requests.write(operations)
+        return outcome
+
+    def _new_like(self, namespace: Namespace, like: Collection) -> Collection:
+        """A collection without rows. With a shard key it has all buckets."""
+        new = self._new(namespace, like.options, like.ready_indexes, is_sharded=like.shard_key is not None)
+        return new._replace(declared_key=like.declared_key, is_shard_key_unique=like.is_shard_key_unique)
+
+    def _new(
+        self, namespace: Namespace, options: Mapping[str, Any], indexes: Sequence[Index], *, is_sharded: bool
+    ) -> Collection:
+        """A collection that has no rows yet. It has heads if an index spans its buckets."""
+        indexes = [*indexes, *id_index(options, max((index.number for index in indexes), default=0) + 1)]
+        uuid = random_bytes(self._environment(), 16)
+        collection_id = uuid[:8].hex().encode()
+        prefixes = bucket_prefixes(collection_id, is_sharded=is_sharded)
+        new = Collection(
+            namespace,
+            collection_id,
+            uuid,
+            options,
+            prefixes,
+            indexes=tuple(
+                index._replace(is_multikey=False, array_places=index.array_places and ()) for index in indexes
+            ),
+            next_index=max((index.number for index in indexes), default=0) + 1,
+            versions=(0,) * len(prefixes),
+            validation=validation_of(options),
+        )
+        return new.with_heads() if is_sharded and any(index.is_unique for index in indexes) else new
+
+
+def _listed(prefix: bytes) -> Steps[list[Collection]]:
+    return [
+        decode_name_row(Namespace(*key.removeprefix(CATALOGUE_NAMES).decode().split("\0")), value, version)
+        for key, version, value in (yield from rows_with_prefix(prefix))
+    ]
+
+
+def random_bytes(environment: Environment, count: int) -> bytes:
+    """Bytes for a name that no other client chooses."""
+    return bytes(int(environment.random() * 256) for _ in range(count))
+
+
+def rows_with_prefix(prefix: bytes, page_rows: int = 0) -> Steps[list[ScanRow]]:
+    """All rows of the catalogue whose keys begin with the prefix."""
+    found: list[ScanRow] = []
+    position: bytes | None = None
+    while True:
+        try:
+            page = yield requests.scan_page(
+                prefix, after_prefix(prefix), limit=page_rows or limits.PAGE_ROWS, position=position
+            )
+        except NoSuchTable:
+            return []
+        found += page.rows
+        position = page.position
+        if position is None:
+            return found
+
+
+def index_rows(collection: Collection) -> list[AtomicOperation]:
+    """Write the index row of each bucket, on condition that it has the version in `collection`."""
+    value = encode_indexes(collection.indexes, collection.next_index, collection.validation)
+    keys = index_row_keys(collection.heads)
+    return [PutIf(key, value, version) for key, version in zip(keys, collection.versions, strict=True)]
+
+
+def _head_marks(collection: Collection) -> list[AtomicOperation]:
+    return [Put(prefix + HAS_HEAD, b"") for prefix in collection.prefixes if collection.has_heads]
+
+
+def _removal(collection: Collection) -> list[AtomicOperation]:
+    """Make the rows of a collection garbage. Writes of clients that still know it fail."""
+    keys = index_row_keys(collection.heads)
+    removed = [Delete(key, version) for key, version in zip(keys, collection.versions, strict=True)]
+    name = "\0".join(collection.namespace).encode()
+    marks = [Put(CATALOGUE_GARBAGE + collection.id, b""), Put(CATALOGUE_DROPPED + collection.id, name)]
+    return [*removed, *marks, *_loss_of_name(collection)]
+
+
+def _loss_of_name(collection: Collection) -> list[AtomicOperation]:
+    """Tell repetitions of retryable writes where the outcomes of their first attempts can be."""
+    if is_temporary(collection.namespace):
+        return []
+    return [PutWithTtl(former_key(*collection.namespace), encode_former(collection), SESSION_TTL_MS)]
+
+
+def name_rows(collection: Collection, *, renames: bool = False) -> list[AtomicOperation]:
+    """For a write of the index rows: the proof of the name since their last version, for change streams."""
+    if is_temporary(collection.namespace) or not (renames or collection.is_sharded):
+        return []
+    name = "\0".join(collection.namespace).encode()
+    return [
+        PutWithTtl(prefix + RENAMED + version.to_bytes(8, "big"), name, EARLIER_NAME_TTL_MS)
+        for prefix, version in zip(collection.heads, collection.versions, strict=True)
+    ]
+
+
+def earlier_names(bucket: bytes) -> Steps[list[NameSpan]]:
+    """What `name_rows` has stored in this bucket."""
+    rows = yield from rows_with_prefix(bucket + RENAMED)
+    return [NameSpan(int.from_bytes(key[-8:], "big"), version, _name_in(value)) for key, version, value in rows]
+
+
+def dropped_name(collection_id: bytes) -> Steps[Namespace | None]:
+    """The last name of a collection that was dropped lately."""
+    row = yield from _read_row(CATALOGUE_DROPPED + collection_id)
+    return _name_in(row.value) if row is not None else None
+
+
+def _name_in(value: bytes) -> Namespace:
+    return Namespace(*value.decode().split("\0"))
+
+
+def read_rows(keys: Sequence[bytes]) -> Steps[dict[bytes, Row | None]]:
+    """The rows with these keys. Without the table, there are none."""
+    try:
+        rows: dict[bytes, Row | None] = yield requests.read_rows(keys)
+    except NoSuchTable:
+        return dict.fromkeys(keys)
+    return rows
+
+
+def _read_row(key: bytes) -> Steps[Row | None]:
+    return (yield from read_rows([key]))[key]
+
+
+def _has_index_row(collection: Collection) -> Steps[bool]:
+    """Whether the collection was not dropped. The row can move from the bucket to its head, but not back."""
+    for prefix in (collection.prefixes[0], collection.with_heads().heads[0]):
+        if (yield from _read_row(prefix + INDEXES)) is not None:
+            return True
+    return False
+
+
+def _read_collection(namespace: Namespace) -> Steps[Collection | None]:
+    """Read the name, the index rows and the name again: after a rename, the index rows belong to another name.
+
+    A transaction needs the row of the former collections also for an absent name: it shows one that has come and gone.
+    """
+    key = name_key(*namespace)
+    name_row = (yield from read_rows([key, former_key(*namespace)]))[key]
+    for _ in range(limits.ATTEMPTS_MAX):
+        if name_row is None:
+            return None
+        collection = decode_name_row(namespace, name_row.value, name_row.version)
+        if VIEW_ON in collection.options:
+            raise IsView(View(namespace, collection.options, name_row.version))
+        rows = [row for row in (yield from read_rows(index_row_keys(collection.heads))).values() if row is not None]
+        counts = [prefix + COUNT for prefix in collection.prefixes]
+        earlier = (yield from read_rows(counts)) if collection.has_heads else {}
+        again = yield from read_rows([key, former_key(*namespace)])
+        before, name_row, former = name_row, again[key], again[former_key(*namespace)]
+        if name_row != before:
+            continue
+        if len(rows) < len(collection.prefixes):
+            raise incomplete(namespace)
+        if len({row.value for row in rows}) == 1:
+            count = sum(int(row.value) for row in earlier.values() if row is not None)
+            collection = collection._replace(former=former.value if former is not None else None, earlier_count=count)
+            return with_indexes(collection, rows[0].value, [row.version for row in rows])
+    raise DocumentError(f"other clients changed the collection {namespace} too often", Code.WriteConflict)
+
+
+def incomplete(namespace: Namespace) -> DocumentError:
+    """The error for a collection that lacks some of its rows."""
+    what = f"rows of the collection {namespace} are missing; if a restore is in progress, wait for its end"
+    return DocumentError(what, Code.InternalError)
+
+
+def is_current(collection: Collection, bucket: int, row: Row | None) -> bool:
+    """Whether this index row of a bucket is the one that the collection was read with."""
+    return row is not None and row.version == collection.versions[bucket]
+
+
+def check(collection: Collection, bucket: int) -> CheckVersion:
+    """The condition of each write: the collection has these indexes."""
+    return CheckVersion(collection.heads[bucket] + INDEXES, collection.versions[bucket])
+
+
+def is_temporary(namespace: Namespace) -> bool:
+    """Whether this is the name of a collection that `$out` fills."""
+    return _TEMPORARY_NAME.fullmatch(namespace.collection) is not None
+
+
+def check_new_name(namespace: Namespace) -> None:
+    """Raise DocumentError unless a client can create this name."""
+    check_name(namespace)
+    if is_temporary(namespace):
+        raise DocumentError(f"the name {namespace} is reserved for $out", Code.InvalidNamespace)
+
+
+def check_name(namespace: Namespace) -> None:
+    """Raise DocumentError unless a collection can have this name."""
+    database, name = namespace
+    check_database(database)
+    is_valid = name and "\0" not in name and "$" not in name and not name.startswith(".") and not name.endswith(".")
+    if not is_valid or len(str(namespace).encode()) > limits.NAMESPACE_BYTES_MAX:
+        raise DocumentError(f"Invalid collection name: {name[: limits.NAMESPACE_BYTES_MAX]!r}", Code.InvalidNamespace)
+
+
+def check_database(database: str) -> None:
+    """Raise DocumentError unless a database can have this name."""
+    if not database or len(database.encode()) > limits.DATABASE_BYTES_MAX or _DATABASE_FORBIDDEN.intersection(database):
+        raise DocumentError(f"Invalid database name: {database[: limits.NAMESPACE_BYTES_MAX]!r}", Code.InvalidNamespace)

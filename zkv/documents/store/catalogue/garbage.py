@@ -1,0 +1,75 @@
+"""Deletes the rows of dropped collections and indexes. The catalogue has their prefixes until that is done."""
+
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Any, Final
+
+from zkv.core.client import operations as ops
+from zkv.core.client.range_delete import RangeDelete
+from zkv.core.client.request import SCAN, KeyRequest
+from zkv.core.shard.commands import Delete
+from zkv.documents.store.catalogue.catalogue import EARLIER_NAME_TTL_MS, read_rows, rows_with_prefix
+from zkv.documents.store.catalogue.state import StoreState
+from zkv.documents.store.layout import limits, requests
+from zkv.documents.store.layout.keys import (
+    CATALOGUE_DROPPED,
+    CATALOGUE_GARBAGE,
+    HAS_HEAD,
+    KEEP_CHANGES_S,
+    RENAMED,
+    SLASH,
+    TABLE,
+    kind_of,
+)
+from zkv.documents.store.layout.large_values import is_of_session
+from zkv.documents.store.layout.parallel import each
+from zkv.documents.store.layout.requests import Steps
+from zkv.errors import ZkvError
+
+_ALL: Final = 2**62
+
+
+def collect_garbage() -> Steps[None]:
+    """Delete all rows of what was dropped."""
+    marks = yield from rows_with_prefix(CATALOGUE_GARBAGE, limits.GARBAGE_PAGE_ROWS)
+    yield from each([_delete_rows(key.removeprefix(CATALOGUE_GARBAGE), _ALL) for key, _, _ in marks])
+
+
+def delete_some(state: StoreState, prefixes: Sequence[bytes]) -> Steps[None]:
+    """Delete the first rows of what a command has dropped. The command has succeeded, so an error only ends this."""
+    left = 0 if state.is_in_transaction else limits.DROP_REQUESTS
+    with suppress(ZkvError):
+        for prefix in prefixes:
+            if left > 0:
+                left -= yield from _delete_rows(prefix, left)
+
+
+def _delete_rows(prefix: bytes, requests_max: int) -> Steps[int]:
+    """Delete rows with a dropped prefix, and after the last one its mark. Returns the number of requests."""
+    key = CATALOGUE_GARBAGE + prefix
+    mark = (yield from read_rows([key]))[key]
+    if mark is None:
+        return 1
+    progress = RangeDelete(TABLE, start=None, end=None, prefix=prefix)
+    for count in range(requests_max):
+        request: KeyRequest[Any] | None = progress.next_request()
+        if request is None:
+            if SLASH not in prefix:  # a collection, not an index or pieces
+                yield ops.expire(CATALOGUE_DROPPED + prefix, KEEP_CHANGES_S, table=TABLE)
+            yield requests.write([Delete(key, mark.version)])  # a newer mark stands for newer rows
+            return count
+        # After a restore, the prefix can be in use again. So the mark must have outlasted the scan of these rows.
+        if request.kind != SCAN and (yield from read_rows([key]))[key] != mark:
+            return count
+        result = yield request
+        if request.kind == SCAN:
+            for marker in [row[0] for row in result.rows if kind_of(row[0]) == HAS_HEAD]:
+                yield ops.expire(marker, EARLIER_NAME_TTL_MS / 1_000, table=TABLE)
+            result = result._replace(rows=tuple([row for row in result.rows if not _expires(row[0])]))
+        progress.add_result(result)
+    return requests_max
+
+
+def _expires(key: bytes) -> bool:
+    """Whether the row is left to its TTL. Repetitions of writes need those of sessions, change streams the others."""
+    return is_of_session(key) or kind_of(key) in (RENAMED, HAS_HEAD)

@@ -1,0 +1,63 @@
+"""What all operations of one client share: its caches and its environment."""
+
+from collections.abc import Callable, Iterator
+from typing import Any, NamedTuple
+
+from zkv.documents.collation import Collation
+from zkv.documents.environment import Environment
+from zkv.documents.errors import Code, DocumentError
+from zkv.documents.spilling.files import Disk
+from zkv.documents.store.catalogue.catalogue import Catalogue
+from zkv.documents.store.catalogue.recent_documents import RecentDocuments, RecentEntries
+from zkv.documents.store.catalogue.segments import RecentSegments
+from zkv.documents.store.catalogue.usage import Reads
+from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.layout.parallel import RunAll
+from zkv.documents.store.layout.sessions import Sessions
+
+
+class StoreState(NamedTuple):
+    """The caches of a client, and what it needs from the outside. `validates`: collections can refuse documents.
+
+    `collation`: that of the command. `is_in_transaction`: the writes wait for a commit, which checks all reads.
+    `is_on_snapshot`: a DocumentSnapshot answers all requests.
+    """
+
+    catalogue: Catalogue
+    sessions: Sessions
+    environment: Callable[[], Environment]
+    run_all: RunAll
+    recent: RecentDocuments
+    entries: RecentEntries
+    segments: RecentSegments
+    queues: dict[tuple[Namespace, bytes], list[Any]]  # the jobs of each document that is being changed
+    validates: bool = True
+    collation: Collation | None = None
+    is_in_transaction: bool = False
+    is_on_snapshot: bool = False
+    reads: Reads | None = None  # gets what the queries of the command read
+    given_disk: Disk | None = None  # in place of that of the environment
+    allows_disk: bool = True
+    fills_timestamps: bool = True  # an insert or a replacement stores the time in place of Timestamp(0, 0)
+
+    @property
+    def is_at_one_moment(self) -> bool:
+        """Whether the caller makes all requests show one moment, so that a read needs no check of its own."""
+        return self.is_in_transaction or self.is_on_snapshot
+
+    @property
+    def disk(self) -> Disk | None:
+        """Where sorts, groups and joins keep what exceeds their memory; None: the command forbids that."""
+        return self.required_disk if self.allows_disk else None
+
+    @property
+    def required_disk(self) -> Disk:
+        """The same for outputs and snapshots, which use files whatever the command says."""
+        return self.given_disk or self.environment().disk
+
+
+def attempts() -> Iterator[int]:
+    """Count the attempts of an operation that other writes interfere with. Raises DocumentError after too many."""
+    yield from range(limits.ATTEMPTS_MAX)
+    raise DocumentError("other writes of the same documents interfered too often", Code.WriteConflict)

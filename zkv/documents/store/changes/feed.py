@@ -1,0 +1,146 @@
+"""The changed rows that change streams need, in order, also across the moment at which a bucket gets a head.
+
+The version of the row HAS_HEAD is that moment. Later changes of the bucket are left out: its head has their copies.
+Earlier ones precede all changes of the head. They were made in one shard, but a cut has divided them. So a stream that
+has not read them yet merges them by their versions.
+"""
+
+from collections.abc import Sequence
+from typing import Final
+
+from zkv.core.client.changefeeds.changefeed import (
+    Change,
+    ChangeBatch,
+    Changefeed,
+    ChangePage,
+    ChangeWindow,
+    FeedRange,
+    page_request,
+)
+from zkv.core.client.changefeeds.cursor import RangePosition, decode_cursor, encode_cursor
+from zkv.core.client.steps import TimeLimited
+from zkv.core.shard.changefeed.records import position_of
+from zkv.core.shardmap.partitioner import after_prefix
+from zkv.documents.store.layout import limits, requests
+from zkv.documents.store.layout.keys import (
+    COLLECTION_ID_BYTES,
+    DESCRIPTION,
+    HAS_HEAD,
+    INDEXES,
+    KEEP_CHANGES_S,
+    SLASH,
+    TABLE,
+    bucket_prefix_of,
+    is_in_head,
+    kind_of,
+)
+from zkv.documents.store.layout.requests import Steps
+from zkv.errors import ZkvError
+
+RESTORED: Final = b"restored"  # the value of HAS_HEAD after a restore: the bucket has had its head at all versions
+
+
+class RowFeed:
+    """The changes of the keys with a prefix, after a cursor. Raises HistoryGone."""
+
+    def __init__(self, prefix: bytes, cursor: str) -> None:
+        self._cursor = cursor
+        self._feed = _feed_after(prefix, cursor)
+        self._heads_from: dict[bytes, int | None] = {}  # the version, by bucket; None: it has no head
+        self._lagging: list[bytes] = []  # buckets with unread changes from before that version
+
+    def next_batch(self, timeout_s: float) -> Steps[ChangeBatch]:
+        """The next changes. If there are none, wait for one; the result can be empty before the timeout."""
+        if not self._lagging:
+            batch: ChangeBatch = yield TimeLimited(self._feed.next_request(), timeout_s)
+            try:
+                buckets = yield from self._buckets_with_heads(batch.changes, self._feed.ranges)
+            except ZkvError:
+                self._feed, self._heads_from = _feed_after(self._feed.prefix, self._cursor), {}  # to read it again
+                raise
+            self._lagging = [bucket for bucket in buckets if self._unread(bucket, _ranges(self._cursor, bucket))]
+            if not self._lagging:
+                self._cursor = batch.cursor
+                return batch._replace(changes=list(filter(self._is_needed, batch.changes))) if buckets else batch
+        batch = yield from self._earlier_changes(self._lagging[-1])
+        self._feed, self._cursor = _feed_after(self._feed.prefix, batch.cursor), batch.cursor
+        if not self._unread(self._lagging[-1], _ranges(batch.cursor, self._lagging[-1])):
+            self._lagging.pop()
+        return batch
+
+    def _buckets_with_heads(self, changes: Sequence[Change], ranges: Sequence[FeedRange]) -> Steps[list[bytes]]:
+        """Those of the changed buckets. In a bucket that is not cut, the feed itself shows when one gets its head."""
+        doubts: dict[bytes, bool] = {}
+        for key in [one.key for one in changes if one.key.find(SLASH) >= COLLECTION_ID_BYTES]:
+            bucket = bucket_prefix_of(key)
+            is_news = self._heads_from.get(bucket) is None if is_in_head(key) else kind_of(key) in (INDEXES, HAS_HEAD)
+            doubts[bucket] = doubts.get(bucket) or is_news or bucket not in self._heads_from
+        for bucket in doubts:
+            if self._heads_from.get(bucket) is None and any(one.start.startswith(bucket) for one in ranges):
+                doubts[bucket] = True
+        wanted = [bucket for bucket, is_doubtful in doubts.items() if is_doubtful]
+        # In this order: a bucket that gets its head between the two reads has it in the second one.
+        indexes = yield from requests.read_many_rows([bucket + INDEXES for bucket in wanted], limits.READ_ROWS)
+        self._heads_from |= dict.fromkeys(bucket for bucket in wanted if indexes[bucket + INDEXES] is not None)
+        wanted = [bucket for bucket in wanted if indexes[bucket + INDEXES] is None]
+        marks = yield from requests.read_many_rows([bucket + HAS_HEAD for bucket in wanted], limits.READ_ROWS)
+        for bucket in wanted:
+            row = marks[bucket + HAS_HEAD]
+            self._heads_from[bucket] = None if row is None else 0 if row.value == RESTORED else row.version
+        return [one for one in doubts if self._heads_from[one] is not None and one.startswith(self._feed.prefix)]
+
+    def _is_needed(self, change: Change) -> bool:
+        """A drop of the database that began before a bucket got its head describes itself in the bucket."""
+        group, _, rest = change.key.partition(SLASH)
+        return self._heads_from.get(group + SLASH) is None or rest == DESCRIPTION
+
+    def _unread(self, bucket: bytes, ranges: Sequence[FeedRange]) -> list[FeedRange]:
+        end = position_of(self._heads_from[bucket] or 0)
+        return [one for one in ranges if one.start.startswith(bucket) and one.position < end]
+
+    def _earlier_changes(self, bucket: bytes) -> Steps[ChangeBatch]:
+        """Read a page of each shard of the bucket, and return the changes up to the end of the shortest one."""
+        table, ranges = decode_cursor(self._cursor)[0], _ranges(self._cursor, bucket)
+        end = position_of(self._heads_from[bucket] or 0)
+        pages: list[ChangePage] = []
+        while unread := [one for one in self._unread(bucket, ranges) if one.page is None]:
+            one = unread[0]
+            window = ChangeWindow(one.start, one.end, bucket, one.position, self._feed.keep_ms, table, is_retry=True)
+            request = page_request(TABLE, window)
+            request.keeps_headers = True
+            page: ChangePage = yield request
+            if page.end != one.end:
+                ranges.insert(ranges.index(one) + 1, one.cut(page.end))
+            if page.changes:
+                one.page, end = page, min(end, page.position)
+                pages.append(page)
+            else:
+                one.position = page.position
+        found = [row for page in pages for row in page.changes if position_of(row[1], row[0]) < end]
+        changes = []
+        for row in sorted(found, key=lambda row: row[1]):
+            after = _reached(ranges, bucket, position_of(row[1] + 1))
+            changes.append(Change(row, table, after, 0, after[0].position))
+        return ChangeBatch(changes, encode_cursor(table, _reached(ranges, bucket, end)))
+
+
+def _feed_after(prefix: bytes, cursor: str) -> Changefeed:
+    return Changefeed(TABLE, prefix=prefix, keep_s=KEEP_CHANGES_S, after=cursor, headers=True)
+
+
+def _ranges(cursor: str, bucket: bytes) -> list[FeedRange]:
+    """The ranges of the cursor, also cut where the bucket begins and ends."""
+    ranges = [FeedRange(*one) for one in decode_cursor(cursor)[1]]
+    for border in (bucket, after_prefix(bucket)):
+        place = max(place for place, one in enumerate(ranges) if one.start <= border)
+        if ranges[place].start != border:
+            ranges.insert(place + 1, ranges[place].cut(border))
+    return ranges
+
+
+def _reached(ranges: Sequence[FeedRange], bucket: bytes, position: bytes) -> tuple[RangePosition, ...]:
+    """The positions after all changes of the bucket before this one."""
+    return tuple(
+        RangePosition(one.start, one.end, max(one.position, position) if one.start.startswith(bucket) else one.position)
+        for one in ranges
+    )

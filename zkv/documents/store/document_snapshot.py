@@ -1,0 +1,102 @@
+"""Reads of documents that all show the same moment, whatever their size, their number and their collections.
+
+The operations run as usual, but one snapshot of the table answers their requests, also those for the catalogue. So they
+need no check. If the snapshot cannot answer, the operation fails.
+"""
+
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, TypeVar, cast
+
+from zkv.core.client.request import PIECE, READ, SCAN, AdminRequest, KeyRequest, Request
+from zkv.core.client.scan import ScanWindow
+from zkv.core.client.steps import Together, result_of
+from zkv.core.client.transactions.open_snapshot import OpenSnapshot
+from zkv.core.client.transactions.snapshot_requests import CloseRequest, SnapshotRequest
+from zkv.documents.errors import Code, DocumentError
+from zkv.documents.meter import tick
+from zkv.documents.spilling.files import Disk
+from zkv.documents.store.layout.keys import TABLE
+from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.reading.kept_rows import KeptRows
+from zkv.errors import NoSuchTable, SnapshotGone, ValueReplaced, ZkvError
+
+if TYPE_CHECKING:
+    from zkv.documents.store.document_store import DocumentStore
+
+T = TypeVar("T")
+
+
+class DocumentSnapshot:
+    """One moment: that of its first operation. All operations come from `store`, and run one after the other."""
+
+    def __init__(self, store: "DocumentStore", disk: Disk) -> None:
+        self.store = store
+        self._disk = disk
+        self._is_taken = False
+        self._snapshot: OpenSnapshot | None = None
+        self._rows: KeptRows | None = None  # None, once it is taken: there was no table
+
+    def within(self, steps: Steps[T]) -> Steps[T]:
+        """Run a read. Raises DocumentError with the code SnapshotTooOld if the nodes no longer have its rows.
+
+        The operation gets no error of the snapshot, so it cannot take one for an absent collection.
+        """
+        try:
+            yield from self._take()
+            answer: Any = None
+            while True:
+                try:
+                    request = steps.throw(answer) if isinstance(answer, ZkvError) else steps.send(answer)
+                except StopIteration as end:
+                    return cast(T, end.value)
+                answer = yield from self._answer(request)
+        finally:
+            steps.close()
+            if self._rows is not None:
+                self._rows.free_memory()
+
+    def close(self) -> Steps[None]:
+        """Delete the copy of the rows, and let the nodes drop theirs. No read may follow.
+
+        Without this call, the nodes do that a few seconds after this object is gone.
+        """
+        if self._rows is not None:
+            self._rows.close()
+        if self._snapshot is not None:
+            with suppress(ZkvError):
+                yield CloseRequest(self._snapshot.number)
+
+    def _take(self) -> Steps[None]:
+        if not self._is_taken:
+            with suppress(NoSuchTable):
+                snapshot = self._snapshot = yield SnapshotRequest([TABLE])
+                self._rows = KeptRows(snapshot, self._disk)
+            self._is_taken = True
+
+    def _answer(self, request: Request[Any]) -> Steps[Any]:
+        tick()  # answers from memory must not keep other operations waiting
+        if isinstance(request, Together):
+            answers = []
+            for part in request.requests:
+                answers.append((yield from self._answer(part)))
+            return answers
+        if isinstance(request, AdminRequest):
+            return (yield request)
+        if not isinstance(request, KeyRequest) or request.kind not in (READ, SCAN, PIECE):
+            raise DocumentError("a snapshot serves only queries of documents", Code.InvalidOptions)
+        if self._rows is None:
+            return NoSuchTable(f"there was no table {TABLE!r}")
+        try:
+            if request.kind == READ:
+                return (yield from self._rows.read(cast(Sequence[bytes], request.items)))
+            if request.kind == SCAN:
+                return (yield from self._rows.scan(cast(ScanWindow, request.items[0])))
+            return (yield from result_of(request))  # nodes keep the pieces of large values while a snapshot is open
+        except (SnapshotGone, NoSuchTable, ValueReplaced) as error:
+            raise too_old(error.what) from error
+
+
+def too_old(reason: str) -> DocumentError:
+    """The error for a read whose moment can no longer be shown."""
+    return DocumentError(f"the snapshot is no longer available: {reason}; begin a new snapshot", Code.SnapshotTooOld)

@@ -1,0 +1,247 @@
+"""Creates and drops indexes while other clients write.
+
+The new indexes of a command are one build. They first appear in the index rows as not ready. From then on, every write
+maintains them, since a write requires the present index rows. Then the entries of the older documents are added. At
+last, all indexes of the build become ready in one commit, or all are dropped. Any client can do each of these steps.
+"""
+
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from itertools import product
+from typing import Any, Final
+
+from zkv.core.shard.atomic_batch import AtomicOperation, PutWithTtl
+from zkv.core.shard.commands import Delete, Put
+from zkv.documents.errors import Code, DocumentError
+from zkv.documents.meter import tick
+from zkv.documents.store.catalogue.catalogue import read_rows
+from zkv.documents.store.catalogue.garbage import delete_some
+from zkv.documents.store.catalogue.leases import Lease
+from zkv.documents.store.catalogue.libraries import OtherLibrary, is_readable
+from zkv.documents.store.catalogue.state import StoreState, attempts
+from zkv.documents.store.index_builds.backfill import Backfill, CannotBuild, progress_key
+from zkv.documents.store.indexes.specs import is_related, new_indexes
+from zkv.documents.store.layout import limits, requests
+from zkv.documents.store.layout.bson_codec import Document, decode, encode
+from zkv.documents.store.layout.collection import ID_INDEX, Collection, Index, Namespace
+from zkv.documents.store.layout.gate import allows_new_forms, require_new_forms
+from zkv.documents.store.layout.keys import CATALOGUE_FAILURES, CATALOGUE_GARBAGE, index_number_bytes
+from zkv.documents.store.layout.requests import Steps, unfinished
+from zkv.documents.store.sources.open_collection import ChangedCollection
+from zkv.errors import NoSuchTable, Timeout, Unavailable
+
+_FAILURE_BYTES_MAX: Final = 16 * 1024
+_RENEWAL_ERROR_CHARACTERS: Final = 300
+
+
+def create_indexes(state: StoreState, namespace: Namespace, specs: Sequence[Mapping[str, Any]]) -> Steps[Document]:
+    """Create the indexes that do not exist yet, and wait until they are ready. After a DocumentError, none stays."""
+    is_new = False
+    for _ in attempts():
+        collection = yield from state.catalogue.current(namespace)
+        if collection is None:
+            is_new = yield from state.catalogue.create(namespace)
+            continue
+        added = new_indexes(collection, specs)
+        before = len(collection.ready_indexes) + 1
+        reply: Document = {"numIndexesBefore": before, "numIndexesAfter": before + len(added)}
+        if not added:
+            return reply | {"note": "all indexes already exist"}
+        other = next((index for index in collection.indexes if not index.is_ready and is_related(index, added)), None)
+        if other is not None:  # the outcome of that build decides what this command has to do
+            yield from _Build(state, collection, other.build).help()
+            continue
+        if collection.is_sharded and len(added) > limits.SHARDED_INDEXES_MAX:  # their rollback is one transaction
+            what = f"one command creates at most {limits.SHARDED_INDEXES_MAX} indexes of a sharded collection"
+            raise DocumentError(what, Code.CannotCreateIndex)
+        if collection.is_sharded and not collection.has_heads and any(index.is_unique for index in added):
+            yield from require_new_forms("a unique index of a sharded collection")
+            yield from state.catalogue.add_heads(collection)  # each write will span buckets
+            continue
+        if (yield from begin_build(state, collection, added)):
+            break
+    return reply | ({"createdCollectionAutomatically": True} if is_new else {})
+
+
+def begin_build(state: StoreState, collection: Collection, added: Sequence[Index]) -> Steps[bool]:
+    """Add the indexes of one build, and wait until they are ready. False: the collection has changed meanwhile."""
+    places = () if (yield from _keeps_array_places(state)) else None
+    added = [index._replace(has_progress_rows=True, array_places=None if index.kind else places) for index in added]
+    indexes = (*collection.indexes, *added)
+    rows = [Put(progress_key(prefix, added[0].build), b"") for prefix in collection.prefixes]
+    next_index = collection.next_index + len(added)
+    if not (yield from state.catalogue.change_indexes(collection, indexes, next_index, also=rows)):
+        return False
+    build = _Build(state, collection._replace(indexes=indexes), added[0].build)
+    yield from unfinished(build.complete(), "a gateway finishes the build; repeat the command to wait for it")
+    return True
+
+
+def _keeps_array_places(state: StoreState) -> Steps[bool]:
+    """Whether all writers maintain `Index.array_places`. An index also works without them."""
+    with suppress(Timeout, Unavailable):
+        return not state.is_in_transaction and (yield from allows_new_forms())
+    return False
+
+
+def finish_builds(state: StoreState, collection: Collection) -> Steps[None]:
+    """Finish or roll back the builds of the collection that no client works on."""
+    unready = [index for index in collection.indexes if not index.is_ready]
+    for number in dict.fromkeys(index.build for index in unready):
+        build = _Build(state, collection, number)
+        if all(is_readable(index) for index in unready if index.build == number) and not (
+            yield from build.lease.is_held()
+        ):
+            yield from build.help()
+
+
+def drop_indexes(state: StoreState, namespace: Namespace, wanted: object) -> Steps[int]:
+    """Drop indexes by name, by fields, or all of them (`*`). Returns the number of indexes before.
+
+    An unready index is dropped with the others of its build.
+    """
+    for _ in attempts():
+        collection = yield from state.catalogue.current(namespace)
+        if collection is None:
+            raise DocumentError(f"ns not found {namespace}", Code.NamespaceNotFound)
+        dropped = _chosen(collection, wanted)
+        if not dropped or (yield from _remove(state, collection, dropped)):
+            return len(collection.ready_indexes) + 1
+    return 0
+
+
+class _Build:
+    """The unready indexes of one command."""
+
+    def __init__(self, state: StoreState, collection: Collection, number: int) -> None:
+        name = collection.id + index_number_bytes(number)
+        self.lease = Lease(state, name)
+        self._state = state
+        self._collection = collection
+        self._number = number
+        self._failure_key = CATALOGUE_FAILURES + name
+
+    def complete(self) -> Steps[None]:
+        """Make the indexes ready for the command that has added them. Raises DocumentError if they were dropped."""
+        wanted = self._unready(self._collection)
+        error = yield from self._run(is_own=True)
+        if error is not None:
+            raise error
+        collection = yield from self._state.catalogue.follow(self._collection)
+        # A gateway of release 0.2.0 stores the indexes without their build. Then each is a build of its own.
+        numbers = [index.number for index in wanted]
+        while collection and (
+            left := [one for one in collection.indexes if not one.is_ready and one.number in numbers]
+        ):
+            yield from _Build(self._state, collection, left[0].build).complete()
+            collection = yield from self._state.catalogue.follow(collection)
+        ready = [index for index in collection.indexes if index.is_ready] if collection is not None else []
+        if {index[:3] for index in wanted} <= {index[:3] for index in ready}:  # the number, the name and the fields
+            return
+        row = (yield from read_rows([self._failure_key]))[self._failure_key]
+        if row is not None:
+            failure = decode(row.value)
+            raise DocumentError(failure["what"], failure["code"], details=failure["details"])
+        what = f"Index build aborted: {wanted[0].name} or the collection {self._collection.namespace} was dropped"
+        raise DocumentError(what, Code.IndexBuildAborted)
+
+    def help(self) -> Steps[None]:
+        """Make the indexes of another command ready, or drop them."""
+        yield from self._run(is_own=False)
+
+    def _run(self, *, is_own: bool) -> Steps[DocumentError | None]:
+        """Work until the build has ended. The result: the error for which this client has rolled it back."""
+        catalogue = self._state.catalogue
+        error: DocumentError | None = None
+        while error is None and (collection := (yield from catalogue.follow(self._collection))) is not None:
+            self._collection = collection
+            if not self._unready(collection):
+                break
+            with suppress(ChangedCollection, NoSuchTable):
+                error = yield from self._attempt(is_own=is_own)
+        yield from self.lease.release()
+        return error
+
+    def _attempt(self, *, is_own: bool) -> Steps[DocumentError | None]:
+        """Try to end the build with the collection as it was read last."""
+        unready = self._unready(self._collection)
+        try:
+            for bucket, index in product(range(len(self._collection.prefixes)), unready):
+                backfill = Backfill(self._state, self._collection, bucket, index)
+                yield from backfill.run(self.lease)
+                self._collection = backfill.collection
+        except CannotBuild as failure:
+            marked = _with_failed_renewal(backfill.collection, index, failure.error)
+            if not is_own:
+                yield from self._report(failure.error)
+            return failure.error if (yield from _remove(self._state, marked, unready)) else None
+        names = {index.name for index in unready}
+        renewed = [index for index in self._collection.indexes if index.is_ready and index.name in names]
+        indexes = [
+            index._replace(is_ready=True, build=0, has_progress_rows=False) if index in unready else index
+            for index in self._collection.indexes
+            if index not in renewed
+        ]
+        garbage = [CATALOGUE_GARBAGE + prefix + one.prefix for one in renewed for prefix in self._collection.prefixes]
+        deletes = [*_progress_deletes(self._collection, [self._number]), *[Put(key, b"") for key in garbage]]
+        yield from self._state.catalogue.change_indexes(self._collection, indexes, also=deletes)
+        return None
+
+    def _unready(self, collection: Collection) -> list[Index]:
+        return [index for index in collection.indexes if not index.is_ready and index.build == self._number]
+
+    def _report(self, error: DocumentError) -> Steps[None]:
+        """Keep the error for the command that has added the indexes, if it still runs."""
+        failure = {"what": error.what[:1_000], "code": error.code}
+        value = encode({**failure, "details": dict(error.details)})
+        if len(value) > _FAILURE_BYTES_MAX:
+            value = encode({**failure, "details": {}})
+        if not self._state.is_in_transaction:
+            yield requests.write([PutWithTtl(self._failure_key, value, limits.LEASE_MS)])
+
+
+def _with_failed_renewal(collection: Collection, failed: Index, error: DocumentError) -> Collection:
+    """If the index was to replace another, record the error in that one.
+
+    Raises the error if its cause is this process: the build then stays, and is continued later.
+    """
+    old = next((index for index in collection.indexes if index.is_ready and index.name == failed.name), None)
+    if old is None:
+        return collection
+    if error.code == Code.ExceededMemoryLimit or isinstance(error, OtherLibrary):
+        raise error
+    marked = old._replace(failed_renewal=(failed.library, error.what[:_RENEWAL_ERROR_CHARACTERS]))
+    return collection._replace(indexes=tuple(marked if index is old else index for index in collection.indexes))
+
+
+def _chosen(collection: Collection, wanted: object) -> list[Index]:
+    """The indexes to drop. Raises DocumentError if one does not exist."""
+    if wanted == "*":
+        return [index for index in collection.indexes if index.name != ID_INDEX]
+    chosen: dict[int, Index] = {}
+    for one in wanted if isinstance(wanted, list) else [wanted]:
+        tick()
+        if one == ID_INDEX or one == {"_id": 1}:
+            raise DocumentError("cannot drop _id index", Code.InvalidOptions)
+        found = [index for index in collection.indexes if one in (index.name, index.key_pattern)]
+        if not found:
+            raise DocumentError(f"index not found with name [{one}]", Code.IndexNotFound)
+        chosen |= {index.number: index for index in found}
+    builds = {index.build for index in chosen.values() if not index.is_ready}
+    return [index for index in collection.indexes if index.number in chosen or index.build in builds]
+
+
+def _remove(state: StoreState, collection: Collection, dropped: Sequence[Index]) -> Steps[bool]:
+    """Drop the indexes. Their entries become garbage in the same commit."""
+    kept = [index for index in collection.indexes if index not in dropped]
+    prefixes = [prefix + index.prefix for index in dropped for prefix in collection.prefixes]
+    builds = list(dict.fromkeys(index.build for index in dropped if not index.is_ready))
+    also = [*[Put(CATALOGUE_GARBAGE + prefix, b"") for prefix in prefixes], *_progress_deletes(collection, builds)]
+    if not (yield from state.catalogue.change_indexes(collection, kept, also=also)):
+        return False
+    yield from delete_some(state, prefixes)
+    return True
+
+
+def _progress_deletes(collection: Collection, builds: Sequence[int]) -> list[AtomicOperation]:
+    return [Delete(progress_key(prefix, build)) for build in builds for prefix in collection.prefixes]

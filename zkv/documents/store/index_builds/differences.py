@@ -1,0 +1,89 @@
+"""Compares the index entries that documents need with the stored ones, in any order and in bounded memory.
+
+A needed entry adds its hash to a sum, and a stored one subtracts it. Only a difference leaves a sum other than 0. The
+keys are spread over slots with sums of their own. So a second pass finds the entries if it keeps those of a few slots.
+"""
+
+from collections import Counter
+from collections.abc import Set
+from hashlib import blake2b
+from typing import Final, NamedTuple
+from zlib import crc32
+
+from zkv.documents.meter import Hold
+from zkv.documents.store.layout import limits
+
+_HASH_BYTES: Final = 16
+_SLOT_BYTES: Final = 150  # in memory
+_ENTRY_BYTES: Final = 300  # in memory, beside the key and the value
+
+
+class Entry(NamedTuple):
+    """A row of the index with this number."""
+
+    number: int
+    key: bytes
+    value: bytes
+
+
+class Differences:
+    """The differences of one pass. `suspects`: the slots whose entries are kept.
+
+    `missing`: each with the encoded `_id` of its document. `extra`: stored entries that no document needs.
+    """
+
+    def __init__(self, suspects: Set[int] = frozenset()) -> None:
+        self.missing: dict[Entry, bytes] = {}
+        self.extra: dict[Entry, None] = {}
+        self.stored: Counter[int] = Counter()  # the number of entries of each index
+        self._suspects = suspects
+        self._keys: Counter[bytes] = Counter()  # how many documents need a key of the suspects
+        self._indexes: Counter[int] = Counter()
+        self._slots: Counter[int] = Counter()
+        self._entries = 0
+        self._hold = Hold()
+
+    def add_needed(self, entry: Entry, encoded_id: bytes) -> None:
+        """A document needs the entry."""
+        if not self._add(entry, 1):
+            return
+        self._keys[entry.key] += 1
+        if entry in self.extra:
+            del self.extra[entry]
+        else:
+            self.missing[entry] = encoded_id
+
+    def add_stored(self, entry: Entry) -> None:
+        """The index has the entry."""
+        self.stored[entry.number] += 1
+        if self._add(entry, -1) and self.missing.pop(entry, None) is None:
+            self.extra[entry] = None
+
+    def differs(self, number: int) -> bool:
+        """Whether an entry of this index is missing or extra."""
+        return bool(self._indexes[number])
+
+    def is_shared(self, entry: Entry) -> bool:
+        """Whether several documents need the key of this missing entry."""
+        return self._keys[entry.key] > 1
+
+    def suspects(self) -> frozenset[int]:
+        """Slots with differences, as many as the next pass can keep. There is at least one if an index differs."""
+        entries = self._entries // limits.VALIDATION_SLOTS + 1  # of one slot
+        differing = sorted(slot for slot, total in self._slots.items() if total)
+        return frozenset(differing[: max(1, limits.VALIDATION_ENTRIES // entries)])
+
+    def _add(self, entry: Entry, sign: int) -> bool:
+        """Add to the sums. The result: whether the entry is kept."""
+        number, key, value = entry
+        digest = blake2b(b"%d %b%b" % (len(key), key, value), digest_size=_HASH_BYTES).digest()
+        amount, slot = sign * int.from_bytes(digest, "big"), crc32(key) % limits.VALIDATION_SLOTS
+        if slot not in self._slots:
+            self._hold.add(_SLOT_BYTES)
+        self._indexes[number] += amount
+        self._slots[slot] += amount
+        self._entries += 1
+        if slot not in self._suspects:
+            return False
+        self._hold.add(len(key) + len(value) + _ENTRY_BYTES)
+        return True

@@ -1,0 +1,124 @@
+"""BSON bytes and the values that filters and updates work with."""
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+import bson
+from bson.codec_options import CodecOptions, DatetimeConversion
+from bson.errors import InvalidBSON, InvalidDocument
+
+from zkv.documents.errors import Code, DocumentError
+from zkv.documents.meter import can_pause, each
+from zkv.documents.scalars.sizes import check_result
+from zkv.documents.store.layout import bson_pieces, limits
+from zkv.documents.store.layout.bson_pieces import ARRAY_TYPE as ARRAY_TYPE
+from zkv.documents.store.layout.bson_pieces import OBJECT_TYPE as OBJECT_TYPE
+from zkv.documents.store.layout.bson_pieces import enclosed as enclosed
+from zkv.documents.values.order import Verbatim
+
+Document = dict[str, Any]
+# A date outside of the years 1 to 9999 becomes DatetimeMS.
+_OPTIONS: Final[CodecOptions[Document]] = CodecOptions(datetime_conversion=DatetimeConversion.DATETIME_AUTO)
+_UNENCODABLE: Final = (InvalidDocument, OverflowError, RecursionError, TypeError, ValueError)
+
+
+class Repeated(str):
+    """A name that occurs again later in its object. It equals no plain name, so paths find the last field."""
+
+    occurrence: int
+
+    def __new__(cls, name: str, occurrence: int) -> "Repeated":
+        """Number the name among those with the same text."""
+        made = super().__new__(cls, name)
+        made.occurrence = occurrence
+        return made
+
+    def __getnewargs__(self) -> tuple[str, int]:  # type: ignore[override]  # as `__new__` takes them
+        return self[:], self.occurrence
+
+    def __hash__(self) -> int:
+        return hash((self[:], self.occurrence))
+
+    def __eq__(self, other: object) -> bool:
+        return type(other) is Repeated and (self[:], self.occurrence) == (other[:], other.occurrence)
+
+
+def decode(content: bytes) -> Document:
+    """Decode a document; on an event loop, a large one with ticks. Raises DocumentError."""
+    try:
+        if len(content) > bson_pieces.WHOLE_BYTES_MAX and can_pause():
+            return bson_pieces.decode_in_pieces(content, _OPTIONS)
+        return bson.decode(content, _OPTIONS)
+    except (InvalidBSON, RecursionError) as error:
+        raise DocumentError(f"invalid BSON: {error}", Code.InvalidBSON) from error
+
+
+def encodes_to(decoded: Document, content: bytes) -> bool:
+    """Whether the result of `decode(content)` surely encodes to the same bytes. Raises DocumentError."""
+    if len(content) <= bson_pieces.WHOLE_BYTES_MAX or not can_pause():
+        return encode(decoded) == content
+    try:
+        return bson_pieces.survives_decoding(content, _OPTIONS)
+    except (InvalidBSON, *_UNENCODABLE) as error:
+        raise _unencodable(error) from error
+
+
+def encode(document: Mapping[str, Any]) -> bytes:
+    """Encode a document, also one with `Verbatim` values. Raises DocumentError.
+
+    A `Repeated` name is left out unless its plain name follows: otherwise paths would find its value.
+    """
+    try:
+        return bson.encode(document, codec_options=_OPTIONS)
+    except InvalidDocument:
+        return _encode_fields(document, keeps_all=False)
+    except _UNENCODABLE as error:
+        raise _unencodable(error) from error
+
+
+def encode_exactly(document: Mapping[str, Any]) -> bytes:
+    """Encode each field of a document, in their order. Raises DocumentError."""
+    return _encode_fields(document, keeps_all=True)
+
+
+def element(name: str, value: Any, *, keeps_all: bool = True) -> bytes:
+    """Encode one field. Raises DocumentError."""
+    try:
+        if isinstance(value, Verbatim):
+            kind, content = value.kind, value.content
+        elif isinstance(value, dict):
+            kind, content = OBJECT_TYPE, _encode_fields(value, keeps_all=keeps_all)
+        elif isinstance(value, list):
+            items = {str(place): item for place, item in enumerate(each(value))}
+            kind, content = ARRAY_TYPE, _encode_fields(items, keeps_all=keeps_all)
+        else:
+            return bson.encode({name: value}, codec_options=_OPTIONS)[4:-1]
+        return bytes([kind]) + bson.encode({name: None})[5:-1] + content
+    except _UNENCODABLE as error:
+        raise _unencodable(error) from error
+
+
+def encode_result(document: Mapping[str, Any]) -> bytes:
+    """Encode a computed document, which can be far larger than its memory. Raises DocumentError."""
+    return encode(check_result(document))
+
+
+def require_size(content: bytes) -> None:
+    """Raise DocumentError if the document is too large to store."""
+    if len(content) > limits.DOCUMENT_BYTES_MAX:
+        what = f"the document has {len(content)} bytes; the maximum is {limits.DOCUMENT_BYTES_MAX}"
+        raise DocumentError(what, Code.BSONObjectTooLarge)
+
+
+def _encode_fields(document: Mapping[str, Any], *, keeps_all: bool) -> bytes:
+    fields: list[bytes] = []
+    later: set[str] = set()
+    for name, value in each([*document.items()][::-1]):
+        if keeps_all or type(name) is not Repeated or name[:] in later:
+            fields.append(element(name, value, keeps_all=keeps_all))
+        later.add(name)
+    return enclosed(b"".join(reversed(fields)))
+
+
+def _unencodable(error: Exception) -> DocumentError:
+    return DocumentError(f"the document cannot be encoded as BSON: {error}", Code.InvalidBSON)

@@ -1,0 +1,19 @@
+"""Whether the store may write forms that gateways and document clients of release 0.2.0 would misread."""
+
+from zkv.core.client import admin
+from zkv.core.protocol.spreading import SpreadAnswer
+from zkv.documents.errors import Code, DocumentError
+from zkv.documents.store.layout.requests import Steps
+
+
+def allows_new_forms() -> Steps[bool]:
+    """Ask the coordinator. Once the answer is True, it stays so."""
+    answer: SpreadAnswer = yield admin.spreading()
+    return answer.is_on
+
+
+def require_new_forms(what: str) -> Steps[None]:
+    """Raise DocumentError unless new forms are allowed. `what`: the feature, such as "a text index"."""
+    if not (yield from allows_new_forms()):
+        advice = "upgrade all gateways and document clients, then run `zkv tune --spread on`"
+        raise DocumentError(f"{what} is unknown to zkv 0.2.0: {advice}", Code.IllegalOperation)

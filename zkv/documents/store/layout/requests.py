@@ -1,0 +1,187 @@
+"""The zkv requests that the store yields: reads of rows, pages of a scan, atomic batches.
+
+Of a large value, reads return only what `headers` describes.
+"""
+
+from collections.abc import Callable, Sequence
+from typing import Final, NamedTuple, TypeVar, cast
+
+from zkv import limits
+from zkv.core.client import admin
+from zkv.core.client.large_values.reads import with_headers
+from zkv.core.client.request import (
+    LINEARIZABLE,
+    READ,
+    SCAN,
+    WRITE,
+    CommitRequest,
+    KeyRequest,
+    ReplyInfo,
+    Request,
+    atomic_class,
+)
+from zkv.core.client.scan import ScanPage, ScanWindow
+from zkv.core.client.several_shards import SeveralShards
+from zkv.core.client.steps import Steps as Steps  # for the modules of the store
+from zkv.core.client.transactions.transaction import operation_bytes, require_transaction_size
+from zkv.core.shard.atomic_batch import AtomicOperation, ExtendTtl, pieces_bytes
+from zkv.core.shard.commands import MAJORITY, OPERATION_BYTES, ConditionError, Failed, PutIf
+from zkv.core.shard.key_layout import Row, unpack_row
+from zkv.core.shard.large_values.rows import has_header, value_of
+from zkv.documents.errors import LIMITS_OF_PYTHON, DocumentError, after_writes
+from zkv.documents.meter import each
+from zkv.documents.store.layout.headers import as_bytes
+from zkv.documents.store.layout.keys import DELIMITER, SLASH, SPLITS, TABLE, group_of
+from zkv.errors import NoSuchTable, TooLarge, ZkvError
+
+T = TypeVar("T")
+
+LOCKED: Final = -1
+
+
+class Outcome(NamedTuple):
+    """What an atomic batch did. `failed`: the place of the operation whose condition did not hold; None: none.
+
+    LOCKED: a transaction uses a row, and the batch can be repeated.
+    """
+
+    failed: int | None
+    results: Sequence[object]
+
+
+def read_rows(keys: Sequence[bytes]) -> KeyRequest[dict[bytes, Row | None]]:
+    """Read rows with their versions, at most limits.BATCH_OPERATIONS_MAX."""
+    wanted = tuple(dict.fromkeys(keys))
+    size = sum(map(len, wanted)) + OPERATION_BYTES * len(wanted)
+    return with_headers(KeyRequest(READ, TABLE, LINEARIZABLE, wanted, _rows, size, single=False))
+
+
+def scan_page(
+    start: bytes, end: bytes, *, limit: int, reverse: bool = False, position: bytes | None = None
+) -> KeyRequest[ScanPage]:
+    """Read one page of the rows with start <= key < end. `position`: that of the page before."""
+    limit = max(1, min(limit, limits.SCAN_PAGE_ROWS_MAX))
+    window = ScanWindow(start, end, b"", limit, reverse, position)
+    return with_headers(
+        KeyRequest(SCAN, TABLE, LINEARIZABLE, (window,), _page, len(start) + len(end) + OPERATION_BYTES)
+    )
+
+
+def first_page(start: bytes, end: bytes, *, limit: int, reverse: bool = False) -> Steps[ScanPage]:
+    """Read the first page that has rows, or else the last one."""
+    page: ScanPage = yield scan_page(start, end, limit=limit, reverse=reverse)
+    while not page.rows and page.position is not None:
+        page = yield scan_page(start, end, limit=limit, reverse=reverse, position=page.position)
+    return page
+
+
+def write(operations: Sequence[AtomicOperation]) -> Request[Outcome]:
+    """Do all operations or none. If all keys are of one bucket, that is one log entry."""
+    if len(operations) > limits.BATCH_OPERATIONS_MAX:
+        raise TooLarge(f"the write needs {len(operations)} rows; the maximum is {limits.BATCH_OPERATIONS_MAX}")
+    size = sum(map(operation_bytes, operations))
+    if size > limits.BATCH_BYTES_MAX:
+        raise TooLarge(f"the write has {size} bytes; the maximum is {limits.BATCH_BYTES_MAX}")
+    if size > limits.VALUE_BYTES_MAX and any(map(pieces_bytes, operations)):  # only documents and sessions can be large
+        raise TooLarge(f"the write has a row of more than {limits.VALUE_BYTES_MAX} bytes")
+    keys = [operation.key for operation in cast(Sequence[PutIf], operations)]
+    group = group_of(keys[0]) + SLASH
+    if all(key.startswith(group) for key in keys):
+        return atomic_class(operations)(WRITE, TABLE, MAJORITY, tuple(operations), _outcome, size, single=False)
+    return CommitRequest(tuple([(TABLE, operation) for operation in operations]), _outcome, size)
+
+
+def write_in_parts(operations: Sequence[AtomicOperation]) -> Request[Outcome]:
+    """As `write`, up to the size of a transaction. Beyond the first part, the results have no versions."""
+    require_transaction_size(len(operations), 0)
+    size = sum(map(operation_bytes, each(operations)))
+    if len(operations) <= limits.PART_OPERATIONS_MAX and size <= limits.BATCH_BYTES_MAX:
+        return write(operations)
+    require_transaction_size(0, size)
+    return commit(operations, size)
+
+
+def is_one_entry(operations: Sequence[AtomicOperation]) -> bool:
+    """Whether the operations fit into one log entry of one key group."""
+    return (
+        len(operations) <= limits.PART_OPERATIONS_MAX
+        and sum(map(operation_bytes, operations)) <= limits.BATCH_BYTES_MAX
+        and len({group_of(operation.key) for operation in cast(Sequence[PutIf], operations)}) == 1
+    )
+
+
+def commit(operations: Sequence[AtomicOperation], size: int) -> Request[Outcome]:
+    """A transaction with any conditions and writes. `size`: that of all operations."""
+    return CommitRequest(tuple([(TABLE, operation) for operation in each(operations)]), _outcome, size)
+
+
+def written(operations: Sequence[AtomicOperation], *, in_parts: bool = False) -> Steps[Outcome]:
+    """Do `write` or `write_in_parts`, also in a bucket that was cut. There, an ExtendTtl raises SeveralShards."""
+    try:
+        outcome: Outcome = yield (write_in_parts if in_parts else write)(operations)
+    except SeveralShards as error:
+        if error.effect != "none" or any(isinstance(operation, ExtendTtl) for operation in operations):
+            raise
+        items = tuple([(TABLE, operation) for operation in operations])
+        outcome = yield CommitRequest(items, _outcome, sum(map(operation_bytes, operations)))
+    return outcome
+
+
+def read_many_rows(keys: Sequence[bytes], most: int) -> Steps[dict[bytes, Row | None]]:
+    """As `read_rows`, with one request for each `most` keys."""
+    rows: dict[bytes, Row | None] = {}
+    for start in range(0, len(keys), most):
+        rows |= yield read_rows(keys[start : start + most])
+    return rows
+
+
+def if_table(steps: Callable[[], Steps[T]], nothing: T) -> Steps[T]:
+    """Do steps that read. Without the table `documents` there are no documents: the result is `nothing`."""
+    try:
+        return (yield from steps())
+    except NoSuchTable:
+        return nothing
+
+
+def unfinished(steps: Steps[T], advice: str) -> Steps[T]:
+    """Do later steps of a command that has written. If the cluster fails them, the error does not deny that effect."""
+    try:
+        return (yield from steps)
+    except ZkvError as error:
+        if isinstance(error, DocumentError):
+            raise
+        reported = error.with_effect("unknown")
+        reported.advice = advice
+        raise reported from None
+    except LIMITS_OF_PYTHON as error:
+        after_writes(error, has_written=True)
+        raise
+
+
+def create_table(random: Callable[[], float]) -> Request[None]:
+    """Create the table `documents`. Raises TableExists if another client was first."""
+    nonce = int(random() * 2**31) << 31 | int(random() * 2**31)
+    return admin.create_table(TABLE, nonce, partitioner="range", splits=SPLITS, delimiter=DELIMITER)
+
+
+def _rows(raws: Sequence[bytes | None], reply: ReplyInfo) -> list[Row | None]:
+    return [None if raw is None else _header_row(raw) if has_header(raw) else unpack_row(raw) for raw in raws]
+
+
+def _header_row(raw: bytes) -> Row:
+    version, value = unpack_row(raw)
+    return Row(version, as_bytes(value_of(raw, value)))
+
+
+def _page(page: ScanPage, reply: ReplyInfo) -> ScanPage:
+    if {type(row[2]) for row in page.rows} <= {bytes}:
+        return page
+    return page._replace(rows=tuple([(key, version, as_bytes(value)) for key, version, value in page.rows]))
+
+
+def _outcome(results: Sequence[object], reply: ReplyInfo) -> Outcome:
+    for place, result in enumerate(results):
+        if type(result) is Failed and result.reason != ConditionError.NOT_APPLIED:
+            is_lock = result.reason in (ConditionError.LOCKED, ConditionError.ABORTED)
+            return Outcome(LOCKED if is_lock else place, results)
+    return Outcome(None, results)

@@ -1,0 +1,357 @@
+"""Retryable writes: the outcomes of a session's last write lie in the same log entry as the write.
+
+A driver repeats a write with the same number if it got no answer, perhaps through another gateway, and perhaps while
+the first attempt still runs. Each attempt looks for a statement's outcome in the session's row. If there is none, it
+writes its own on condition that the row still has that version. So one attempt decides, also on an error or no match.
+
+The condition is never that there is no row, because that holds again once the row has expired. So the first write of a
+session in a bucket stores a placeholder, and requires its version.
+
+A session belongs to a user, but the key of its row has only its id: release 0.2.0 looks for it there. So the row names
+its owner in the field `o`, and `x` has the outcomes of other users with the same id. A row without an owner, which a
+gateway without users or of release 0.2.0 has stored, belongs to the next user that writes it.
+"""
+
+from collections.abc import Mapping, Sequence
+from typing import Any, Final, NamedTuple, cast
+
+from zkv.core.shard.atomic_batch import PutWithTtl
+from zkv.core.shard.key_layout import Row
+from zkv.documents.errors import Code, DocumentError
+from zkv.documents.meter import CURRENT
+from zkv.documents.store.layout import limits, requests
+from zkv.documents.store.layout.bson_codec import Document, encode
+from zkv.documents.store.layout.collection import Collection
+from zkv.documents.store.layout.exact_bson import exact_document
+from zkv.documents.store.layout.headers import is_header
+from zkv.documents.store.layout.keys import PLACEHOLDER_TTL_MS, SESSION, SESSION_TTL_MS
+from zkv.documents.store.layout.large_values import read_pieces
+from zkv.documents.store.layout.requests import Steps
+
+Answer = Mapping[str, Any]
+Outcome = Answer | DocumentError  # of a statement
+
+_ERROR_BYTES_MAX: Final = 8 * 1024  # of a stored error; a larger one loses its details
+_NUMBER_MAX: Final = 2**63 - 1
+
+# Frequent answers have one byte, so that the answers to 1,000 statements stay small.
+_NO_ANSWER: Final = 0
+_FREQUENT: Final[tuple[Answer, ...]] = ({"n": 0}, {"n": 1}, {"n": 0, "nModified": 0}, {"n": 1, "nModified": 0})
+_CODES: Final[tuple[Answer, ...]] = ({}, *_FREQUENT, {"n": 1, "nModified": 1})
+_OTHER: Final = 255
+
+
+class RetryId(NamedTuple):
+    """The session and the number of a retryable write or a transaction (`lsid`, `txnNumber`).
+
+    `owner` tells the sessions of different users apart; "": there is no user.
+    """
+
+    session: bytes
+    number: int
+    owner: str = ""
+
+    @property
+    def owned_session(self) -> bytes:
+        """Differs for each user and session."""
+        return self.session + self.owner.encode()
+
+
+class OutdatedNumber(DocumentError):
+    """The session has gone on to a higher number. That ends the whole command, with an unknown outcome."""
+
+    def __init__(self, number: int, newest: int) -> None:
+        what = f"txnNumber {number} is prohibited: txnNumber {newest} has already started on this session"
+        super().__init__(what, Code.TransactionTooOld, effect="unknown")
+
+
+class SessionRow(NamedTuple):
+    """What the session's row has in one bucket. `version` 0: there is no row.
+
+    `codes`: one byte for each statement of the write; `answers`: those that have no code; `errors`: by statement.
+    `parts`: earlier answers and errors of a long command. Each part is a further row that is written once.
+    `others`: the fields of the row that are of other users. `is_second`: another user is the owner of the row.
+    """
+
+    number: int = -1
+    codes: bytes = b""
+    answers: Mapping[str, Answer] = {}
+    errors: Mapping[str, Document] = {}
+    version: int = 0
+    parts: tuple[Document, ...] = ()
+    owner: str = ""
+    others: Mapping[str, Any] = {}
+    is_second: bool = False
+
+    def outcome(self, number: int, statement: int) -> Outcome | None:
+        """The outcome of a statement, if an attempt has stored one. Raises OutdatedNumber."""
+        if self.number > number:
+            raise OutdatedNumber(number, self.number)
+        if self.number < number:
+            return None
+        code = self.codes[statement] if statement < len(self.codes) else _NO_ANSWER
+        if code not in (_NO_ANSWER, _OTHER):
+            return _CODES[code]
+        name = str(statement)
+        for part in ({"a": self.answers, "e": self.errors}, *self.parts):
+            if name in part.get("a", ()):
+                return cast(Answer, part["a"][name])
+            if name in part.get("e", ()):
+                error = part["e"][name]
+                return DocumentError(error["what"], error["code"], details=error["details"])
+        if code == _OTHER:
+            what = f"the answer to txnNumber {number} has expired"
+            return DocumentError(what, Code.IncompleteTransactionHistory, effect="unknown")
+        return None
+
+    def with_outcomes(self, number: int, new: Mapping[int, Outcome], owner: str) -> "SessionRow":
+        """The row with further outcomes. Those of an older write are dropped."""
+        old = self if self.number == number else _NO_ROW
+        codes, answers, errors, parts = bytearray(old.codes), dict(old.answers), dict(old.errors), old.parts
+        if len(answers) + len(errors) >= limits.SESSION_OUTCOMES:
+            answers, errors, parts = {}, {}, (*parts, {"n": number, "a": answers, "e": errors})
+        for statement, outcome in new.items():
+            if isinstance(outcome, DocumentError):
+                errors[str(statement)] = _stored_error(outcome)
+                continue
+            codes.extend(bytes(max(0, statement + 1 - len(codes))))
+            codes[statement] = _CODES.index(outcome) if outcome in _CODES else _OTHER
+            if codes[statement] == _OTHER:
+                answers[str(statement)] = outcome
+        return SessionRow(
+            number, bytes(codes), answers, errors, self.version, parts, owner, self.others, self.is_second
+        )
+
+    def put(self, key: bytes, ttl_ms: int = SESSION_TTL_MS) -> PutWithTtl:
+        """Store the row if the table still has the version that it is based on."""
+        content: Document = {"n": self.number, "c": self.codes}
+        if self.answers:
+            content["a"] = self.answers
+        if self.errors:
+            content["e"] = self.errors
+        if self.parts:
+            content["p"] = len(self.parts)
+        if self.is_second:
+            content = {**self.others, "x": {**self.others.get("x", {}), self.owner: content}}
+        elif self.owner:
+            content |= {"o": self.owner, **self.others}
+        return PutWithTtl(key, encode(content), ttl_ms, self.version)
+
+    def part_key(self, key: bytes, place: int) -> bytes:
+        """The key of a part of the row with this key."""
+        return b"%b/%b/%d" % (key, self.owner.encode(), place) if self.is_second else b"%b/%d" % (key, place)
+
+
+_NO_ROW: Final = SessionRow()
+
+
+class Sessions:
+    """What one client knows of sessions. An outcome or a number never changes, so an old row only costs an attempt."""
+
+    def __init__(self) -> None:
+        self._rows: dict[bytes, SessionRow] = {}
+        self._numbers: dict[bytes, int] = {}
+        self.former_numbers: dict[bytes, int] = {}  # the highest in the former collections, by `_former_id`
+
+    def begin(self, retry: RetryId) -> None:
+        """Note that the session has come to this number. Raises OutdatedNumber."""
+        self.require_newest(retry)
+        _keep(self._numbers, retry.owned_session, retry.number)
+
+    def newest(self, retry: RetryId) -> int:
+        """The highest number of the session that this client has seen, in any collection."""
+        return max(self._numbers.get(retry.owned_session, 0), retry.number)
+
+    def require_newest(self, retry: RetryId) -> None:
+        """Raise OutdatedNumber if this client has seen a higher number of the session."""
+        newest = self.newest(retry)
+        if newest > retry.number:
+            raise OutdatedNumber(retry.number, newest)
+
+    def known(self, key: bytes) -> SessionRow:
+        """The row that was written or read last."""
+        return self._rows.get(key, _NO_ROW)
+
+    def learn(self, key: bytes, row: SessionRow | None) -> None:
+        """Keep the row for the next write of the session; None: forget it."""
+        if row is None:
+            self._rows.pop(key, None)
+        else:
+            _keep(self._rows, key, row)
+
+
+class RetryableWrite:
+    """One attempt of a retryable write. Raises OutdatedNumber.
+
+    It has its own view of the session's rows: the row in which it found no outcome is the condition of its commit.
+    """
+
+    __slots__ = ("_former", "_former_of", "_meter", "_owner", "_rows", "_sessions", "id")
+
+    def __init__(self, sessions: Sessions, retry: RetryId) -> None:
+        sessions.begin(retry)
+        self.id = retry
+        self._meter = CURRENT.get()
+        self._owner = retry.owner.encode()
+        self._sessions = sessions
+        self._rows: dict[bytes, SessionRow] = {}
+        self._former: Sequence[SessionRow] = ()  # the rows with this number or a higher one in former collections
+        self._former_of = b""
+
+    @property
+    def is_newest(self) -> bool:
+        """Whether this client has seen no higher number of the session."""
+        return self._sessions.newest(self.id) == self.id.number
+
+    @property
+    def must_end(self) -> bool:
+        """Whether another operation does this write, and the write's own one must end.
+
+        The time limit of an attempt stops only the requests of its own operation, and another one can have none.
+        """
+        return self._meter is not CURRENT.get() and self._meter.must_end()
+
+    def key(self, prefix: bytes) -> bytes:
+        """The key of the session's row in a bucket."""
+        return prefix + SESSION + self.id.session
+
+    def outcome(self, key: bytes, statement: int) -> Outcome | None:
+        """The outcome of a statement, as far as it is known. A commit finds out the rest. Raises OutdatedNumber."""
+        self._sessions.require_newest(self.id)
+        row = self._rows.get(key)
+        if row is None:
+            row = self._rows[key] = self._sessions.known(key + self._owner)
+        for former in self._former:
+            if (found := former.outcome(self.id.number, statement)) is not None:
+                return found
+        return row.outcome(self.id.number, statement)
+
+    def knows_former(self, collection: Collection) -> bool:
+        """Whether `outcome` has all that attempts have stored before this collection got its name."""
+        if collection.former is None:
+            return True
+        name, number = self._former_id(collection), self.id.number
+        return name == self._former_of or self._sessions.former_numbers.get(name, number) < number
+
+    def learn_former(self, collection: Collection | None, rows: Sequence[SessionRow]) -> None:
+        """These are the session's rows in the collections that had the name before this one, or before now."""
+        self._former = [row for row in rows if row.number >= self.id.number]
+        self._former_of = self._former_id(collection) if collection is not None else b""
+        if collection is not None:
+            _keep(self._sessions.former_numbers, self._former_of, max(row.number for row in rows))
+
+    def has_row(self, key: bytes) -> bool:
+        """Whether `outcome` has looked into a stored row."""
+        return self._rows[key].version != 0
+
+    def row_with(self, key: bytes, outcomes: Mapping[int, Outcome]) -> SessionRow:
+        """The row in which `outcome` found nothing, with these outcomes."""
+        return self._rows[key].with_outcomes(self.id.number, outcomes, self.id.owner)
+
+    def parts(self, key: bytes) -> tuple[Document, ...]:
+        """The stored parts of this write that it knows."""
+        row = self._rows.get(key, _NO_ROW)
+        return row.parts if row.number == self.id.number else ()
+
+    def new_parts(self, key: bytes, row: SessionRow) -> list[PutWithTtl]:
+        """Store the part that `row_with` has added, if any."""
+        if len(row.parts) == len(self.parts(key)):
+            return []
+        return [PutWithTtl(row.part_key(key, len(row.parts) - 1), encode(row.parts[-1]), SESSION_TTL_MS)]
+
+    def learn(self, key: bytes, row: SessionRow, size: int) -> None:
+        """The table has this row, of `size` bytes."""
+        self._rows[key] = row
+        is_kept = size <= limits.CACHED_SESSION_BYTES and not row.parts
+        self._sessions.learn(key + self._owner, row if is_kept else None)
+
+    def _former_id(self, collection: Collection) -> bytes:
+        return b"%b %d %b" % (collection.id, collection.name_versions[-1], self.id.owned_session)
+
+
+def read_sessions(writes: Sequence[tuple[RetryableWrite, bytes]]) -> Steps[None]:
+    """Read the rows with these keys, after a commit has found another version of one."""
+    rows: dict[bytes, Row | None] = yield requests.read_rows([key for _, key in writes])
+    for write, key in writes:
+        write.learn(key, *(yield from session_row(key, rows[key], write)))
+
+
+def store_placeholders(writes: Sequence[tuple[RetryableWrite, bytes]], *, only_deletes: bool) -> Steps[bool]:
+    """Give the writes rows without outcomes under these keys. False: they have read the rows, and must begin again.
+
+    If the commit `only_deletes`, the rows are empty. A full disk gives such rows the space that it keeps for deletions.
+    """
+    rows = [SessionRow(owner=write.id.owner) for write, _ in writes]
+    puts = [row.put(key, PLACEHOLDER_TTL_MS) for (_, key), row in zip(writes, rows, strict=True)]
+    if only_deletes:
+        puts = [PutWithTtl(key, b"", PLACEHOLDER_TTL_MS, 0) for _, key in writes]
+    outcome = yield from requests.written(puts)
+    versions = [version for version in outcome.results if isinstance(version, int) and version]
+    if len(versions) < len(writes):  # a row exists, or a transaction over several shards has returned no versions
+        yield from read_sessions(writes)
+        return False
+    for (write, key), row, version in zip(writes, rows, versions, strict=True):
+        write.learn(key, row._replace(version=version), 0)
+    return True
+
+
+def session_row(key: bytes, row: Row | None, write: RetryableWrite) -> Steps[tuple[SessionRow, int]]:
+    """The content of the row with this key, and its size. Only the write that has its parts reads them, once."""
+    whole, size = yield from _content(key, row)
+    content, found = _of_owner(whole, write.id.owner)
+    newest, number = content.get("n", -1), write.id.number
+    parts = list(write.parts(key)) if newest == number else []
+    for place in range(len(parts), content.get("p", 0)):
+        part_key = found.part_key(key, place)
+        part_row = (yield requests.read_rows([part_key]))[part_key] if content["n"] == number else None
+        part, _ = yield from _content(part_key, part_row)
+        newest = max(newest, part.get("n", -1))  # a later write can have replaced it meanwhile
+        parts.append(part)
+    codes, version = bytes(content.get("c", b"")), row.version if row is not None else 0
+    found = found._replace(number=newest, codes=codes, version=version, parts=tuple(parts))
+    return found._replace(answers=content.get("a", {}), errors=content.get("e", {})), size
+
+
+def numbers_in(key: bytes, value: bytes) -> Steps[dict[str, int]]:
+    """The last number of each user in the row of a session. A part of such a row has none."""
+    whole, _ = yield from _content(key, Row(0, value))
+    by_owner = {**whole.get("x", {}), whole.get("o", ""): whole}
+    return {owner: content["n"] for owner, content in by_owner.items() if "c" in content}
+
+
+def outdating(key: bytes, row: Row | None, numbers: Mapping[str, int]) -> Steps[PutWithTtl | None]:
+    """The next write that takes the row of a session beyond these numbers of its users. None: it is beyond all."""
+    whole, _ = yield from _content(key, row)
+    for owner, number in numbers.items():
+        content, found = _of_owner(whole, owner)
+        if content.get("n", -1) <= number < _NUMBER_MAX:
+            return found._replace(number=number + 1, version=row.version if row is not None else 0).put(key)
+    return None
+
+
+def _of_owner(whole: Document, owner: str) -> tuple[Document, SessionRow]:
+    """The fields of a row that are of this user, and a row with only those of others."""
+    if whole.get("o", owner) == owner:
+        return whole, SessionRow(owner=owner, others={"x": whole["x"]} if "x" in whole else {})
+    return whole.get("x", {}).get(owner, {}), SessionRow(owner=owner, others=whole, is_second=True)
+
+
+def _content(key: bytes, row: Row | None) -> Steps[tuple[Document, int]]:
+    value = row.value if row is not None else b""
+    if is_header(value):  # without its pieces, the row has expired, or the commit finds another version
+        value = (yield from read_pieces(key, value)) or b""
+    return exact_document(value) if value else {}, len(value)
+
+
+def _keep(cache: dict[bytes, Any], key: bytes, value: object) -> None:
+    cache.pop(key, None)
+    cache[key] = value
+    while len(cache) > limits.CACHED_SESSIONS:
+        del cache[next(iter(cache))]
+
+
+def _stored_error(error: DocumentError) -> Document:
+    stored = {"code": error.code, "what": error.what, "details": dict(error.details)}
+    if len(encode(stored)) <= _ERROR_BYTES_MAX:
+        return stored
+    return {"code": error.code, "what": error.what[: _ERROR_BYTES_MAX // 4], "details": {}}

@@ -1,0 +1,137 @@
+"""Documents on their way into and out of the table."""
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Any, Final, NamedTuple
+
+from zkv.core.shard.key_layout import Row
+from zkv.documents import limits
+from zkv.documents.errors import Code, DocumentError
+from zkv.documents.meter import tick
+from zkv.documents.query import Filter
+from zkv.documents.scalars.depth import check_depth
+from zkv.documents.store.layout.bson_codec import Document, decode, encode, require_size
+from zkv.documents.store.layout.collection import Collection
+from zkv.documents.store.layout.exact_bson import exact_documents, exact_form, with_id, with_id_first
+from zkv.documents.store.layout.headers import is_header
+from zkv.documents.store.layout.keys import DOCUMENT
+from zkv.documents.values import encode_key, is_exact
+
+_SHORT_BYTES: Final = 1_024  # decoding more needs a tick
+_LEVEL_BYTES: Final = 7  # of BSON, at least: a type, an empty name, a length and an end
+
+
+class NewDocument(NamedTuple):
+    """A document to store. `place`: the number of its statement. `content` is its BSON, with `_id` first."""
+
+    place: int
+    document: Document
+    content: bytes
+    encoded_id: bytes
+
+    @property
+    def exact(self) -> Document:
+        """See Stored."""
+        return exact_form(self.document, self.content)
+
+
+class Stored:
+    """A document as it was read. It is decoded when its content is needed.
+
+    `header`: names the pieces of a large document. Until they are read, the header takes the place of the content.
+    """
+
+    __slots__ = ("_document", "bucket", "encoded_id", "header", "row")
+
+    def __init__(self, bucket: int, encoded_id: bytes, row: Row, header: bytes = b"") -> None:
+        self.bucket = bucket
+        self.encoded_id = encoded_id
+        self.row = row
+        self.header = header or (row.value if is_header(row.value) else b"")
+        self._document: Document | None = None
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether the content is known."""
+        return not self.header or not is_header(self.row.value)
+
+    @property
+    def is_decoded(self) -> bool:
+        """Whether `document` is at hand."""
+        return self._document is not None
+
+    @property
+    def document(self) -> Document:
+        """The decoded document, for filters and indexes. It must not be changed."""
+        if self._document is None:
+            if len(self.row.value) > _SHORT_BYTES:
+                tick()
+            self._document = decode(self.row.value)
+        return self._document
+
+    @property
+    def exact(self) -> Document:
+        """The document with the types and bytes of all values, for results. It must not be changed."""
+        return exact_form(self.document, self.row.value)
+
+    def seen_by(self, filter: Filter) -> Document:
+        """The form of the document that this filter must test."""
+        return self.exact if filter.tests_types else self.document
+
+    def forget_document(self) -> None:
+        """Keep only the bytes: the decoded document takes several times their memory."""
+        self._document = None
+
+
+def exact_page(page: Sequence[Stored]) -> Iterator[Document]:
+    """Yield `exact` of each document."""
+    if page and page[0].is_decoded:
+        return (stored.exact for stored in page)
+    return exact_documents([stored.row.value for stored in page])
+
+
+def changed_document(content: bytes, encoded_id: bytes) -> NewDocument:
+    """Check a document after an update, which keeps its `_id`. Raises DocumentError."""
+    document = decode(content)
+    if len(content) > _LEVEL_BYTES * limits.DOCUMENT_LEVELS_MAX:
+        check_depth(document)
+    require_size(content)
+    return NewDocument(0, document, content, encoded_id)
+
+
+def new_document(place: int, given: bytes | Mapping[str, Any], new_id: Callable[[], object]) -> NewDocument:
+    """Check a document and put its `_id` first. Without one, it gets a new one. Raises DocumentError."""
+    document = decode(given) if isinstance(given, bytes) else dict(given)
+    if not isinstance(given, bytes) or len(given) > _LEVEL_BYTES * limits.DOCUMENT_LEVELS_MAX:
+        check_depth(document)
+    if not isinstance(given, bytes):
+        content = encode({"_id": document.pop("_id") if "_id" in document else new_id(), **document})
+        document = decode(content)  # the values as they will be read: decoding can change their types
+    elif "_id" not in document:
+        document = {"_id": new_id(), **document}
+        content = with_id(given, document["_id"])
+    elif next(iter(document)) != "_id":
+        content = with_id_first(given, document)
+        document = {"_id": document.pop("_id"), **document}
+    else:
+        content = given
+    require_size(content)
+    return NewDocument(place, document, content, encoded_id(document["_id"]))
+
+
+def encoded_id(value: object) -> bytes:
+    """The encoded `_id`. Raises DocumentError if a document cannot have it."""
+    if isinstance(value, list):
+        raise DocumentError("The '_id' value cannot be of type array", Code.InvalidIdField)
+    if isinstance(value, dict) and any(name.startswith("$") for name in value):
+        raise DocumentError("_id fields may not contain '$'-prefixed fields", Code.DollarPrefixedFieldName)
+    if type(value).__name__ in ("Regex", "Pattern"):
+        raise DocumentError("The '_id' value cannot be of type regex", Code.InvalidIdField)
+    encoded = encode_key(value)
+    if not is_exact(encoded):
+        raise DocumentError("the _id is too long: it needs more than 1,984 bytes in a key", 17280)
+    return encoded
+
+
+def document_key(collection: Collection, bucket: int, encoded: bytes) -> bytes:
+    """The key of a document."""
+    return collection.prefixes[bucket] + DOCUMENT + encoded

@@ -1,0 +1,122 @@
+"""Creates, drops, renames and lists collections and databases."""
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+from zkv.documents.collation import parse_collation
+from zkv.documents.errors import Code, DocumentError
+from zkv.documents.store.capped.options import cap_changes, refuse_in_transaction, with_checked_cap
+from zkv.documents.store.catalogue.garbage import delete_some
+from zkv.documents.store.catalogue.state import StoreState, attempts
+from zkv.documents.store.catalogue.validation import IMAGES, OPTIONS, check_options
+from zkv.documents.store.catalogue.view import View
+from zkv.documents.store.indexes.options import modified_indexes
+from zkv.documents.store.layout.bson_codec import Document
+from zkv.documents.store.layout.collection import ID_INDEX, Collection, Namespace
+from zkv.documents.store.layout.gate import require_new_forms
+from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.views import definitions as views
+
+_UNSUPPORTED: Final = ("timeseries", "clusteredIndex", "encryptedFields")
+
+
+def create_collection(
+    state: StoreState, namespace: Namespace, options: Mapping[str, Any], *, is_sharded: bool
+) -> Steps[None]:
+    """Create a collection. Raises DocumentError if there is one."""
+    if any(name in options for name in views.DEFINITION):
+        return (yield from views.create_view(state, namespace, options))
+    refused = [name for name in _UNSUPPORTED if options.get(name)]
+    if refused:
+        raise DocumentError(f"the option {refused[0]} is not supported", Code.InvalidOptions)
+    check_options("create", options)
+    collation = parse_collation(options.get("collation"))
+    if collation is not None:
+        yield from require_new_forms("a default collation")
+        options = {**options, "collation": collation.document(options["collation"]["locale"])}
+    options = with_checked_cap(options)
+    if options.get("capped"):
+        if is_sharded:
+            raise DocumentError("can't shard a capped collection", Code.InvalidOptions)
+        refuse_in_transaction(state)
+        yield from require_new_forms("a capped collection")
+    if not (yield from state.catalogue.create(namespace, options, is_sharded=is_sharded)):
+        raise DocumentError(f"Collection {namespace} already exists.", Code.NamespaceExists)
+
+
+def modify_collection(state: StoreState, namespace: Namespace, command: Mapping[str, Any]) -> Steps[Document]:
+    """Change the validation or an index, as `collMod` does. Returns the fields of MongoDB's reply."""
+    check_options("collMod", command)
+    if (yield from views.modify_view(state, namespace, command)):
+        return {}
+    changes = {name: command[name] or None for name in OPTIONS if name in command}
+    if changes.get(IMAGES) == {"enabled": False}:
+        changes[IMAGES] = None
+    for _ in attempts():
+        collection = yield from state.catalogue.current(namespace)
+        if collection is None:
+            raise DocumentError("ns does not exist", Code.NamespaceNotFound)
+        if any(name in command for name in views.DEFINITION):
+            raise DocumentError("option only supported on a view: viewOn or pipeline", Code.InvalidOptions)
+        indexes, reply = (
+            modified_indexes(collection, command["index"]) if "index" in command else (collection.indexes, {})
+        )
+        if (yield from state.catalogue.change_options(collection, changes | cap_changes(collection, command), indexes)):
+            break
+    return reply
+
+
+def drop_collection(state: StoreState, namespace: Namespace) -> Steps[Document]:
+    """Drop a collection. Returns `ns` and `nIndexesWas`, or nothing if there was none."""
+    dropped = yield from views.drop_name(state.catalogue, namespace)
+    if not isinstance(dropped, Collection):
+        return {} if dropped is None else {"ns": str(namespace)}
+    yield from delete_some(state, [dropped.id])
+    return {"nIndexesWas": len(dropped.ready_indexes) + 1, "ns": str(namespace)}
+
+
+def rename_collection(state: StoreState, source: Namespace, target: Namespace, *, replaces: bool) -> Steps[None]:
+    """Give a collection another name. `replaces`: a collection that has the name is dropped."""
+    replaced = yield from state.catalogue.rename(source, target, replaces=replaces)
+    yield from delete_some(state, [replaced.id] if replaced is not None else [])
+
+
+def list_collections(state: StoreState, database: str) -> Steps[list[Document]]:
+    """The collections of a database, as `listCollections` returns them. Its views come last."""
+    collections = [
+        {
+            "name": one.namespace.collection,
+            "type": "collection",
+            "options": dict(one.options),
+            "info": {"readOnly": False, "uuid": one.uuid_value},
+            "idIndex": _id_index(one),
+        }
+        for one in (yield from state.catalogue.all_names(database))
+    ]
+    return [*collections, *map(views.described, (yield from state.catalogue.all_views(database)))]
+
+
+def _id_index(collection: Collection) -> Document:
+    given = collection.options.get("collation") or {}
+    return {"v": 2, "key": {"_id": 1}, "name": ID_INDEX, **({"collation": given} if "strength" in given else {})}
+
+
+def list_databases(state: StoreState) -> Steps[list[str]]:
+    """The names of all databases that have a collection."""
+    found: list[Collection | View] = [
+        *(yield from state.catalogue.all_names()),
+        *(yield from state.catalogue.all_views()),
+    ]
+    return sorted({one.namespace.database for one in found})
+
+
+def list_indexes(state: StoreState, namespace: Namespace) -> Steps[list[Document]]:
+    """The ready indexes of a collection, as `listIndexes` returns them."""
+    collection = yield from state.catalogue.current(namespace)
+    if collection is None:
+        raise DocumentError(f"ns does not exist: {namespace}", Code.NamespaceNotFound)
+    listed: list[Document] = [_id_index(collection)]
+    for index in collection.ready_indexes:
+        options = {name: value for name, value in index.options.items() if name != "key"}
+        listed.append({"v": 2, "key": index.key_pattern, "name": index.name, **options})
+    return listed

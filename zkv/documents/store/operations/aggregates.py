@@ -1,0 +1,87 @@
+"""Runs pipelines: reads the documents that they need, and passes the results on."""
+
+from collections.abc import Iterable, Mapping
+from functools import partial
+from typing import Any, Final
+
+from zkv.core.access.rules import Right
+from zkv.documents.aggregation.pipeline import Pipeline, compile_pipeline
+from zkv.documents.aggregation.stages.selecting import parse_sample
+from zkv.documents.errors import Code, DocumentError
+from zkv.documents.expressions import variables_of
+from zkv.documents.store.catalogue.state import StoreState
+from zkv.documents.store.layout.bson_codec import Document
+from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.operations.counts import collection_stats, count
+from zkv.documents.store.operations.explanations import Verbosity, explain_pipeline
+from zkv.documents.store.operations.foreign import Foreign
+from zkv.documents.store.operations.index_statistics import index_stats
+from zkv.documents.store.operations.outputs import merge, replace_collection
+from zkv.documents.store.planning.bounds import Hint
+from zkv.documents.store.reading.cursors import Cursor, ResultCursor
+from zkv.documents.store.reading.matches import Matches, Query
+from zkv.documents.store.reading.pipeline_cursor import PipelineCursor, PipelineRun, all_results
+
+NO_COLLECTION: Final = "$cmd.aggregate"  # the source of a pipeline on a database
+
+
+def aggregate(
+    state: StoreState,
+    namespace: Namespace,
+    stages: Any,
+    let: Mapping[str, Any] | None,
+    hint: Hint = None,
+    verbosity: Verbosity | None = None,
+) -> Steps[Cursor]:
+    """Run a pipeline. The cursor has its results; none if it stores them. With `verbosity`, it has the explanation."""
+    environment = state.environment()
+    stages = yield from Foreign(state, namespace.database).with_location_key(namespace.collection, stages)
+    pipeline = compile_pipeline(stages, let, variables_of(environment))
+    sample = parse_sample(stages[0]["$sample"]) if stages and "$sample" in stages[0] and not hint else 0
+    query = Query(*pipeline.pushed, hint=hint, collation=state.collation, sample=sample)
+    require_rights(state, namespace, pipeline)
+    foreign = Foreign(state, namespace.database)
+    start = partial(pipeline.run, foreign=foreign, environment=environment, disk=state.disk)
+    has_documents = bool(stages) and "$documents" in stages[0]  # then the collection is not read
+    if verbosity is not None:
+        read = None if has_documents or pipeline.source is not None else query
+        return ResultCursor(iter([(yield from explain_pipeline(state, namespace, read, pipeline, start, verbosity))]))
+    if has_documents:
+        run = PipelineRun(None, start)
+    elif pipeline.source is not None:
+        documents = yield from _source(state, namespace, pipeline.source[0])
+        run = PipelineRun(None, lambda _: start(documents))
+    elif pipeline.counting is not None:
+        found = yield from count(state, namespace, query._replace(sort={}))
+        run = PipelineRun(None, lambda _: pipeline.run_count(found, foreign, environment, state.disk))
+    else:
+        run = PipelineRun(Matches(state, namespace, query), start)
+    if pipeline.output is None:
+        return PipelineCursor(run)
+    results = yield from all_results(run, state.required_disk)
+    target = Namespace(pipeline.output.database or namespace.database, pipeline.output.collection)
+    if pipeline.output.replaces_collection:
+        yield from replace_collection(state, target, results)
+    else:
+        yield from merge(state, target, pipeline.output, results)
+    return ResultCursor(iter(()))
+
+
+def require_rights(state: StoreState, namespace: Namespace, pipeline: Pipeline) -> None:
+    """Refuse the pipeline before its work. The catalogue would do so only when a stage opens its collection."""
+    require, output = state.catalogue.authority.require, pipeline.output
+    for name in (*([namespace.collection] if namespace.collection != NO_COLLECTION else []), *pipeline.foreign):
+        require(Right.READ, Namespace(namespace.database, name))
+    if output is not None:
+        require(Right.WRITE, Namespace(output.database or namespace.database, output.collection))
+
+
+def _source(state: StoreState, namespace: Namespace, name: str) -> Steps[Iterable[Document]]:
+    """The documents of a first stage that takes the place of the collection."""
+    if name == "$collStats":
+        stats = yield from collection_stats(state, namespace)
+        return [{"ns": str(namespace), "count": stats["count"], "storageStats": stats}]
+    if name == "$indexStats":
+        return (yield from index_stats(state, namespace))
+    raise DocumentError(f"the stage {name} is not supported", Code.NotImplemented)

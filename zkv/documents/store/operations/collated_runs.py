@@ -1,0 +1,92 @@
+"""Runs a pipeline in its collation: that of the command, or else the default of its collection."""
+
+from collections.abc import Callable
+from functools import partial
+
+from zkv.documents.collation import SIMPLE, Collation, effective
+from zkv.documents.collation.scopes import steps_in
+from zkv.documents.errors import DocumentError
+from zkv.documents.store.catalogue.state import StoreState
+from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.reading.cursors import BATCH_BYTES_MAX, Cursor
+
+Run = Callable[[StoreState], Steps[Cursor]]
+
+
+def in_collation(state: StoreState, namespace: Namespace, run: Run, *, only_reads: bool) -> Steps[Cursor]:
+    """Begin the run. Its reads of other collections have the same collation, whatever their default is.
+
+    `only_reads`: it reads the collection by its first batch, which checks the cached one, and it stores nothing.
+    """
+    known = state.catalogue.known(namespace) if only_reads and state.collation is None else None
+    again = partial(_in_current_collation, state, namespace, run)
+    if known is None or known.collation is not None:
+        return (yield from again())
+    cursor = yield from run(state._replace(collation=SIMPLE))
+    return _GuessedCursor(cursor, lambda: state.catalogue.known(namespace) is known, again)
+
+
+def _in_current_collation(state: StoreState, namespace: Namespace, run: Run) -> Steps[Cursor]:
+    has_default = state.collation is None and not namespace.collection.startswith("$")
+    collection = (yield from state.catalogue.current(namespace)) if has_default else None
+    collation = effective(state.collation, collection.collation if collection is not None else None)
+    steps = run(state._replace(collation=collation or SIMPLE))
+    if collation is None:
+        return (yield from steps)
+    return _CollatedCursor((yield from steps_in(collation, steps)), collation)
+
+
+class _GuessedCursor:
+    """See Cursor. It has the collation of a cached collection. Unless that `is_current`, the run begins `again`."""
+
+    def __init__(self, cursor: Cursor, is_current: Callable[[], bool], again: Callable[[], Steps[Cursor]]) -> None:
+        self._cursor = cursor
+        self._is_current = is_current
+        self._again = again
+        self._is_checked = False
+
+    @property
+    def is_exhausted(self) -> bool:
+        """See Cursor."""
+        return self._cursor.is_exhausted
+
+    def next_batch(self, count: int, byte_limit: int = BATCH_BYTES_MAX) -> Steps[list[bytes]]:
+        """See Cursor."""
+        if not self._is_checked:
+            batch = yield from self._first_batch(count, byte_limit)
+            if batch is None:
+                self._cursor = yield from self._again()
+            self._is_checked = True
+            if batch is not None:
+                return batch
+        return (yield from self._cursor.next_batch(count, byte_limit))
+
+    def _first_batch(self, count: int, byte_limit: int) -> Steps[list[bytes] | None]:
+        try:
+            batch = yield from self._cursor.next_batch(count, byte_limit)
+        except DocumentError:
+            if self._is_current():
+                raise
+            return None
+        return batch if self._is_current() else None
+
+
+class _CollatedCursor:
+    """See Cursor."""
+
+    def __init__(self, cursor: Cursor, collation: Collation) -> None:
+        self._cursor = cursor
+        self._collation = collation
+
+    @property
+    def is_exhausted(self) -> bool:
+        """See Cursor."""
+        return self._cursor.is_exhausted
+
+    def next_batch(self, count: int, byte_limit: int = BATCH_BYTES_MAX) -> Steps[list[bytes]]:
+        """See Cursor."""
+        return steps_in(self._collation, self._batch(count, byte_limit))
+
+    def _batch(self, count: int, byte_limit: int) -> Steps[list[bytes]]:
+        return (yield from self._cursor.next_batch(count, byte_limit))  # which can compute before its first step

@@ -1,0 +1,124 @@
+"""Restores one collection of a backup into a table `documents` that serves.
+
+As with `$out`, the rows fill a temporary collection with a new id and a lease, and one commit gives it its name. It has
+no indexes until all rows are there, so that no client expires its documents or rebuilds an index before.
+"""
+
+from collections.abc import Iterable
+from typing import Final, NamedTuple
+
+from zkv.core.shard.atomic_batch import PutWithTtl
+from zkv.core.shard.commands import Put, PutIf
+from zkv.documents.errors import Code, DocumentError
+from zkv.documents.store.catalogue.catalogue import TEMPORARY, index_rows, random_bytes
+from zkv.documents.store.catalogue.garbage import delete_some
+from zkv.documents.store.catalogue.leases import Lease
+from zkv.documents.store.catalogue.state import StoreState
+from zkv.documents.store.catalogue.view import VIEW_ON
+from zkv.documents.store.layout import keys as k
+from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.collection import Collection, Namespace, decode_name_row, encode_name_row, with_indexes
+from zkv.documents.store.layout.large_values import is_of_session
+from zkv.documents.store.layout.requests import Steps
+from zkv.errors import InvalidRequest
+
+# The new collection has its own index rows and marks, and no history. Only ready indexes keep their entries.
+_LEFT_OUT: Final = (k.INDEXES, k.HAS_HEAD, k.DESCRIPTION, k.COPIES, k.RENAMED, k.BUILD, k.ENTRY, k.UNIQUE_ENTRY)
+_NAMES_SHOWN: Final = 20
+
+
+class SavedCollection(NamedTuple):
+    """A collection with its indexes. `garbage`: the prefixes of its rows that no document or index uses."""
+
+    collection: Collection
+    garbage: tuple[bytes, ...]
+
+
+class SavedCatalogue:
+    """The collections of a backup, from the rows of its table `documents` in any order."""
+
+    def __init__(self) -> None:
+        self._names: dict[bytes, bytes] = {}
+        self._indexes: dict[bytes, bytes] = {}
+        self._garbage: list[bytes] = []
+
+    def add(self, rows: Iterable[tuple[bytes, bytes]]) -> None:
+        """Note these keys and values."""
+        for key, value in rows:
+            if key.startswith(k.CATALOGUE_NAMES):
+                self._names[key] = value
+            elif key.startswith((k.CATALOGUE_GARBAGE, k.CATALOGUE_PIECES)):
+                self._garbage.append(key[len(k.CATALOGUE_GARBAGE) :])
+            elif key.find(k.SLASH) >= k.COLLECTION_ID_BYTES and key.partition(k.SLASH)[2] == k.INDEXES:
+                self._indexes[key[: k.COLLECTION_ID_BYTES]] = value
+
+    def find(self, namespace: Namespace) -> SavedCollection:
+        """Raises InvalidRequest if the backup does not have such a collection."""
+        value = self._names.get(k.name_key(*namespace))
+        if value is None:
+            names = sorted(key.removeprefix(k.CATALOGUE_NAMES).replace(b"\0", b".").decode() for key in self._names)
+            shown = ", ".join(names[:_NAMES_SHOWN]) + (", ..." if len(names) > _NAMES_SHOWN else "")
+            raise InvalidRequest(f"the backup has no collection {namespace}", advice=f"it has {shown or 'none'}")
+        found = decode_name_row(namespace, value, 0)
+        if VIEW_ON in found.options:
+            advice = f"restore {namespace.database}.{found.options[VIEW_ON]}, and create the view again"
+            raise InvalidRequest(f"{namespace} is a view, which has no documents of its own", advice=advice)
+        if found.id not in self._indexes:
+            raise InvalidRequest(f"the backup lacks rows of the collection {namespace}", advice="use another backup")
+        garbage = tuple([prefix for prefix in self._garbage if prefix.startswith(found.id)])
+        return SavedCollection(with_indexes(found, self._indexes[found.id], ()), garbage)
+
+
+class CollectionRestore:
+    """Run `begin`, write each row under its `new_key`, and run `finish`, or else `abandon`. Renew `lease` meanwhile."""
+
+    def __init__(self, state: StoreState, saved: SavedCollection, target: Namespace) -> None:
+        self._state, self._saved, self._target = state, saved, target
+        self._ready = tuple([index for index in saved.collection.indexes if index.is_ready])
+        self._entries = tuple([index.prefix for index in self._ready])
+        uuid = random_bytes(state.environment(), 16)
+        name = Namespace(target.database, TEMPORARY + random_bytes(state.environment(), 12).hex())
+        row = encode_name_row(saved.collection._replace(id=uuid[:8].hex().encode(), uuid=uuid, name_versions=()))
+        self._new = decode_name_row(name, row, 0)._replace(name_versions=())
+        self.lease = Lease(state, name.collection.encode())
+
+    def replaces_one(self) -> Steps[bool]:
+        """Whether a collection has the name. Raises IsView."""
+        return (yield from self._state.catalogue.current(self._target)) is not None
+
+    def begin(self) -> Steps[None]:
+        """Create the temporary collection."""
+        new = self._new._replace(versions=(0,) * len(self._new.heads))
+        marks = [Put(prefix + k.HAS_HEAD, b"") for prefix in new.prefixes if new.has_heads]
+        name = PutIf(k.name_key(*new.namespace), encode_name_row(new), 0)
+        lease = PutWithTtl(k.CATALOGUE_LEASES + new.namespace.collection.encode(), b"", limits.LEASE_MS)
+        yield from self._state.catalogue.write([name, lease, *marks, *index_rows(new)])  # can create the table
+
+    def new_key(self, key: bytes) -> bytes | None:
+        """The key under which a row of the backup is written. None: it is not a part of the collection's content."""
+        old, rest = self._saved.collection.id, key.partition(k.SLASH)[2]
+        if not key.startswith(old) or (rest.startswith(_LEFT_OUT) and not rest.startswith(self._entries)):
+            return None
+        return None if is_of_session(key) or key.startswith(self._saved.garbage) else self._new.id + key[len(old) :]
+
+    def finish(self, *, replaces: bool) -> Steps[None]:
+        """Give the collection its indexes and its name. Raises DocumentError."""
+        catalogue, saved = self._state.catalogue, self._saved.collection
+        while (found := (yield from catalogue.current(self._new.namespace))) is not None:
+            whole = found._replace(validation=saved.validation)
+            if (yield from catalogue.change_indexes(whole, self._ready, saved.next_index)):
+                break
+        if found is None:
+            what = "the temporary collection was dropped, because this process was silent for too long or by a user"
+            raise DocumentError(what, Code.CommandFailed)
+        replaced = yield from catalogue.rename(self._new.namespace, self._target, replaces=replaces)
+        yield from self.lease.release()
+        yield from delete_some(self._state, [replaced.id] if replaced is not None else [])
+
+    def abandon(self) -> Steps[None]:
+        """Make garbage of the rows, also of those that followed a drop, unless the collection has got its name."""
+        catalogue = self._state.catalogue
+        yield from catalogue.drop(self._new.namespace)
+        if (yield from catalogue.follow(self._new)) is None:
+            yield from catalogue.write([Put(k.CATALOGUE_GARBAGE + self._new.id, b"")])
+        yield from self.lease.release()

@@ -1,0 +1,136 @@
+"""Counts documents, and reports the size of collections."""
+
+from functools import partial
+
+from zkv.core.shardmap.partitioner import after_prefix
+from zkv.documents.store.capped.options import cap_of
+from zkv.documents.store.capped.rows import read_totals
+from zkv.documents.store.catalogue.state import StoreState
+from zkv.documents.store.layout import limits, requests
+from zkv.documents.store.layout.bson_codec import Document
+from zkv.documents.store.layout.collection import Collection, Namespace
+from zkv.documents.store.layout.headers import size_of
+from zkv.documents.store.layout.keys import COUNT, DOCUMENT, INDEXES
+from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.operations.index_statistics import index_sizes
+from zkv.documents.store.planning.plan import Plan
+from zkv.documents.store.planning.plans import is_id_hint
+from zkv.documents.store.reading.matches import Matches, Query
+from zkv.documents.store.reading.moments import at_one_moment
+from zkv.documents.store.sources.open_collection import ChangedCollection, OpenCollection, read_checked
+
+
+def count(state: StoreState, namespace: Namespace, query: Query, matches: Matches | None = None) -> Steps[int]:
+    """The number of documents that match. `matches`: those of the query without its sort, to see what was read."""
+    found: int | None
+    if is_total(query):
+        found = yield from _total(state, namespace)
+    else:
+        matches = matches or Matches(state, namespace, query._replace(sort={}))
+        most = query.skip + query.limit if query.limit else None
+        nothing: int | None = 0
+        read = partial(_count_entries, state, matches, most)
+        found = yield from read_checked(state.catalogue, namespace, read, nothing)
+        if found is None:
+            return (yield from matches.at_one_moment(partial(_count_matches, matches)))
+    left = max(0, found - query.skip)
+    return min(left, query.limit) if query.limit else left
+
+
+def is_total(query: Query) -> bool:
+    """Whether the query finds all documents. Their number is known without reading any of them."""
+    return not query.filter and (not query.hint or is_id_hint(query.hint))
+
+
+def collection_stats(state: StoreState, namespace: Namespace) -> Steps[Document]:
+    """The statistics of a collection. The sizes are estimates from a sample of the documents."""
+    documents = yield from _total(state, namespace)
+    collection = yield from state.catalogue.current(namespace)
+    average = (yield from _average_size(collection)) if collection is not None and documents else 0
+    capped = (yield from _capped_stats(collection)) if collection is not None else {}
+    indexes = collection.ready_indexes if collection is not None else ()
+    sizes = (yield from index_sizes(state, collection, documents)) if collection is not None else {}
+    return {
+        "ns": str(namespace),
+        "count": documents,
+        "size": documents * average,
+        "avgObjSize": average,
+        "storageSize": documents * average,
+        "nindexes": len(indexes) + (collection is not None),
+        "indexSizes": sizes,
+        "totalIndexSize": sum(sizes.values()),
+        "totalSize": documents * average + sum(sizes.values()),
+        "indexNames": ["_id_", *(index.name for index in indexes)] if collection is not None else [],
+        "sharded": collection is not None and collection.shard_key is not None,
+        **capped,
+    }
+
+
+def _capped_stats(collection: Collection) -> Steps[Document]:
+    """A capped collection knows its size."""
+    cap = cap_of(collection)
+    if cap is None:
+        return {"capped": False}
+    return {
+        "capped": True,
+        "max": cap.documents,
+        "maxSize": cap.size,
+        "size": (yield from read_totals(collection)).size,
+    }
+
+
+def _count_matches(matches: Matches) -> Steps[int]:
+    found = 0
+    while not matches.is_finished:
+        found += len((yield from matches.next_page()))
+    return found
+
+
+def _count_entries(state: StoreState, matches: Matches, most: int | None, opened: OpenCollection) -> Steps[int | None]:
+    """Count by the entries of indexes alone, at least up to `most`; None if they do not express the whole filter."""
+    plan = matches.plan_for(opened.collection)
+    if not plan.is_covered:
+        return None
+    opened.indexes = plan.indexes
+    found = yield from at_one_moment(state, opened, partial(entries_in, state, plan, opened, most), ())
+    yield from opened.check()
+    matches.keys_counted = opened.keys_examined
+    return found
+
+
+def entries_in(state: StoreState, plan: Plan, opened: OpenCollection, most: int | None) -> Steps[int]:
+    """The number of documents in the scans of the plan. If there are more than `most`, it can be too low."""
+    sources = plan._replace(is_sorted=False).entries(opened, state.run_all)
+    return max((yield from state.run_all([source.count(most) for source in sources])))  # they count together
+
+
+def _total(state: StoreState, namespace: Namespace) -> Steps[int]:
+    def read(opened: OpenCollection) -> Steps[int]:
+        return at_one_moment(state, opened, partial(_sum_of_counts, state, opened), (COUNT,))
+
+    return read_checked(state.catalogue, namespace, read, 0)
+
+
+def _sum_of_counts(state: StoreState, opened: OpenCollection) -> Steps[int]:
+    collection = opened.collection
+    counts = yield from state.run_all([_count_of(opened, bucket) for bucket in range(len(collection.heads))])
+    if opened.collection.heads != collection.heads:
+        raise ChangedCollection
+    return collection.earlier_count + sum(counts)
+
+
+def _count_of(opened: OpenCollection, bucket: int) -> Steps[int]:
+    prefix = opened.collection.heads[bucket]
+    rows = yield requests.read_rows([prefix + INDEXES, prefix + COUNT])
+    yield from opened.confirm(bucket, rows[prefix + INDEXES])
+    row = rows[prefix + COUNT]
+    return int(row.value) if row is not None else 0
+
+
+def _average_size(collection: Collection) -> Steps[int]:
+    for prefix in collection.prefixes:
+        start = prefix + DOCUMENT
+        page = yield from requests.first_page(start, after_prefix(start), limit=limits.SAMPLE_ROWS)
+        if page.rows:
+            return sum(size_of(value) for _, _, value in page.rows) // len(page.rows)
+    return 0

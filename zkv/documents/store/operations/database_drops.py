@@ -1,0 +1,77 @@
+"""Drops all collections of a database.
+
+A row first names their ids. From then on, any client finishes the drop. A collection that is created later has another
+id, and stays.
+"""
+
+from collections.abc import Sequence
+from typing import Final
+
+from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion
+from zkv.core.shard.commands import Delete, Put
+from zkv.documents.store.catalogue.catalogue import random_bytes, read_rows, rows_with_prefix
+from zkv.documents.store.catalogue.garbage import delete_some
+from zkv.documents.store.catalogue.state import StoreState
+from zkv.documents.store.changes.records import describe_database_drop
+from zkv.documents.store.layout import requests
+from zkv.documents.store.layout.bson_codec import Document
+from zkv.documents.store.layout.keys import (
+    CATALOGUE_DATABASE_DROPS,
+    CATALOGUE_DROPPED,
+    CATALOGUE_GARBAGE,
+    COLLECTION_ID_BYTES,
+    DESCRIPTION,
+)
+from zkv.documents.store.layout.parallel import each
+from zkv.documents.store.layout.requests import Steps, unfinished
+from zkv.documents.store.views.definitions import drop_views
+
+_MARKED_MAX: Final = 400  # collections: the marks are one transaction
+_NONCE_BYTES: Final = 8
+
+
+def drop_database(state: StoreState, database: str) -> Steps[Document]:
+    """Drop all collections of a database."""
+    prefixes = [collection.heads[0] for collection in (yield from state.catalogue.all_names(database))]
+    has_views = yield from drop_views(state.catalogue, database)
+    if not prefixes:
+        return {"dropped": database} if has_views else {}
+    key = CATALOGUE_DATABASE_DROPS + random_bytes(state.environment(), _NONCE_BYTES) + database.encode()
+    yield requests.write([Put(key, b" ".join(prefixes))])
+    yield from unfinished(_finish(state, key), "a gateway finishes the drop; repeat the command to wait for it")
+    yield from delete_some(state, [prefix[:COLLECTION_ID_BYTES] for prefix in prefixes])
+    return {"dropped": database}
+
+
+def finish_database_drops(state: StoreState) -> Steps[None]:
+    """Finish all drops that have begun."""
+    yield from each([_finish(state, key) for key, _, _ in (yield from rows_with_prefix(CATALOGUE_DATABASE_DROPS))])
+
+
+def _finish(state: StoreState, key: bytes) -> Steps[None]:
+    database = key[len(CATALOGUE_DATABASE_DROPS) + _NONCE_BYTES :].decode()
+    while (row := (yield from read_rows([key]))[key]) is not None:
+        prefixes = row.value.split()
+        wanted = {prefix[:COLLECTION_ID_BYTES] for prefix in prefixes}
+        left = [one for one in (yield from state.catalogue.all_names(database)) if one.id in wanted]
+        for listed in left:
+            collection = yield from state.catalogue.without_view(listed.namespace)
+            if collection is not None and collection.id == listed.id:
+                # The condition keeps a client that was paused from dropping what a restore has brought back.
+                yield from state.catalogue.remove(collection, also=[CheckVersion(key, row.version)])
+        if not left:
+            marks = yield from _marks(database, prefixes[:_MARKED_MAX])
+            yield requests.write([Delete(key, row.version), *marks])
+
+
+def _marks(database: str, prefixes: Sequence[bytes]) -> Steps[list[AtomicOperation]]:
+    """Tell change streams which collections were dropped with their database. One that was moved away was not."""
+    ids = {prefix[:COLLECTION_ID_BYTES]: prefix for prefix in prefixes}
+    rows = yield from read_rows([CATALOGUE_DROPPED + one for one in ids])
+    dropped = [one for one in ids if rows[CATALOGUE_DROPPED + one] is not None]
+    value = describe_database_drop(database, dropped)
+    # A mark may come after the other rows were deleted: it is garbage, too.
+    return [
+        *[Put(ids[one] + DESCRIPTION, value) for one in dropped],
+        *[Put(CATALOGUE_GARBAGE + one, b"") for one in dropped],
+    ]

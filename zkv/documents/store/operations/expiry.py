@@ -1,0 +1,57 @@
+"""Deletes the documents whose time in a TTL index has passed."""
+
+from contextlib import suppress
+from functools import partial
+from typing import Any
+
+from bson.datetime_ms import DatetimeMS
+
+from zkv.documents.collation import SIMPLE
+from zkv.documents.collation.icu_effort import on_indexed_texts
+from zkv.documents.collation.scopes import steps_through
+from zkv.documents.store.catalogue.state import StoreState
+from zkv.documents.store.layout.collection import Collection, Index
+from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.reading.matches import Query
+from zkv.documents.store.writing.all_matches import modify_all
+
+
+class _IndexChanged(Exception):
+    """The TTL index was dropped or changed while its documents were deleted."""
+
+
+def has_ttl(collection: Collection) -> bool:
+    """Whether documents of the collection can expire."""
+    return any(map(_has_ttl, collection.ready_indexes))
+
+
+def expire(state: StoreState, collection: Collection) -> Steps[int]:
+    """Delete the expired documents of a collection. Returns their number."""
+    deleted = 0
+    for index in filter(_has_ttl, collection.ready_indexes):
+        catalogue = state.catalogue.requiring(collection.namespace, partial(_require_index, collection, index))
+        query = _expired(index, state.environment().now_ms)
+        deletion = modify_all(state._replace(catalogue=catalogue), collection.namespace, query, None)
+        with suppress(_IndexChanged):
+            deleted += (yield from steps_through(on_indexed_texts, deletion))[1]
+    return deleted
+
+
+def _has_ttl(index: Index) -> bool:
+    return index.options.get("expireAfterSeconds") is not None and not index.kind  # a location is no date
+
+
+def _require_index(before: Collection, index: Index, collection: Collection | None) -> None:
+    found = collection.index_numbered(index.number) if collection is not None and collection.id == before.id else None
+    if found is None or not found.is_ready or found.options != index.options:
+        raise _IndexChanged
+
+
+def _expired(index: Index, now_ms: int) -> Query:
+    """The documents with a date that is older than the index allows."""
+    ((path, _),) = index.fields
+    limit_ms = now_ms - round(index.options["expireAfterSeconds"] * 1_000)
+    given: dict[str, Any] = dict(index.partial_filter or {})
+    if path in given:
+        given["$and"] = [{path: given.pop(path)}, *given.get("$and", ())]
+    return Query({path: {"$lte": DatetimeMS(limit_ms)}, **given}, hint=index, collation=index.collation or SIMPLE)

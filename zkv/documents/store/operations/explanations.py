@@ -1,0 +1,141 @@
+"""Explains how a command reads its documents."""
+
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from enum import Enum
+from typing import Any
+
+from bson import Int64
+
+from zkv.documents.aggregation.pipeline import Pipeline
+from zkv.documents.aggregation.stage import Item, Wait
+from zkv.documents.errors import Code, DocumentError
+from zkv.documents.store.catalogue.state import StoreState
+from zkv.documents.store.layout.bson_codec import Document
+from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.operations.counts import count, is_total
+from zkv.documents.store.planning.bounds import hint_of
+from zkv.documents.store.reading.matches import Matches, Query
+from zkv.documents.store.reading.pipeline_cursor import PipelineRun
+from zkv.documents.store.reading.plan_stages import count_stages, stages
+
+
+class Verbosity(Enum):
+    """What the explanation of a pipeline has. For EXECUTION it runs, but stores nothing."""
+
+    PLAN = "queryPlanner"
+    EXECUTION = "executionStats"
+
+
+def explain_pipeline(
+    state: StoreState,
+    namespace: Namespace,
+    query: Query | None,
+    pipeline: Pipeline,
+    start: Callable[[Iterable[Item]], Iterator[Item]],
+    verbosity: Verbosity,
+) -> Steps[Document]:
+    """The plan of the query of a pipeline, and the stages after it. `query` None: it reads no collection."""
+    parsed = [*([pipeline.source] if pipeline.source is not None else []), *pipeline.stages.parsed, *pipeline.last]
+    later: list[Document] = [{name: _shown(name, spec)} for name, spec in parsed]
+    if query is None:
+        return {"stages": later}
+    executes = verbosity is Verbosity.EXECUTION
+    if pipeline.counting is not None:
+        return {"stages": [{"$cursor": (yield from explain_count(state, namespace, query, executes=executes))}, *later]}
+    first = yield from explain(state, namespace, query, executes=executes and not later)
+    if not later:
+        return first
+    if executes:
+        matches, counts, started_ms = Matches(state, namespace, query), _Counts(), state.environment().now_ms
+        run = PipelineRun(matches, lambda items: start(map(counts.given, items)))
+        yield from run.advance(counts.keep, counts.forget)
+        first["executionStats"] = _statistics(matches, counts.documents, state.environment().now_ms - started_ms)
+        later[-1]["nReturned"] = Int64(0 if pipeline.last else counts.results)
+    return {"stages": [{"$cursor": first}, *later]}
+
+
+def _shown(name: str, spec: Any) -> Any:
+    return {"path": spec} if name == "$unwind" and isinstance(spec, str) else spec
+
+
+class _Counts:
+    """The documents that a pipeline takes, and its results."""
+
+    documents = results = 0
+
+    def given(self, item: Item) -> Item:
+        self.documents += not isinstance(item, Wait)
+        return item
+
+    def keep(self, _: bytes) -> bool:
+        self.results += 1
+        return False
+
+    def forget(self) -> None:
+        self.documents = self.results = 0
+
+
+def explain(state: StoreState, namespace: Namespace, query: Query, *, executes: bool) -> Steps[Document]:
+    """The plan of a query. `executes`: also read the documents and count them."""
+    collection = yield from state.catalogue.current(namespace)
+    matches = Matches(state, namespace, query)
+    stage = stages(matches.plan_for(collection), query) if collection is not None else {"stage": "EOF"}
+    result = _planned(namespace, query, stage)
+    if executes:
+        result["executionStats"] = yield from _execute(state, matches)
+    return result
+
+
+def explain_count(state: StoreState, namespace: Namespace, query: Query, *, executes: bool) -> Steps[Document]:
+    """As `explain`, for a count. It returns no documents, and reads them only if no index tells enough."""
+    collection, query = (yield from state.catalogue.current(namespace)), query._replace(sort={})
+    matches, started_ms = Matches(state, namespace, query), state.environment().now_ms
+    stage: Document = {"stage": "EOF" if collection is None else "RECORD_STORE_FAST_COUNT"}
+    if collection is not None and not is_total(query):
+        stage = count_stages(matches.plan_for(collection), query)
+    result = _planned(namespace, query, stage)
+    if executes:
+        counted = {"stage": stage["stage"], "nCounted": (yield from count(state, namespace, query, matches))}
+        statistics = _statistics(matches, 0, state.environment().now_ms - started_ms)
+        result["executionStats"] = statistics | {"executionStages": counted}
+    return result
+
+
+def _planned(namespace: Namespace, query: Query, stage: Document) -> Document:
+    planner = {"namespace": str(namespace), "parsedQuery": dict(query.filter), "winningPlan": stage}
+    return {"queryPlanner": planner | {"rejectedPlans": []}}
+
+
+def query_of(command: Mapping[str, Any]) -> Query:
+    """The query of a command that reads documents or chooses them for a change. Raises DocumentError."""
+    name = next(iter(command), "")
+    if name in ("find", "count"):
+        skip, limit = int(command.get("skip") or 0), abs(int(command.get("limit") or 0))
+        spec = command.get("filter" if name == "find" else "query") or {}
+        return Query(spec, command.get("sort") or {}, max(skip, 0), limit, hint_of(command))
+    if name in ("distinct", "findAndModify", "findandmodify"):
+        return Query(command.get("query") or {}, command.get("sort") or {}, hint=command.get("hint"))
+    if name in ("update", "delete") and (statements := command.get(f"{name}s")):
+        if statements[0].get("q") is None:
+            raise DocumentError(f"BSON field '{name}.{name}s.q' is missing but a required field", 40414)
+        return Query(statements[0]["q"], hint=statements[0].get("hint"))
+    raise DocumentError(f"cannot explain the command {name}", Code.CommandNotSupported)
+
+
+def _execute(state: StoreState, matches: Matches) -> Steps[Document]:
+    started_ms = state.environment().now_ms
+    returned = 0
+    while not matches.is_finished:
+        returned += len((yield from matches.next_page()))
+    return _statistics(matches, returned, state.environment().now_ms - started_ms)
+
+
+def _statistics(matches: Matches, returned: int, time_ms: int) -> Document:
+    return {
+        "executionSuccess": True,
+        "nReturned": returned,
+        "executionTimeMillis": time_ms,
+        "totalKeysExamined": matches.keys_examined,
+        "totalDocsExamined": matches.examined,
+    }

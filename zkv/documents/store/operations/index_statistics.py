@@ -1,0 +1,48 @@
+"""The sizes of indexes, and how often they are used."""
+
+from datetime import UTC, datetime
+
+from bson import Int64
+
+from zkv.documents.store.catalogue.state import StoreState
+from zkv.documents.store.catalogue.usage import IndexKey
+from zkv.documents.store.indexes.entries import entries_of
+from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.bson_codec import Document
+from zkv.documents.store.layout.collection import ID_INDEX, Collection, Namespace
+from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.layout.stored_documents import document_key
+from zkv.documents.store.operations.administration import list_indexes
+from zkv.documents.store.reading.matches import Matches, Query
+from zkv.documents.store.writing.changes import put_entry
+
+
+def index_sizes(state: StoreState, collection: Collection, documents: int) -> Steps[dict[str, int]]:
+    """The bytes of the rows of each index, estimated from the first documents. For `_id`, those of their keys."""
+    query = Query(limit=limits.SAMPLE_ROWS)
+    sample = yield from Matches(state._replace(reads=None), collection.namespace, query).next_page(limits.SAMPLE_ROWS)
+    sizes = dict.fromkeys([ID_INDEX, *(index.name for index in collection.ready_indexes)], 0)
+    for stored in sample:
+        bucket = collection.bucket(stored.encoded_id)
+        sizes[ID_INDEX] += len(document_key(collection, bucket, stored.encoded_id))
+        for index in collection.ready_indexes:
+            values = entries_of(index, stored.document).values
+            puts = (put_entry(collection.entry_prefix(bucket, index), index, one, stored.encoded_id) for one in values)
+            sizes[index.name] += sum(len(put.key) + len(put.value) for put in puts)
+    return {name: size * documents // max(len(sample), 1) for name, size in sizes.items()}
+
+
+def index_stats(state: StoreState, namespace: Namespace) -> Steps[list[Document]]:
+    """The documents of `$indexStats`. Only a gateway counts `accesses`: those of its own clients."""
+    specs = yield from list_indexes(state, namespace)
+    found: list[Document] = [{"name": spec["name"], "key": spec["key"], "spec": spec} for spec in specs]
+    collection = yield from state.catalogue.find(namespace)
+    if state.reads is None or collection is None:
+        return found
+    keys: dict[str, IndexKey] = {index.name: (collection.id, index.number) for index in collection.ready_indexes}
+    uses = state.reads.uses
+    since = datetime.fromtimestamp(uses.since_s, UTC).replace(tzinfo=None, microsecond=0)
+    for one in found:
+        one["host"] = state.reads.host
+        one["accesses"] = {"ops": Int64(uses.count(keys.get(one["name"], namespace))), "since": since}
+    return found

@@ -1,0 +1,188 @@
+"""Stores the results of a pipeline: `$out` and `$merge`.
+
+`$out` fills a temporary collection, and one commit gives it the name of the target. If its lease expires before, any
+client drops it. No insert creates it again, so the target gets all results or none.
+"""
+
+import re
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Final, NamedTuple
+
+from zkv.core.access.rules import Right
+from zkv.documents.aggregation.output import Output
+from zkv.documents.aggregation.stage import Batch
+from zkv.documents.collation import Collation, effective
+from zkv.documents.environment import Environment
+from zkv.documents.errors import FAILURES, Code, DocumentError, after_writes
+from zkv.documents.store.capped.options import cap_of
+from zkv.documents.store.catalogue.authority import StandIn
+from zkv.documents.store.catalogue.catalogue import TEMPORARY, is_temporary, random_bytes
+from zkv.documents.store.catalogue.garbage import delete_some
+from zkv.documents.store.catalogue.leases import Lease
+from zkv.documents.store.catalogue.state import StoreState
+from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.bson_codec import Document
+from zkv.documents.store.layout.collection import Collection, Namespace
+from zkv.documents.store.layout.exact_bson import as_decoded
+from zkv.documents.store.layout.parallel import each
+from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.layout.sessions import Answer
+from zkv.documents.store.reading.matches import Query
+from zkv.documents.store.spreading.cuts import spread_at_once
+from zkv.documents.store.writing.effects import Effect, Modification
+from zkv.documents.store.writing.first_match import modify
+from zkv.documents.store.writing.insert import insert
+from zkv.documents.values import lookup, sort_key
+from zkv.errors import ZkvError
+
+_NO_UNIQUE_INDEX: Final = 51183
+# Release 0.2.0 names its temporary collections by an ObjectId, which begins with the time, and takes no lease.
+_UNLEASED_NAME: Final = re.compile(r"tmp\.agg_out\.([0-9a-f]{8})[0-9a-f]{16}")
+_UNLEASED_S: Final = 86_400
+
+
+def replace_collection(state: StoreState, target: Namespace, results: Iterator[Document]) -> Steps[None]:
+    """Replace the target by a collection with the results, and with the same options and indexes."""
+    state.catalogue.authority.require(Right.WRITE, target)
+    before = yield from state.catalogue.current(target)
+    if before is not None and cap_of(before) is not None:
+        raise DocumentError(f"namespace '{target}' is capped so it can't be used for $out", 17152)
+    batch = _take(results, None)  # most stages do their work before the first result
+    new = Namespace(target.database, TEMPORARY + random_bytes(state.environment(), 12).hex())
+    state = state._replace(catalogue=state.catalogue.acting_for(StandIn(state.catalogue.authority, new, target)))
+    lease = Lease(state, new.collection.encode())
+    yield from lease.renew()
+    yield from state.catalogue.create_temporary(new, before)
+    catalogue = state.catalogue.requiring(new, _require_temporary).requiring(target, partial(_require_like, before))
+    try:
+        while batch:
+            yield from lease.renew()
+            _, errors = yield from insert(state._replace(catalogue=catalogue), new, batch, ordered=True, retry=None)
+            if errors:
+                raise errors[min(errors)]
+            yield from lease.renew()
+            batch = _take(results, lease)
+        replaced = yield from catalogue.rename(new, target, replaces=True)
+    except DocumentError:
+        with suppress(ZkvError):  # without the lease, another client does it
+            yield from _drop(state, new)
+        yield from lease.release()
+        raise
+    state.catalogue.forget(target)
+    yield from lease.release()
+    if before is not None and before.shard_key is not None:
+        yield from _spread(state, target)
+    yield from delete_some(state, [replaced.id] if replaced is not None else [])
+
+
+def drop_abandoned_outputs(state: StoreState) -> Steps[None]:
+    """Drop the temporary collections that no client fills."""
+    yield from each([_drop_abandoned(state, one.namespace) for one in (yield from state.catalogue.all_names())])
+
+
+def merge(state: StoreState, target: Namespace, output: Output, results: Iterator[Document]) -> Steps[None]:
+    """Merge each result into the document with the same values."""
+    if output.on != ("_id",):
+        require = partial(_require_unique, output.on, effective(state.collation, None))
+        state = state._replace(catalogue=state.catalogue.requiring(target, require), queues={})
+        yield from state.catalogue.current(target)
+    has_written = False
+    try:
+        while batch := _take(results, None):
+            for result in batch:
+                has_written |= (yield from _merge_one(state, target, output, result))["n"] > 0
+    except FAILURES as error:
+        after_writes(error, has_written)
+        raise
+
+
+def _spread(state: StoreState, target: Namespace) -> Steps[None]:
+    with suppress(ZkvError):  # the command has succeeded
+        collection = yield from state.catalogue.current(target)
+        if collection is not None and collection.is_sharded:
+            yield from spread_at_once(collection)
+
+
+def _take(results: Iterator[Document], lease: Lease | None) -> list[Document]:
+    """The next results; fewer if the lease must be renewed."""
+    return Batch(results, limits.PAGE_ROWS, lambda: lease is not None and lease.is_due)
+
+
+def _require_temporary(collection: Collection | None) -> None:
+    if collection is None:
+        what = "the temporary collection of $out was dropped, because this process was silent for too long or by a user"
+        raise DocumentError(f"{what}; repeat the command", Code.CommandFailed)
+
+
+def _require_like(before: Collection | None, target: Collection | None) -> None:
+    """A replacement must not undo a change of the target's options or indexes."""
+    if _definition(before) != _definition(target):
+        what = "the options or indexes of the target of $out changed during processing; repeat the command"
+        raise DocumentError(what, Code.CommandFailed)
+
+
+def _definition(collection: Collection | None) -> tuple[object, ...]:
+    if collection is None:
+        return {}, None, []
+    indexes = [(index.name, index.fields, index.options) for index in collection.ready_indexes]
+    return collection.options, collection.shard_key, indexes
+
+
+def _drop_abandoned(state: StoreState, namespace: Namespace) -> Steps[None]:
+    if is_temporary(namespace):
+        is_abandoned = not (yield from Lease(state, namespace.collection.encode()).is_held())
+    else:
+        unleased = _UNLEASED_NAME.fullmatch(namespace.collection)
+        is_abandoned = unleased is not None and state.environment().now_ms / 1_000 > int(unleased[1], 16) + _UNLEASED_S
+    if is_abandoned:
+        yield from state.catalogue.drop(namespace)
+
+
+def _drop(state: StoreState, namespace: Namespace) -> Steps[None]:
+    dropped = yield from state.catalogue.drop(namespace)
+    yield from delete_some(state, [dropped.id] if dropped is not None else [])
+
+
+def _require_unique(paths: Sequence[str], collation: Collation | None, collection: Collection | None) -> None:
+    """Values that are unique in a collation are also unique as bytes."""
+    indexes = collection.ready_indexes if collection is not None else []
+    indexes = [index for index in indexes if collation in (None, index.collation)]
+    if not any(index.is_unique and {path for path, _ in index.fields} == set(paths) for index in indexes):
+        raise DocumentError("Cannot find index to verify that join fields will be unique", _NO_UNIQUE_INDEX)
+
+
+def _merge_one(state: StoreState, target: Namespace, output: Output, result: Document) -> Steps[Answer]:
+    if "_id" in output.on and "_id" not in result:
+        result["_id"] = state.environment().new_object_id()
+    spec = {path: (lookup(result, path) or [None])[0] for path in output.on}
+    is_upsert = output.when_not_matched != "discard"
+    return modify(
+        state, target, Modification(Query(as_decoded(spec)), _MergedResult(output, result), _changed, is_upsert), None
+    )
+
+
+class _MergedResult(NamedTuple):
+    """The update that merges a result into the stored document."""
+
+    output: Output
+    result: Document
+    is_replacement: bool = True
+
+    def apply(
+        self, document: Document, environment: Environment, *, position: int | None = None, is_insert: bool = False
+    ) -> Document:
+        """What to store."""
+        merged = self.output.result_for(None if is_insert else document, self.result, environment)
+        if merged is None or is_insert:
+            return document if merged is None else merged
+        merged = {"_id": document["_id"], **merged}
+        if sort_key(merged["_id"]) != sort_key(document["_id"]):
+            what = "$merge would change the immutable field '_id' of the matching document; remove it from the results"
+            raise DocumentError(what, Code.ImmutableField)
+        return merged
+
+
+def _changed(effect: Effect) -> Answer:
+    return {"n": int(effect.is_changed)}

@@ -1,0 +1,60 @@
+"""The end of a restore of the table `documents`: its catalogue, after all other rows.
+
+So a restored collection appears with all its documents and index entries. Clients can have created a collection of the
+same name meanwhile. That one is dropped: if only its name were overwritten, they would go on writing to it.
+"""
+
+from collections.abc import Callable, Iterable
+from typing import Final, NamedTuple
+
+from zkv.core.shard.atomic_batch import PutWithTtl
+from zkv.core.shard.commands import Put, PutIf
+from zkv.documents.environment import Environment
+from zkv.documents.store.catalogue.authority import ALL_RIGHTS
+from zkv.documents.store.catalogue.catalogue import Catalogue
+from zkv.documents.store.changes.feed import RESTORED
+from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.layout.keys import (
+    CATALOGUE_NAMES,
+    COLLECTION_ID_BYTES,
+    COPIES,
+    HAS_HEAD,
+    SLASH,
+    TABLE,
+    group_of,
+)
+from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.views.definitions import drop_name
+
+_CATALOGUE: Final = group_of(CATALOGUE_NAMES) + SLASH
+
+
+class SavedRow(NamedTuple):
+    """A row of a backup. `ttl_ms` 0: it does not expire."""
+
+    key: bytes
+    value: bytes
+    ttl_ms: int = 0
+
+
+def is_restored_last(table: str, key: bytes) -> bool:
+    """Whether the row is for `restore_catalogue`."""
+    return table == TABLE and (key.startswith(_CATALOGUE) or _kind(key) in (COPIES, HAS_HEAD))
+
+
+def restore_catalogue(rows: Iterable[SavedRow], environment: Callable[[], Environment]) -> Steps[None]:
+    """Write these rows, the names of the collections last."""
+    catalogue = Catalogue(environment, ALL_RIGHTS)
+    for key, value, ttl_ms in sorted(rows, key=lambda row: row.key.startswith(CATALOGUE_NAMES)):
+        if key.startswith(CATALOGUE_NAMES):
+            while not (yield from catalogue.write([PutIf(key, value, 0)])):
+                yield from drop_name(catalogue, Namespace(*key.removeprefix(CATALOGUE_NAMES).decode().split("\0")))
+        elif _kind(key) != COPIES:  # those would repeat the last events
+            stored = RESTORED if _kind(key) == HAS_HEAD else value
+            yield from catalogue.write([PutWithTtl(key, stored, ttl_ms) if ttl_ms else Put(key, stored)])
+
+
+def _kind(key: bytes) -> bytes:
+    """The kind of a row of a collection; b"" for all other rows."""
+    group, _, rest = key.partition(SLASH)
+    return rest[:1] if len(group) >= COLLECTION_ID_BYTES else b""

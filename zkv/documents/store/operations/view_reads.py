@@ -1,0 +1,139 @@
+"""Reads of a view. Each begins as that of a collection, and becomes a pipeline if the catalogue finds a view."""
+
+from collections.abc import Callable, Mapping
+from typing import Any, NamedTuple, TypeVar
+
+from zkv.documents.aggregation.pipeline import compile_pipeline, only_reads
+from zkv.documents.aggregation.stage import Memory
+from zkv.documents.errors import Code, DocumentError
+from zkv.documents.expressions import variables_of
+from zkv.documents.scalars.sizes import OBJECT_BYTES
+from zkv.documents.store.catalogue.state import StoreState
+from zkv.documents.store.catalogue.view import IsView, View
+from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.bson_codec import Document, decode
+from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.layout.exact_bson import exact_documents
+from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.operations.aggregates import aggregate, require_rights
+from zkv.documents.store.operations.collated_runs import in_collation
+from zkv.documents.store.operations.explanations import Verbosity
+from zkv.documents.store.planning.bounds import Bounds, Hint
+from zkv.documents.store.reading.cursors import BATCH_BYTES_MAX, Cursor
+from zkv.documents.store.reading.matches import Query
+from zkv.documents.store.views.resolution import query_stages, resolve
+
+T = TypeVar("T")
+
+
+def or_view(namespace: Namespace, steps: Steps[T], of_view: Callable[[View], Steps[T]]) -> Steps[T]:
+    """Do the steps, or others if the namespace is that of a view."""
+    try:
+        return (yield from steps)
+    except IsView as found:
+        if found.view.namespace != namespace:  # such as the target of `$out`
+            raise
+        view = found.view
+    return (yield from of_view(view))
+
+
+class CursorOrView:
+    """See Cursor. A cursor opens its collection with the first batch. If that is a view, another cursor takes over."""
+
+    __slots__ = ("_cursor", "_namespace", "_of_view")
+
+    def __init__(self, namespace: Namespace, cursor: Cursor, of_view: Callable[[View], Steps[Cursor]]) -> None:
+        self._namespace = namespace
+        self._cursor = cursor
+        self._of_view = of_view
+
+    @property
+    def is_exhausted(self) -> bool:
+        """See Cursor."""
+        return self._cursor.is_exhausted
+
+    def next_batch(self, count: int, byte_limit: int = BATCH_BYTES_MAX) -> Steps[list[bytes]]:
+        """See Cursor."""
+
+        def of_view(view: View) -> Steps[list[bytes]]:
+            self._cursor = yield from self._of_view(view)
+            return (yield from self._cursor.next_batch(count, byte_limit))
+
+        return or_view(self._namespace, self._cursor.next_batch(count, byte_limit), of_view)
+
+
+class Aggregation(NamedTuple):
+    """A pipeline with the options of its command. Its methods run it on a collection or view."""
+
+    state: StoreState
+    stages: Any
+    let: Mapping[str, Any] | None = None
+    hint: Hint = None
+    verbosity: Verbosity | None = None
+
+    def on(self, namespace: Namespace) -> Steps[Cursor]:
+        """Run it on whatever has this name."""
+        cursor = yield from or_view(namespace, self._on_collection(namespace), self.on_view)
+        return CursorOrView(namespace, cursor, self.on_view)
+
+    def on_view(self, view: View) -> Steps[Cursor]:
+        """Run it after the stages of the view. Only those have the view's rights."""
+        if isinstance(self.hint, Bounds):
+            raise DocumentError("min and max are not supported on a view", Code.OptionNotSupportedOnView)
+        pipeline = compile_pipeline(self.stages, self.let, variables_of(self.state.environment()))
+        if pipeline.source is not None:
+            raise IsView(view)
+        require_rights(self.state, view.namespace, pipeline)
+        state, source, stages, _ = yield from resolve(self.state, view)
+        return (yield from self._replace(state=state, stages=[*stages, *self.stages])._on_collection(source))
+
+    def _on_collection(self, namespace: Namespace) -> Steps[Cursor]:
+        return in_collation(
+            self.state,
+            namespace,
+            lambda state: aggregate(state, namespace, self.stages, self.let, self.hint, self.verbosity),
+            only_reads=self.verbosity is None and only_reads(self.stages),
+        )
+
+
+def query_on(state: StoreState, query: Query, let: Mapping[str, Any] | None, *later: Any) -> Aggregation:
+    """A query as a pipeline, with further stages."""
+    return Aggregation(
+        state, [*query_stages(query.filter, query.sort, query.skip, query.limit), *later], let, query.hint
+    )
+
+
+def count(state: StoreState, query: Query, view: View) -> Steps[int]:
+    """The number of documents of the view that match."""
+    return sum((yield from _values(query_on(state, query, None, {"$count": "n"}).on_view(view), "n")))
+
+
+def distinct(state: StoreState, query: Query, path: str, view: View) -> Steps[list[Any]]:
+    """The different values at the path in the documents of the view that match."""
+    return _values(query_on(state, query, None, *_distinct_stages(path)).on_view(view), "_id")
+
+
+def only_result(found: Steps[Cursor]) -> Steps[Document]:
+    """The document of a cursor that has one."""
+    cursor = yield from found
+    return decode((yield from cursor.next_batch(1))[0])
+
+
+def _distinct_stages(path: str) -> list[Any]:
+    """The stages that give each value at the path as an `_id`, in order."""
+    parts = path.split(".")
+    arrays = [".".join(parts[:count]) for count in range(1, len(parts) + 1)]
+    unwinds = [{"$unwind": {"path": f"${one}", "preserveNullAndEmptyArrays": True}} for one in arrays]
+    return [*unwinds, {"$match": {path: {"$exists": True}}}, {"$group": {"_id": f"${path}"}}, {"$sort": {"_id": 1}}]
+
+
+def _values(found: Steps[Cursor], field: str) -> Steps[list[Any]]:
+    """A field of all results."""
+    cursor = yield from found
+    values: list[Any] = []
+    memory = Memory("distinct too big")
+    while not cursor.is_exhausted:
+        for document in exact_documents((yield from cursor.next_batch(limits.PAGE_ROWS))):
+            memory.add(document[field], OBJECT_BYTES)
+            values.append(document[field])
+    return values

@@ -1,0 +1,28 @@
+"""What an index can answer of a query, given the collations of both."""
+
+from collections.abc import Mapping
+from typing import Any
+
+from zkv.documents.collation import Collation, fold_filter, without_strings
+from zkv.documents.store.layout.collection import Index
+from zkv.documents.store.planning.index_ranges import IndexUse, use_index
+
+
+def collated_use(
+    index: Index, spec: Mapping[str, Any], sort: Mapping[str, Any], collation: Collation | None, **options: bool
+) -> IndexUse | None:
+    """See `use_index`. In another collation, the strings of the index are of no use."""
+    if index.collation != collation:
+        found = use_index(index, without_strings(spec), {}, **options)
+        return found._replace(is_exact=False) if found is not None else None
+    if collation is None:
+        return use_index(index, spec, sort, **options)
+    folded, is_weaker = fold_filter(spec, collation)
+    seen = index
+    if index.partial_filter is not None:
+        partial = fold_filter(index.partial_filter, collation)
+        if partial.is_weaker:
+            return None
+        seen = index._replace(options={**index.options, "partialFilterExpression": partial.folded})
+    found = use_index(seen, folded, sort, **options)
+    return found._replace(by=index, is_exact=found.is_exact and not is_weaker) if found is not None else None

@@ -1,0 +1,150 @@
+"""How the indexes `2dsphere` and `2d` serve a query."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import product
+from math import prod
+from typing import Any, Final
+
+from zkv.documents.collation import Collation, without_strings
+from zkv.documents.errors import Code, DocumentError
+from zkv.documents.geo.cells import POINTS, SHAPES, Cell, Grid, at_most
+from zkv.documents.geo.near import Near, with_near
+from zkv.documents.geo.regions import REGION_OPERATORS, Region, compile_region
+from zkv.documents.meter import each
+from zkv.documents.query import intervals
+from zkv.documents.store.indexes.entries import VALUES_BYTES_MAX
+from zkv.documents.store.indexes.geo import FLAT, SPHERE, grid_of, location_paths
+from zkv.documents.store.layout.collection import Collection, Index
+from zkv.documents.store.planning.bounds import Bounds, Hint
+from zkv.documents.store.planning.index_ranges import IndexUse, has_all
+from zkv.documents.store.planning.plan import Plan
+from zkv.documents.store.sources.nearest import NearReader, range_of
+from zkv.documents.store.sources.sources import KeyRange
+from zkv.documents.values import encode_key, sort_key
+
+Spec = Mapping[str, Any]
+
+_CELLS_ACROSS: Final = 4  # of the box around a region
+_CELLS_MAX: Final = 32
+_PREFIXES_MAX: Final = 64
+
+
+def offer_region(index: Index, spec: Spec, collation: Collation | None) -> IndexUse | None:
+    """See `kinds.Offer`: the cells around the region of `$geoWithin` or `$geoIntersects`."""
+    paths = location_paths(index)
+    usable = ((path, one) for path, one in _regions(spec, paths) if not one.is_flat or index.kind == FLAT.name)
+    path, region = next(usable, ("", None))
+    if region is None or not _has_all(index, spec, collation):
+        return None
+    prefixes = _prefixes(index, path, spec, collation)
+    if prefixes is None:
+        return IndexUse(index, (KeyRange(),), 0, False)
+    cells = _cell_ranges(grid_of(index), region, has_shapes=index.kind == SPHERE.name and index.is_multikey)
+    ranges = tuple(KeyRange(prefix + low, prefix + high) for prefix in prefixes for low, high in cells)
+    return IndexUse(index, ranges, [one for one, _ in index.fields].index(path), True)
+
+
+def near_plan(collection: Collection, spec: Spec, sort: Spec, hint: Hint, collation: Collation | None) -> Plan | None:
+    """See `kinds.OwnPlan`: the documents of `$near` by their distance."""
+    _, found = with_near(spec)
+    if found is None:
+        return None
+    path, near = found
+    if "$natural" in sort or isinstance(hint, Bounds) or (isinstance(hint, Mapping) and "$natural" in hint):
+        raise DocumentError("geoNear expression not allowed with $natural, min or max")
+    readers = [
+        NearReader(index, path, near, _prefixes(index, path, spec, collation))
+        for index in collection.ready_indexes
+        if _measures(index, path, near) and _has_all(index, spec, collation) and not index.options.get("hidden")
+        if not hint or hint in (index.name, index.key_pattern)
+    ]
+    if not readers:
+        what = f"unable to find index for $geoNear query; create a {_kinds(near)[0]} index on {path}"
+        raise DocumentError(what, Code.NoQueryExecutionPlans)
+    is_all = list(spec) == [path]
+    return Plan(reader=max(readers, key=_narrowness), is_exact=is_all, needs_filter=not is_all)
+
+
+def location_key(collection: Collection) -> str:
+    """The field that `$geoNear` without `key` uses. Raises DocumentError."""
+    for kind in (FLAT.name, SPHERE.name):
+        found = [one for one in collection.ready_indexes if one.kind == kind and not one.options.get("hidden")]
+        if len(found) > 1:
+            what = f"There is more than one {kind} index on {collection.namespace}; give $geoNear a key"
+            raise DocumentError(what, Code.IndexNotFound)
+        if found:
+            return location_paths(found[0])[0]
+    raise DocumentError("$geoNear requires a 2d or 2dsphere index, but none were found", Code.IndexNotFound)
+
+
+def _narrowness(reader: NearReader) -> int:
+    """The values before the cell narrow the read. If they are unknown, all entries are read."""
+    return -1 if reader.prefixes is None else max(map(len, reader.prefixes), default=VALUES_BYTES_MAX)
+
+
+def _kinds(near: Near) -> tuple[str, ...]:
+    if not near.is_spherical:
+        return (FLAT.name,)
+    return (SPHERE.name,) if near.is_geojson else (SPHERE.name, FLAT.name)
+
+
+def _measures(index: Index, path: str, near: Near) -> bool:
+    return index.kind in _kinds(near) and path in location_paths(index)
+
+
+def _has_all(index: Index, spec: Spec, collation: Collation | None) -> bool:
+    """Each document with a location has entries, so `sparse` makes no difference."""
+    plain = index._replace(options={**index.options, "sparse": False})
+    return has_all(plain, _comparable(index, spec, collation))
+
+
+def _comparable(index: Index, spec: Spec, collation: Collation | None) -> Spec:
+    return spec if collation is None and index.collation is None else without_strings(spec)
+
+
+def _regions(spec: Spec, paths: Sequence[str]) -> Iterator[tuple[str, Region]]:
+    """The regions on these paths that each result must satisfy."""
+    for name, value in spec.items():
+        if name == "$and":
+            for inner in each(value):
+                yield from _regions(inner, paths)
+        elif name in paths and isinstance(value, Mapping) and next(iter(value), "") in REGION_OPERATORS:
+            yield name, compile_region(value)
+
+
+def _prefixes(index: Index, path: str, spec: Spec, collation: Collation | None) -> list[bytes] | None:
+    """The encoded values of the columns before that of the path, in order; None: they are not few single values."""
+    before = index.fields[: [one for one, _ in index.fields].index(path)]
+    ranges = intervals(_comparable(index, spec, collation), has_arrays=index.is_multikey) if before else {}
+    columns: list[list[bytes]] = []
+    for name, descending in before:
+        found = ranges.get(name) if name not in location_paths(index) else None
+        if found is None or any(sort_key(one.low) != sort_key(one.high) for one in each(found)):
+            return None
+        columns.append([one.key_range(descending=descending)[0] for one in each(found)])
+    if prod(map(len, columns)) > _PREFIXES_MAX:
+        return None
+    prefixes = sorted({b"".join(values) for values in product(*columns)})
+    return prefixes if all(len(one) < VALUES_BYTES_MAX // 2 for one in prefixes) else None
+
+
+def _cell_ranges(grid: Grid, region: Region, *, has_shapes: bool) -> list[KeyRange]:
+    """The cells within those around the region. A shape can also have a cell that contains one of them."""
+    found = [range_of(cell) for cell in _cover(grid, POINTS, region, _CELLS_ACROSS)]
+    larger: set[Cell] = set()
+    for cell in _cover(grid, SHAPES, region, 2) if has_shapes else ():
+        found.append(range_of(cell))
+        while cell.level:
+            larger.add(cell := cell.parent)
+    found += [KeyRange(encode_key(cell.name), range_of(cell.quarters[0]).low) for cell in larger]
+    joined: list[KeyRange] = []
+    for one in sorted(found):
+        if joined and one.low <= joined[-1].high:
+            joined[-1] = KeyRange(joined[-1].low, max(joined[-1].high, one.high))
+        else:
+            joined.append(one)
+    return joined
+
+
+def _cover(grid: Grid, tree: bytes, region: Region, across: int) -> set[Cell]:
+    return at_most([cell for box in each(region.boxes) for cell in grid.cover(tree, box, across)], _CELLS_MAX)

@@ -1,0 +1,284 @@
+"""Which keys of an index a filter needs, and whether the index has the order of a query."""
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from datetime import datetime
+from itertools import chain, product
+from typing import Any, Final, NamedTuple
+
+from bson import ObjectId
+
+from zkv.documents.meter import each, tick
+from zkv.documents.query import Interval, intervals
+from zkv.documents.store.indexes.entries import HASH_BYTES, KEPT_BYTES
+from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.collection import Index
+from zkv.documents.store.sources.sources import KeyRange, Scan
+from zkv.documents.values import encode_key, sort_key
+
+Ranges = Mapping[str, Sequence[Interval]]
+
+_AFTER: Final = b"\xff"  # more than the first byte of an encoded value
+_PLAIN_LENGTH_MAX: Final = KEPT_BYTES // 4
+_COMPARISONS: Final = frozenset(("$eq", "$gt", "$gte", "$lt", "$lte", "$in"))
+
+_LOST_TYPES = ("undefined", 6, "dbPointer", 12, "symbol", 14)
+
+
+class Merge(NamedTuple):
+    """Scans that each have the order of the query after their `skipped` bytes. `order`: see IndexUse."""
+
+    scans: tuple[Scan, ...]
+    order: int
+
+
+class IndexUse(NamedTuple):
+    """How an index serves a query.
+
+    `points`: its first fields that have single values; `is_limited`: the next field has a range. `order` 1 or -1: the
+    entries are in the order of the query, forwards or backwards; 0: they are not. `is_exact`: each entry matches.
+    `merge`: the same entries in parts that can be merged into the order of the query.
+    """
+
+    by: Index
+    ranges: tuple[KeyRange, ...]
+    points: int
+    is_limited: bool
+    order: int = 0
+    is_exact: bool = False
+    merge: Merge | None = None
+
+
+def use_index(
+    index: Index, spec: Mapping[str, Any], sort: Mapping[str, Any], *, is_hinted: bool = False
+) -> IndexUse | None:
+    """How the index serves the query; None if it lacks documents that can match. `is_hinted`: the client wants that."""
+    ranges = _ranges_in(index, spec)
+    if not is_hinted and not _has_all(index, spec, ranges):
+        return None
+    points: list[Sequence[Interval]] = []
+    last: Sequence[Interval] | None = None
+    for place, (path, _) in enumerate(index.fields):
+        found = ranges.get(path)
+        if found is None or _shares_array(index, place, place):
+            break
+        if not all(map(_is_point, each(found))):
+            last = found if not points or _count([*points, found]) <= limits.RANGES_MAX else None
+            break
+        points.append(found)
+        if _count(points) > limits.RANGES_MAX:
+            points.pop()
+            break
+    key_ranges = _key_ranges(index, points, last)
+    bounded = len(points) + (last is not None)
+    is_exact = all(len(one.high) < KEPT_BYTES for one in key_ranges) and _is_exact(index, spec, bounded)
+    use = IndexUse(index, key_ranges, len(points), last is not None, 0, is_exact)
+    if not sort or not _has_sort_keys(index, sort, bounded):
+        return use
+    single = {path for (path, _), found in zip(index.fields, points, strict=False) if len(found) == 1}
+    return use._replace(order=order_of(index, sort, single), merge=_merge(index, sort, points, last))
+
+
+def has_all(index: Index, spec: Mapping[str, Any]) -> bool:
+    """Whether the index has every document that can match the filter."""
+    return _has_all(index, spec, intervals(spec))
+
+
+def joined(ranges: Iterable[KeyRange]) -> tuple[KeyRange, ...]:
+    """The same keys in ascending ranges without overlaps."""
+    found: list[KeyRange] = []
+    for one in sorted(KeyRange(low, high or _AFTER) for low, high in ranges):
+        if found and one.low < found[-1].high:
+            found[-1] = KeyRange(found[-1].low, max(found[-1].high, one.high))
+        else:
+            found.append(one)
+    return tuple(found)
+
+
+def conjuncts(spec: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
+    """The paths or operators of a filter with their conditions, also those within `$and`."""
+    for name, value in each(spec.items()):
+        if name == "$and":
+            yield from chain.from_iterable(map(conjuncts, value))
+        elif name != "$comment":
+            yield name, value
+
+
+def order_of(index: Index, sort: Mapping[str, Any], single: set[str]) -> int:
+    """1 or -1 if the entries are in this order, forwards or backwards, else 0. `single`: fields with one value."""
+    wanted = [(path, direction) for path, direction in sort.items() if path not in single]
+    fields = [(path, -1 if is_descending else 1) for path, is_descending in index.fields if path not in single]
+    if not index.is_unique and index.collation is None:
+        fields.append(("_id", 1))  # equal entries are in the order of the bytes of `_id`
+    if not wanted or len(wanted) > len(fields):
+        return 0 if wanted or not sort else 1
+    directions = {
+        direction * own if path == name else 0 for (path, direction), (name, own) in zip(wanted, fields, strict=False)
+    }
+    return directions.pop() if len(directions) == 1 and directions <= {1, -1} else 0
+
+
+def _ranges_in(index: Index, spec: Mapping[str, Any]) -> Ranges:
+    """The intervals for the fields of the index. Several conditions narrow a field only if it has no arrays."""
+    ranges = intervals(spec, has_arrays=index.is_multikey)
+    plain = [path for place, (path, _) in enumerate(index.fields) if path in ranges and not index.has_array(place)]
+    if not index.is_multikey or not plain:
+        return ranges
+    narrow = intervals(spec, has_arrays=False)
+    return ranges | {path: narrow[path] for path in plain}
+
+
+def _shares_array(index: Index, place: int, before: int) -> bool:
+    """Whether the field can be in the same array as one of the first `before`.
+
+    If two elements match, no entry has both.
+    """
+    if not index.has_array(place):
+        return False
+    beginning = index.fields[place][0].split(".")[0]
+    return any(index.has_array(one) and index.fields[one][0].split(".")[0] == beginning for one in range(before))
+
+
+def _has_sort_keys(index: Index, sort: Mapping[str, Any], bounded: int) -> bool:
+    """Whether the ranges on the first `bounded` fields have the entry by which each of their documents is sorted.
+
+    An array is sorted by its least or greatest element, also if another one matches the filter.
+    """
+    arrays = [place for place, (path, _) in enumerate(index.fields) if path in sort and index.has_array(place)]
+    return all(place >= bounded and not _shares_array(index, place, bounded) for place in arrays)
+
+
+def _merge(
+    index: Index, sort: Mapping[str, Any], points: Sequence[Sequence[Interval]], last: Sequence[Interval] | None
+) -> Merge | None:
+    """A scan for each combination of the single values before the fields of the sort."""
+    paths = [path for path, _ in index.fields]
+    first = next(iter(sort))
+    count = paths.index(first) if first in paths else len(paths)
+    if count > len(points) or _count(points[:count]) > limits.MERGED_SCANS_MAX or sort.keys() & paths[:count]:
+        return None
+    order = order_of(index, sort, set(paths[:count]))
+    if not order:
+        return None
+    scans = []
+    for chosen in product(*points[:count]):
+        tick()
+        skipped = sum(len(encode_key(one.low)) for one in chosen)
+        scans.append(Scan(index, _key_ranges(index, [*[[one] for one in chosen], *points[count:]], last), skipped))
+    return Merge(tuple(scans), order) if all(scan.skipped < _PLAIN_LENGTH_MAX for scan in scans) else None
+
+
+def _has_all(index: Index, spec: Mapping[str, Any], ranges: Ranges) -> bool:
+    """Whether the index has every document that can match: a sparse or partial one lacks some."""
+    if index.is_sparse and not any(_excludes_missing(ranges.get(path)) for path, _ in index.fields):
+        return False
+    partial = index.partial_filter
+    if partial is None:
+        return True
+    given = list(_single_conditions(spec))
+    return all(any(_implies(one, *wanted) for one in each(given)) for wanted in _single_conditions(partial))
+
+
+def _single_conditions(spec: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
+    """As `conjuncts`, with each comparison by itself: in an array, each can hold for another element."""
+    for path, condition in conjuncts(spec):
+        if isinstance(condition, Mapping) and len(condition) > 1 and _COMPARISONS.issuperset(condition):
+            yield from ((path, {name: operand}) for name, operand in condition.items())
+        else:
+            yield path, condition
+
+
+def _implies(given: tuple[str, Any], path: str, condition: Any) -> bool:
+    """Whether each document that satisfies a condition of the query satisfies this condition of a partial index."""
+    if given[0] == path and sort_key(given[1]) == sort_key(condition):  # `==` takes True for 1, and any order of fields
+        return not _names_lost_type(condition)
+    found = intervals(dict([given])).get(path)
+    if found is None:
+        return False
+    if condition == {"$exists": True}:
+        return _excludes_missing(found)
+    if not _is_comparison(condition):
+        return False
+    allowed = intervals({path: condition})[path]
+    return all(any(_contains(outer, inner) for outer in each(allowed)) for inner in found)
+
+
+def _names_lost_type(condition: Any) -> bool:
+    """Whether the condition selects a deprecated type. An index sees such a value as one of another type."""
+    named = condition.get("$type") if isinstance(condition, Mapping) else None
+    return any(one in _LOST_TYPES for one in (named if isinstance(named, list) else [named]))
+
+
+def _contains(outer: Interval, inner: Interval) -> bool:
+    low, high = sort_key(inner.low), sort_key(inner.high)
+    outer_low, outer_high = sort_key(outer.low), sort_key(outer.high)
+    above = outer_low < low or (outer_low == low and (outer.includes_low or not inner.includes_low))
+    return above and (high < outer_high or (high == outer_high and (outer.includes_high or not inner.includes_high)))
+
+
+def _excludes_missing(found: Sequence[Interval] | None) -> bool:
+    null = sort_key(None)
+    return found is not None and all(sort_key(one.low) > null or sort_key(one.high) < null for one in each(found))
+
+
+def _is_exact(index: Index, spec: Mapping[str, Any], bounded: int) -> bool:
+    """Whether the filter has only conditions that the ranges on the first `bounded` fields express completely.
+
+    An array can satisfy several conditions by several elements, which have entries of their own.
+    """
+    used = [path for path, _ in index.fields[:bounded]]
+    if not all(path in used and _is_comparison(condition) for path, condition in conjuncts(spec)):
+        return False
+    paths = [path for path, _ in _single_conditions(spec)] if index.is_multikey else []
+    return all(paths.count(path) < 2 for place, path in enumerate(used) if index.has_array(place))
+
+
+def _is_comparison(condition: Any) -> bool:
+    """Whether the condition compares with plain values of which null is none."""
+    if not isinstance(condition, Mapping):
+        return _is_plain(condition)
+    if not _COMPARISONS.issuperset(condition):
+        return False
+    operands = [one for name, value in condition.items() for one in (value if name == "$in" else [value])]
+    return bool(condition) and all(map(_is_plain, each(operands)))
+
+
+def _is_plain(value: Any) -> bool:
+    """Whether an entry has the whole value, and equal entries are equal values."""
+    if isinstance(value, str | bytes):
+        return len(value) < _PLAIN_LENGTH_MAX
+    return isinstance(value, int | float | ObjectId | datetime)
+
+
+def _is_point(interval: Interval) -> bool:
+    return sort_key(interval.low) == sort_key(interval.high)
+
+
+def _count(points: Sequence[Sequence[Interval]]) -> int:
+    count = 1
+    for found in points:
+        count *= len(found)
+    return count
+
+
+def _key_ranges(
+    index: Index, points: Sequence[Sequence[Interval]], last: Sequence[Interval] | None
+) -> tuple[KeyRange, ...]:
+    """The ranges of keys in ascending order, without overlaps."""
+    descending = [is_descending for _, is_descending in index.fields]
+    parts = [
+        [one.key_range(descending=is_descending)[0] for one in found]
+        for found, is_descending in zip(points, descending, strict=False)
+    ]
+    ends = [(b"", _AFTER)]
+    if last is not None:
+        ends = [one.key_range(descending=descending[len(points)]) for one in each(last)]
+    return joined(
+        _shortened(b"".join(prefix) + low, b"".join(prefix) + high) for prefix in product(*parts) for low, high in ends
+    )
+
+
+def _shortened(low: bytes, high: bytes) -> KeyRange:
+    """Long entries end with a hash, so only their beginning can be searched."""
+    if len(low) <= KEPT_BYTES and len(high) <= KEPT_BYTES:
+        return KeyRange(low, high)
+    return KeyRange(low[:KEPT_BYTES], high[:KEPT_BYTES] + _AFTER * (HASH_BYTES + 1))

@@ -1,0 +1,105 @@
+"""`$natural`: as near to the order of insertion as the rows show it.
+
+Documents are stored by `_id`. Numbers, dates and ObjectIds usually rise with each insert, so they give the order. A
+string, object or binary `_id` says nothing about it: these documents are in the order of their last writes.
+The shards of a cut collection have no common order of writes, so it refuses to order these documents.
+"""
+
+from collections.abc import Mapping, Sequence
+from typing import Any, Final, NamedTuple
+
+from zkv.documents.errors import Code, DocumentError
+from zkv.documents.meter import Hold, each, ordered
+from zkv.documents.query import compile_sort
+from zkv.documents.scalars.sizes import OBJECT_BYTES
+from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.bson_codec import Document
+from zkv.documents.store.layout.collection import Index
+from zkv.documents.store.layout.parallel import RunAll
+from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.layout.stored_documents import Stored
+from zkv.documents.store.planning.bounds import Bounds, Hint
+from zkv.documents.store.planning.plan import Plan
+from zkv.documents.store.sources.chained_source import ChainedSource
+from zkv.documents.store.sources.large_documents import CompleteSource
+from zkv.documents.store.sources.open_collection import OpenCollection
+from zkv.documents.store.sources.sources import BucketSource, IdSource, KeyRange, Source
+from zkv.documents.values import order
+
+NATURAL: Final = "$natural"
+_BY_WRITES: Final = KeyRange(bytes([order.STRING]), bytes([order.OBJECT_ID]))
+
+
+def natural_direction(sort: Mapping[str, Any], hint: Hint) -> int:
+    """1 or -1 if the sort or the hint is `$natural`, else 0. As in release 0.2.0, the sort overrides the hint."""
+    if NATURAL in sort:
+        return int(sort[NATURAL])
+    hint = hint.hint if isinstance(hint, Bounds) else hint
+    if isinstance(hint, Mapping) and NATURAL in hint:
+        return -1 if hint[NATURAL] == -1 else 1
+    return 0
+
+
+class NaturalOrder(NamedTuple):
+    """A Reader of all documents."""
+
+    reverse: bool
+
+    @property
+    def indexes(self) -> Sequence[Index]:
+        """See Reader."""
+        return ()
+
+    def source(self, opened: OpenCollection, run_all: RunAll) -> Source:
+        """See Reader."""
+        by_id = compile_sort({"_id": -1 if self.reverse else 1})
+        below, above = (
+            Plan(of_ids=ids, reverse=self.reverse, is_sorted=True).source(opened, by_id, run_all, None)
+            for ids in (KeyRange(b"", _BY_WRITES.low), KeyRange(_BY_WRITES.high))
+        )
+        sources = [below, CompleteSource(opened, _ByWrites(opened, reverse=self.reverse)), above]
+        return ChainedSource(sources[::-1] if self.reverse else sources, overlap=False)
+
+    def stage(self) -> Document:
+        """See Reader."""
+        return {"stage": "COLLSCAN", "direction": "backward" if self.reverse else "forward"}
+
+
+class _ByWrites:
+    """The documents of _BY_WRITES in the order of their versions. The first page reads all of them for that."""
+
+    def __init__(self, opened: OpenCollection, *, reverse: bool) -> None:
+        self._opened = opened
+        self._reverse = reverse
+        self._documents: IdSource | None = None
+        self._hold = Hold()
+
+    @property
+    def is_finished(self) -> bool:
+        """See Source."""
+        return self._documents is not None and self._documents.is_finished
+
+    def next_page(self, limit: int) -> Steps[list[Stored]]:
+        """See Source."""
+        if self._documents is None:
+            self._documents = IdSource(self._opened, (yield from self._ids()))
+        return (yield from self._documents.next_page(limit))
+
+    def _ids(self) -> Steps[list[bytes]]:
+        found: list[tuple[int, bytes]] = []
+        for bucket in range(len(self._opened.collection.prefixes)):
+            source = BucketSource(self._opened, bucket, _BY_WRITES, reverse=True)  # so a snapshot keeps the rows
+            while not source.is_finished:
+                page = yield from source.next_page(limits.PAGE_ROWS)
+                self._hold.add(sum([len(stored.encoded_id) + OBJECT_BYTES for stored in page]))
+                self._opened.passed += len(page)
+                found += [(stored.row.version, stored.encoded_id) for stored in page]
+                self._require_order(len(found))
+        return [encoded for _, encoded in each(ordered(found, reverse=self._reverse))]
+
+    def _require_order(self, documents: int) -> None:
+        """With 16 buckets, the order holds within each, as it does within each shard of MongoDB."""
+        collection = self._opened.collection
+        if documents > 1 and collection.has_heads and not collection.is_sharded:
+            what = f"string, object and binary _ids have no $natural order in the cut collection {collection.namespace}"
+            raise DocumentError(f"{what}; sort by a field", Code.IllegalOperation)

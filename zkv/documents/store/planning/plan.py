@@ -1,0 +1,131 @@
+"""How a query reads its documents. `plans` chooses that."""
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import NamedTuple, Protocol
+
+from zkv.documents.store.catalogue.recent_documents import RecentEntries
+from zkv.documents.store.layout.bson_codec import Document
+from zkv.documents.store.layout.collection import Index
+from zkv.documents.store.layout.parallel import RunAll
+from zkv.documents.store.sources.chained_source import ChainedSource
+from zkv.documents.store.sources.combined_source import CombinedSource, SortKey
+from zkv.documents.store.sources.large_documents import CompleteSource
+from zkv.documents.store.sources.merged_entries import MergedEntries
+from zkv.documents.store.sources.open_collection import OpenCollection
+from zkv.documents.store.sources.ordered_source import OrderedSource
+from zkv.documents.store.sources.raw_tests import RawTest
+from zkv.documents.store.sources.sources import (
+    BucketSource,
+    IdSource,
+    IndexSource,
+    KeyRange,
+    LookupSource,
+    Scan,
+    Source,
+)
+
+
+class Reader(Protocol):
+    """A way to read documents that ranges of keys cannot express. It keeps no state: a read can begin again."""
+
+    @property
+    def indexes(self) -> Sequence[Index]:
+        """The indexes that it reads."""
+        ...
+
+    def source(self, opened: OpenCollection, run_all: RunAll) -> Source:
+        """Begin to read complete documents, each once, from all buckets."""
+        ...
+
+    def stage(self) -> Document:
+        """What `explain` shows."""
+        ...
+
+
+class Plan(NamedTuple):
+    """How to read the documents that can match.
+
+    By the first that is given: `reader`; the union of `parts`; the entries in `scans`; `ids`; the range `of_ids`.
+    `is_sorted`: they come in the order of the query; several scans are merged for that. `is_exact`: each matched
+    when its entry was read. `needs_filter`: some may not match. `is_bounded`: the query has `min` or `max`.
+    `raw_test`: the documents of `of_ids` that fail it need no decoding.
+    """
+
+    reader: Reader | None = None
+    parts: tuple["Plan", ...] = ()
+    scans: tuple[Scan, ...] = ()
+    ids: tuple[bytes, ...] | None = None
+    of_ids: KeyRange = KeyRange()
+    reverse: bool = False
+    is_sorted: bool = False
+    is_exact: bool = False
+    needs_filter: bool = True
+    is_bounded: bool = False
+    raw_test: RawTest | None = None
+
+    @property
+    def indexes(self) -> Sequence[Index]:
+        """The indexes that the plan reads, beside that of `_id`."""
+        if self.reader is not None:
+            return self.reader.indexes
+        scans = [scan for plan in (self, *self.parts) for scan in plan.scans]
+        return tuple({scan.by.number: scan.by for scan in scans}.values())
+
+    @property
+    def is_covered(self) -> bool:
+        """Whether the entries alone tell which documents match."""
+        return bool(self.scans) and self.is_exact
+
+    @property
+    def is_by_id(self) -> bool:
+        """Whether the plan reads only the documents with some values of `_id`."""
+        return bool(self.ids) or self.of_ids != KeyRange()
+
+    def source(
+        self, opened: OpenCollection, sort_key: SortKey | None, run_all: RunAll, recent: RecentEntries | None
+    ) -> Source:
+        """Begin to read. `recent`: any one document that matches is wanted."""
+        if self.reader is not None:
+            return self.reader.source(opened, run_all)
+        if self.parts:
+            return ChainedSource([part.source(opened, None, run_all, None) for part in self.parts], overlap=True)
+        if self.ids is not None:
+            return CompleteSource(opened, IdSource(opened, self.ids))
+        order = sort_key if self.is_sorted else None
+        if self.scans:
+            sources = [self._by_entries(opened, entries, order, recent) for entries in self.entries(opened, run_all)]
+        else:
+            buckets = range(len(opened.collection.prefixes))
+            sources = [
+                CompleteSource(
+                    opened, BucketSource(opened, bucket, self.of_ids, reverse=self.reverse, test=self.raw_test)
+                )
+                for bucket in buckets
+            ]
+        if len(sources) == 1:
+            return sources[0]
+        return CombinedSource(sources, order, run_all, is_one_by_one=opened.is_in_key_order and order is None)
+
+    def entries(self, opened: OpenCollection, run_all: RunAll) -> list[IndexSource]:
+        """Begin to read the `scans` in each bucket. Each document comes from one of them."""
+        is_ordered = self.is_sorted or self.is_bounded
+        if is_ordered and (len(self.scans) > 1 or self.scans[0].skipped):
+            begin: Callable[..., IndexSource] = MergedEntries
+        else:
+            begin = partial(IndexSource, keeps_entries=is_ordered)
+        buckets = range(len(opened.collection.prefixes))
+        sources = [begin(opened, bucket, self.scans, run_all, reverse=self.reverse) for bucket in buckets]
+        for source in sources[1:]:
+            source.share_documents(sources[0])
+        return sources
+
+    def _by_entries(
+        self, opened: OpenCollection, entries: IndexSource, order: SortKey | None, recent: RecentEntries | None
+    ) -> Source:
+        first, *others = self.scans
+        if self.is_sorted or self.is_bounded:
+            return OrderedSource(CompleteSource(opened, entries), entries, self.scans, order)
+        if recent is not None and not others and len(first.ranges) == 1 and not first.by.is_multikey:
+            return CompleteSource(opened, LookupSource(entries, recent))
+        return CompleteSource(opened, entries)

@@ -1,0 +1,277 @@
+"""Chooses how a query reads its documents."""
+
+from collections.abc import Container, Iterator, Mapping, Sequence
+from typing import Any, Final, NamedTuple
+
+from zkv.documents.collation import Collation, fold, without_strings
+from zkv.documents.errors import DocumentError
+from zkv.documents.meter import each
+from zkv.documents.query import Interval, intervals
+from zkv.documents.store.capped.options import cap_of
+from zkv.documents.store.catalogue.libraries import is_readable
+from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.collection import ID_INDEX, Collection, Index
+from zkv.documents.store.planning.bounds import Bounds, Hint, key_range
+from zkv.documents.store.planning.collated_use import collated_use
+from zkv.documents.store.planning.index_ranges import IndexUse, Merge, conjuncts, joined, order_of
+from zkv.documents.store.planning.kinds import OFFERS, OWN_PLANS, Spec
+from zkv.documents.store.planning.natural_order import NATURAL, NaturalOrder, natural_direction
+from zkv.documents.store.planning.plan import Plan
+from zkv.documents.store.sources.capped_source import InsertionOrder
+from zkv.documents.store.sources.raw_tests import raw_test
+from zkv.documents.store.sources.sources import KeyRange, Scan
+from zkv.documents.text.search import search_of
+from zkv.documents.values import encode_key, is_exact, sort_key
+
+_NO_PLAN: Final = 291
+_ALTERNATIVES_MAX: Final = 4  # of the `$or`s of one filter, only the first are tried
+
+
+class _Value(NamedTuple):
+    """How good a plan is, by the first field that differs. `is_unique`: each range has one document at most."""
+
+    is_unique: bool
+    points: int
+    is_limited: bool
+    is_sorted: bool
+
+
+class _Choice(NamedTuple):
+    """A plan with one index or none. `merge`: see IndexUse."""
+
+    value: _Value
+    plan: Plan
+    merge: Merge | None = None
+
+
+_OF_IDS: Final = _Value(True, 1, False, False)
+
+
+def make_plan(
+    collection: Collection,
+    spec: Mapping[str, Any],
+    sort: Mapping[str, Any],
+    hint: Hint = None,
+    collation: Collation | None = None,
+) -> Plan:
+    """The plan for a filter and an order. Raises DocumentError if there is no index of the hint."""
+    for own_plan in OWN_PLANS:
+        if (own := own_plan(collection, spec, sort, hint, collation)) is not None:
+            return own
+    plan = _ordinary_plan(collection, spec, sort, hint, collation)
+    if cap_of(collection) is not None:
+        plan = _in_insertion_order(plan, sort, hint)
+    if plan.reader is not None or plan.parts or plan.scans or plan.ids is not None:
+        return plan
+    return plan._replace(raw_test=raw_test(spec if collation is None else without_strings(spec)))
+
+
+def _in_insertion_order(plan: Plan, sort: Spec, hint: Hint) -> Plan:
+    """A capped collection knows its natural order. A query that reads all documents and has no sort gets it."""
+    direction = natural_direction(sort, hint)
+    reads_all = not (plan.reader or plan.parts or plan.scans) and plan.ids is None and plan.of_ids == KeyRange()
+    if (sort and NATURAL not in sort) or not (direction or (reads_all and not hint)):
+        return plan
+    return plan._replace(reader=InsertionOrder(direction < 0), is_sorted=True)
+
+
+def _ordinary_plan(collection: Collection, spec: Spec, sort: Spec, hint: Hint, collation: Collation | None) -> Plan:
+    direction = natural_direction(sort, hint)
+    if isinstance(hint, Bounds):
+        return _within_bounds(collection, spec, sort, hint, collation)
+    hinted = _hinted(collection, hint) if hint else []
+    if direction:
+        is_natural = NATURAL in sort or (not sort and direction < 0)  # {$natural: 1} alone only asks for a scan
+        reader = NaturalOrder(direction < 0) if is_natural else None
+        return Plan(reader, is_sorted=is_natural, is_exact=not spec, needs_filter=bool(spec))
+    if hint:
+        return _hinted_plan(hinted, spec, sort, collation)
+    indexes = [index for index in collection.indexes if index.is_ready and not index.options.get("hidden")]
+    best = _best(indexes, spec, sort, collation)
+    if best.plan.ids is None:
+        for branches in _alternatives(spec):
+            choices = [_best(indexes, branch, sort, collation, own) for branch, own in branches]
+            worst = min(choice.value for choice in choices)
+            if worst > best.value and any(worst[:-1]) and (plan := _union(choices)) is not None:
+                best = _Choice(worst, plan)
+    return best.plan
+
+
+def is_id_hint(hint: Hint) -> bool:
+    """Whether the hint names the index of `_id`."""
+    return hint in (ID_INDEX, {"_id": 1})
+
+
+def _best(
+    indexes: Sequence[Index], spec: Spec, sort: Spec, collation: Collation | None, preferred: Container[str] = ()
+) -> _Choice:
+    """The best plan with one index or none. Among equals, that of an index that begins with a `preferred` path."""
+    by_bytes = spec if collation is None else without_strings(spec)
+    if (encoded := single_id(by_bytes)) is not None:
+        is_alone = len(spec) == 1
+        return _Choice(_OF_IDS, Plan(ids=(encoded,), is_sorted=True, is_exact=is_alone, needs_filter=not is_alone))
+    ranges = intervals(by_bytes, has_arrays=False)
+    by_id = _by_id(ranges.get("_id"), sort if collation is None else {}, has_filter=bool(spec))
+    if by_id.ids is not None:
+        return _Choice(_OF_IDS, by_id)
+    if collation is None and not sort:  # an ordinary index then helps only if the filter limits its first field
+        indexes = [index for index in indexes if index.kind or index.fields[0][0] in ranges]
+    uses = [use for index in indexes if (use := _use(index, spec, sort, collation)) is not None]
+    best = max(uses, key=lambda use: (_value(use), use.by.fields[0][0] in preferred), default=None)
+    is_limited = by_id.of_ids != KeyRange()
+    if best is not None and (best.points or not is_limited):
+        value = _value(best)
+        if best.points or best.is_limited or (value.is_sorted and not by_id.is_sorted):
+            return _Choice(value, _by_index(best), best.merge)
+    return _Choice(_Value(False, 0, is_limited, by_id.is_sorted), by_id)
+
+
+def _alternatives(spec: Spec) -> Iterator[list[tuple[Spec, Spec]]]:
+    """For each `$or` that must hold, its branches: each with the other conditions, and by itself."""
+    if "$or" not in spec and "$and" not in spec:
+        return
+    conditions = list(conjuncts(spec))
+    for place in [place for place, (name, _) in enumerate(conditions) if name == "$or"][:_ALTERNATIVES_MAX]:
+        branches = list(_branches(conditions[place][1]))
+        others = [{name: value} for name, value in conditions[:place] + conditions[place + 1 :]]
+        if len(branches) <= limits.BRANCHES_MAX:
+            yield [({"$and": [branch, *others]} if others else branch, branch) for branch in branches]
+
+
+def _branches(given: Sequence[Spec]) -> Iterator[Spec]:
+    for branch in each(given):
+        yield from _branches(branch["$or"]) if list(branch) == ["$or"] else [branch]
+
+
+def _union(choices: Sequence[_Choice]) -> Plan | None:
+    """The documents of any of the plans; None: that needs too many ranges."""
+    choices = [choice for choice in choices if choice.plan.ids != ()]
+    plans = [choice.plan for choice in choices]
+    if sum(len(scan.ranges) for plan in plans for scan in plan.scans) > limits.RANGES_MAX:
+        return None
+    is_exact = all(plan.is_exact for plan in plans)
+    merges = [choice.merge for choice in choices if choice.merge is not None]
+    if len(merges) == len(plans) and len({merge.order for merge in merges}) == 1:
+        scans = tuple(scan for merge in merges for scan in merge.scans)
+        if len(scans) <= limits.MERGED_SCANS_MAX:
+            return Plan(scans=scans, reverse=merges[0].order < 0, is_sorted=True, is_exact=is_exact)
+    by_number: dict[int, list[Scan]] = {}
+    for scan in (scan for plan in plans for scan in plan.scans):
+        by_number.setdefault(scan.by.number, []).append(scan)
+    scans = tuple(Scan(same[0].by, joined(one for scan in same for one in scan.ranges)) for same in by_number.values())
+    ids = tuple(dict.fromkeys(one for plan in plans for one in plan.ids or ()))
+    of_ids = dict.fromkeys(plan.of_ids for plan in plans if plan.ids is None and not plan.scans)
+    if len(of_ids) > limits.RANGES_AT_ONCE:
+        return None
+    parts = [Plan(ids=ids)] if ids or not plans else []
+    parts += [Plan(scans=scans, is_exact=is_exact)] if scans else []
+    parts += [Plan(of_ids=one) for one in sorted(of_ids)]  # last: a snapshot forgets what a scan has passed
+    return parts[0] if len(parts) == 1 else Plan(parts=tuple(parts))
+
+
+def _hinted_plan(indexes: Sequence[Index], spec: Spec, sort: Spec, collation: Collation | None) -> Plan:
+    """Read by one of these or by `_id`. As in MongoDB, a single sparse or partial one gives only its documents."""
+    if len(indexes) != 1:
+        return _best(indexes, spec, sort, collation).plan
+    [index] = indexes
+    found = _use(index, spec, sort, collation, is_hinted=True)
+    if found is None:
+        raise DocumentError(f"the index {index.name} of the hint cannot serve this query", _NO_PLAN)
+    return _by_index(found)
+
+
+def _use(
+    index: Index, spec: Spec, sort: Spec, collation: Collation | None, *, is_hinted: bool = False
+) -> IndexUse | None:
+    """How the index serves the query. In another collation, its strings are of no use."""
+    if not is_readable(index):
+        return None
+    if index.kind:
+        return OFFERS[index.kind](index, spec, collation) if index.kind in OFFERS else None
+    return collated_use(index, spec, sort, collation, is_hinted=is_hinted)
+
+
+def _within_bounds(collection: Collection, spec: Spec, sort: Spec, bounds: Bounds, collation: Collation | None) -> Plan:
+    """Read a part of an index. Raises DocumentError if it has other fields."""
+    index = next(iter(_hinted(collection, bounds.hint)), None) if bounds.hint else None
+    index = index or next((one for one in collection.indexes if one.name == ID_INDEX), None)  # in the default collation
+    if index is not None and index.kind:
+        raise DocumentError("The index chosen is not compatible with min/max", 51174)
+    fields = index.fields if index is not None else (("_id", False),)
+    if index is not None and index.collation is not None:
+        low, high = (fold(dict(values), index.collation) for values in (bounds.low, bounds.high))
+        bounds = Bounds(bounds.hint, low, high)
+    ranges = (key_range(fields, bounds),)
+    if collation != (index.collation if index is not None else None):
+        sort = {}  # the keys have another order
+    if index is None:
+        is_sorted = next(iter(sort), None) == "_id"
+        plan = Plan(of_ids=ranges[0], reverse=is_sorted and sort["_id"] == -1, is_sorted=is_sorted)
+    else:
+        order = 0 if index.is_multikey else order_of(index, sort, set())
+        plan = Plan(scans=(Scan(index, ranges),), reverse=order < 0, is_sorted=order != 0)
+    return plan._replace(is_exact=not spec, needs_filter=bool(spec), is_bounded=True)
+
+
+def single_id(spec: Mapping[str, Any]) -> bytes | None:
+    """The encoded `_id` if the filter has a single one."""
+    value = spec.get("_id")
+    if len(spec) > 1 and search_of(spec) is not None:
+        return None  # it needs the plan of its text index
+    if isinstance(value, Mapping) and len(value) == 1 and "$eq" in value:
+        value = value["$eq"]
+    elif isinstance(value, Mapping) and any(name.startswith("$") for name in value):
+        return None
+    if "_id" not in spec or isinstance(value, list | tuple) or type(value).__name__ in ("Regex", "Pattern"):
+        return None
+    encoded = encode_key(value)
+    return encoded if is_exact(encoded) else None
+
+
+def _by_index(found: IndexUse) -> Plan:
+    if not found.ranges:
+        return Plan(ids=(), is_sorted=True)  # no value satisfies the filter
+    if not found.order and found.merge is not None:
+        return Plan(scans=found.merge.scans, reverse=found.merge.order < 0, is_sorted=True, is_exact=found.is_exact)
+    return Plan(
+        scans=(Scan(found.by, found.ranges),),
+        reverse=found.order < 0,
+        is_sorted=found.order != 0,
+        is_exact=found.is_exact,
+    )
+
+
+def _by_id(found: Sequence[Interval] | None, sort: Spec, *, has_filter: bool) -> Plan:
+    """Read the documents whose `_id` is in these intervals; None: all."""
+    is_sorted = next(iter(sort), None) == "_id"
+    reverse = is_sorted and sort["_id"] == -1
+    if found is None:
+        return Plan(reverse=reverse, is_sorted=is_sorted, is_exact=not has_filter, needs_filter=has_filter)
+    if all(sort_key(one.low) == sort_key(one.high) for one in each(found)):
+        ids = tuple(encode_key(one.low) for one in each(found[::-1] if reverse else found))
+        return Plan(ids=ids, is_sorted=is_sorted)
+    ranges = [one.key_range() for one in each(found)]
+    return Plan(of_ids=KeyRange(ranges[0][0], ranges[-1][1]), reverse=reverse, is_sorted=is_sorted)
+
+
+def _hinted(collection: Collection, hint: str | Spec | Index) -> list[Index]:
+    """The indexes of a hint; none: read by `_id`. Raises DocumentError.
+
+    As in release 0.2.0, an index can be hidden, the fields can have another order, and any that begin with `_id` do.
+    """
+    indexes = collection.ready_indexes
+    if isinstance(hint, Index):
+        found = [index for index in indexes if index.number == hint.number]
+    elif is_id_hint(hint) or (isinstance(hint, Mapping) and NATURAL in hint):
+        return []
+    else:
+        found = [index for index in indexes if hint in (index.name, index.key_pattern)]
+        found = [index for index in found if list(index.key_pattern) == list(hint)] or found
+    if not found and not (isinstance(hint, Mapping) and next(iter(hint)) == "_id"):
+        raise DocumentError("hint provided does not correspond to an existing index")
+    return found
+
+
+def _value(found: IndexUse) -> _Value:
+    is_unique = found.by.is_unique and found.points == len(found.by.fields)
+    return _Value(is_unique, found.points, found.is_limited, found.order != 0 or found.merge is not None)

@@ -1,0 +1,40 @@
+"""Which entries of a wildcard index a filter needs."""
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from zkv.documents.collation import Collation
+from zkv.documents.meter import each
+from zkv.documents.query import Interval, intervals
+from zkv.documents.store.indexes.wildcard import PATH, has_path
+from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.collection import Index
+from zkv.documents.store.planning.collated_use import collated_use
+from zkv.documents.store.planning.index_ranges import IndexUse
+from zkv.documents.values import sort_key
+from zkv.documents.values.order import NULL, OBJECT
+
+
+def wildcard_offer(index: Index, spec: Mapping[str, Any], collation: Collation | None) -> IndexUse | None:
+    """See Offer. For one path, the index is like an ordinary one that lacks objects and missing fields."""
+    paths = [path for path, found in each(intervals(spec).items()) if _has_values(found) and has_path(index, path)]
+    uses = [use for path in paths if path != PATH and (use := _of_path(index, spec, path, collation)) is not None]
+    return max(uses, key=lambda use: (use.points, use.is_limited), default=None)
+
+
+def _has_values(found: Sequence[Interval]) -> bool:
+    ranks = [(sort_key(one.low)[0], sort_key(one.high)[0], one) for one in each(found)]
+    return all(
+        low > NULL and (low > OBJECT or high < OBJECT or (one.high == {} and not one.includes_high))
+        for low, high, one in ranks
+    )
+
+
+def _of_path(index: Index, spec: Mapping[str, Any], path: str, collation: Collation | None) -> IndexUse | None:
+    at = index.fields.index((PATH, False)) + 1
+    fields = (*index.fields[:at], (path, index.fields[at][1]), *index.fields[at + 1 :])
+    ordinary = index._replace(kind="", fields=fields, is_multikey=True)
+    found = collated_use(ordinary, {**spec, PATH: path.encode()[: limits.WILDCARD_PATH_BYTES]}, {}, collation)
+    if found is None or found.points + found.is_limited <= at:
+        return None
+    return IndexUse(index, found.ranges, found.points - 1, found.is_limited)

@@ -1,0 +1,111 @@
+"""Scans of documents with a filter in a transaction. Their results depend only on the documents that match.
+
+So a write of another document in the scanned range is no conflict: the range is scanned again, and if the same versions
+match, the transaction continues with the new state of the range as its condition.
+"""
+
+from collections.abc import Sequence
+from hashlib import blake2b
+from typing import Any, NamedTuple, TypeVar, cast
+
+from zkv.core.client.request import Request
+from zkv.core.client.scan import ScanPage, ScanRow, ScanWindow
+from zkv.core.shard.atomic_batch import CheckRange
+from zkv.core.shard.key_layout import Row
+from zkv.documents.errors import DocumentError
+from zkv.documents.meter import each
+from zkv.documents.query import Filter
+from zkv.documents.store.layout import limits, requests
+from zkv.documents.store.layout.keys import DOCUMENT, kind_of
+from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.layout.stored_documents import Stored
+from zkv.errors import Conflict, ZkvError
+
+T = TypeVar("T")
+
+
+class Searching(Request[Any]):
+    """A request whose caller ignores the scanned documents that do not match. Only a transaction answers it."""
+
+    __slots__ = ("filter", "request")
+
+    def __init__(self, request: Request[Any], filter: Filter) -> None:
+        super().__init__()
+        self.request = request
+        self.filter = filter
+
+
+class Search(NamedTuple):
+    """A filter, and the sum of hashes of the keys and versions that it has found in a range."""
+
+    filter: Filter
+    found: int
+
+
+def searching(steps: Steps[T], spec: object, filter: Filter) -> Steps[T]:
+    """Do steps that read documents for this filter. A random one can match others each time, so it is not named."""
+    if _is_random(spec):
+        return (yield from steps)
+    answer: Any = None
+    try:
+        while True:
+            request = steps.throw(answer) if isinstance(answer, ZkvError) else steps.send(answer)
+            try:
+                answer = yield Searching(request, filter)
+            except ZkvError as error:
+                answer = error
+    except StopIteration as end:
+        return cast(T, end.value)
+    finally:
+        steps.close()
+
+
+def search_of(filter: Filter, rows: Sequence[ScanRow]) -> Search:
+    """What the filter finds among the rows."""
+    found = [b"%d %b" % (row[1], row[0]) for row in each(rows) if _can_match(filter, row)]
+    return Search(filter, sum(int.from_bytes(blake2b(one, digest_size=16).digest(), "big") for one in found))
+
+
+def scan_again(check: CheckRange, searches: Sequence[Search]) -> Steps[dict[CheckRange, tuple[Search, ...]]]:
+    """The conditions for the present state of a range. Raises Conflict if a search finds something else now.
+
+    Each page has its own condition: the count and highest version of several pages could hide a write between them.
+    """
+    pages: dict[CheckRange, tuple[Search, ...]] = {}
+    position: bytes | None = None
+    while not pages or position is not None:
+        request = requests.scan_page(check.start, check.end, limit=limits.PAGE_ROWS, position=position)
+        page: ScanPage = yield request
+        covered = range_check(cast(ScanWindow, request.items[0]), page)
+        pages[covered], position = tuple([search_of(one.filter, page.rows) for one in searches]), page.position
+    for place, search in enumerate(searches):
+        if sum(found[place].found for found in pages.values()) != search.found:
+            raise Conflict("a search of the transaction has another result now")
+    return pages
+
+
+def range_check(window: ScanWindow, page: ScanPage) -> CheckRange:
+    """The condition that the range of keys which a page covers has not changed."""
+    if window.reverse:
+        low, high = page.position or window.start, window.position or window.end
+    else:
+        low, high = window.position or window.start, page.position or window.end
+    return CheckRange(low, high, len(page.rows), max((version for _, version, _ in page.rows), default=0))
+
+
+def _can_match(filter: Filter, row: ScanRow) -> bool:
+    """Other rows than documents count, and so do documents in pieces."""
+    key, version, value = row
+    if kind_of(key) != DOCUMENT:
+        return True
+    stored = Stored(0, key, Row(version, value))
+    try:
+        return not stored.is_complete or bool(filter.matches(stored.seen_by(filter)))
+    except DocumentError:
+        return True
+
+
+def _is_random(spec: object) -> bool:
+    if isinstance(spec, dict):
+        return "$rand" in spec or "$sampleRate" in spec or any(map(_is_random, each(spec.values())))
+    return isinstance(spec, list) and any(map(_is_random, each(spec)))

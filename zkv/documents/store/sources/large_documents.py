@@ -1,0 +1,89 @@
+"""Reads the pieces of large documents."""
+
+from collections.abc import Sequence
+
+from zkv.documents.store.catalogue.catalogue import incomplete
+from zkv.documents.store.layout import limits, requests
+from zkv.documents.store.layout.collection import Collection
+from zkv.documents.store.layout.headers import is_header, size_of
+from zkv.documents.store.layout.large_values import read_pieces
+from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.layout.stored_documents import Stored, document_key
+from zkv.documents.store.sources.open_collection import OpenCollection
+from zkv.documents.store.sources.sources import Source, read_stored
+from zkv.errors import TooLarge
+
+
+def complete_some(opened: OpenCollection, page: Sequence[Stored]) -> Steps[tuple[list[Stored], Sequence[Stored]]]:
+    """Read the pieces of the first documents. Returns those with limits.PAGE_BYTES, or one larger, and the others."""
+    if all(stored.is_complete for stored in page):
+        return list(page), ()
+    found: list[Stored] = []
+    size = 0
+    for place, stored in enumerate(page):
+        size += size_of(stored.row.value)
+        if place and size > limits.PAGE_BYTES:
+            return found, page[place:]
+        complete = yield from _complete(opened, stored)
+        found += [complete] if complete is not None else []
+    return found, ()
+
+
+class CompleteSource:
+    """The documents of another source, with the pieces of large ones."""
+
+    def __init__(self, opened: OpenCollection, source: Source) -> None:
+        self._opened = opened
+        self._source = source
+        self._unread: Sequence[Stored] = ()
+
+    @property
+    def is_finished(self) -> bool:
+        """See Source."""
+        return self._source.is_finished and not self._unread
+
+    def next_page(self, limit: int) -> Steps[list[Stored]]:
+        """See Source."""
+        page = self._unread or (yield from self._source.next_page(limit))
+        found, self._unread = yield from complete_some(self._opened, page)
+        return found
+
+
+def read_documents(collection: Collection, wanted: Sequence[tuple[int, bytes]]) -> Steps[list[Stored]]:
+    """The documents with these buckets and encoded `_id`s, in this order, without those that do not exist."""
+    opened = OpenCollection(collection)
+    found = yield from read_stored(opened, wanted)
+    if len(found) > 1 and sum(size_of(stored.row.value) for stored in found) > 4 * limits.PAGE_BYTES:
+        raise TooLarge(f"the documents have more than {4 * limits.PAGE_BYTES} bytes")
+    complete: list[Stored] = []
+    for stored in found:
+        one = stored if stored.is_complete else (yield from _complete(opened, stored))
+        complete += [one] if one is not None else []
+    return complete
+
+
+def complete_content(key: bytes, value: bytes | None) -> Steps[bytes | None]:
+    """The content of a document with this row. If its pieces were replaced meanwhile, the present content or None."""
+    while value is not None and is_header(value):
+        content = yield from read_pieces(key, value)
+        if content is not None:
+            return content
+        row = (yield requests.read_rows([key]))[key]
+        value = row.value if row is not None and row.value != value else None
+    return value
+
+
+def _complete(opened: OpenCollection, stored: Stored) -> Steps[Stored | None]:
+    """The document with its content; None: it was deleted meanwhile. Raises ChangedCollection."""
+    bucket, encoded = stored.bucket, stored.encoded_id
+    while not stored.is_complete:
+        content = yield from read_pieces(document_key(opened.collection, bucket, encoded), stored.header)
+        if content is not None:
+            return Stored(bucket, encoded, stored.row._replace(value=content), stored.header)
+        found = yield from read_stored(opened, [(bucket, encoded)])  # it was replaced
+        if not found:
+            return None
+        if found[0].row.version == stored.row.version:
+            raise incomplete(opened.collection.namespace)
+        stored = found[0]
+    return stored

@@ -1,0 +1,85 @@
+"""Merges several scans of indexes into one order, before their documents are read."""
+
+from collections import deque
+from collections.abc import Sequence
+from heapq import heapify, heappop, heapreplace
+from typing import Any
+
+from zkv.documents.meter import tick
+from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.parallel import RunAll
+from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.sources.open_collection import OpenCollection
+from zkv.documents.store.sources.sources import IndexSource, Scan
+
+_FLIPPED = bytes(range(255, -1, -1))
+
+
+class _Stream:
+    """One scan. `entries`: those that were read and not merged, as (order, encoded `_id`, values, version)."""
+
+    def __init__(self, source: IndexSource, skipped: int) -> None:
+        self.source = source
+        self.entries: deque[tuple[bytes, bytes, bytes, int]] = deque()
+        self._skipped = skipped
+        self._rows = 0
+
+    def fill(self, least: int, most: int) -> Steps[None]:
+        """Read a page. Each has twice the rows of the one before, from `least` up to `most`."""
+        self._rows = min(max(2 * self._rows, least), most)
+        for encoded in (yield from self.source.next_ids(self._rows)):
+            values, version = self.source.take_entry(encoded)
+            values = values[self._skipped :]
+            order = values + encoded  # none is the beginning of another, so flipped bytes reverse the order
+            self.entries.append((order.translate(_FLIPPED) if self.source.reverse else order, encoded, values, version))
+
+
+class MergedEntries(IndexSource):
+    """An IndexSource whose entries are in the order of their values after the `skipped` bytes of each scan."""
+
+    def __init__(
+        self, opened: OpenCollection, bucket: int, scans: Sequence[Scan], run_all: RunAll, *, reverse: bool
+    ) -> None:
+        super().__init__(opened, bucket, (), run_all, reverse=reverse, keeps_entries=True)
+        self._streams = [
+            _Stream(IndexSource(opened, bucket, [scan], run_all, reverse=reverse, keeps_entries=True), scan.skipped)
+            for scan in scans
+        ]
+
+    @property
+    def is_finished(self) -> bool:
+        """See Source."""
+        return not self._streams and not self._unread
+
+    def next_ids(self, limit: int) -> Steps[list[bytes]]:
+        """See IndexSource."""
+        ids: list[bytes] = []
+        while self._streams and len(ids) < limit:
+            least = max(limits.MERGE_PAGE_ROWS, limit // len(self._streams))
+            empty = [stream for stream in self._streams if not stream.entries][: limits.RANGES_AT_ONCE]
+            if empty:
+                yield from self.run_all([stream.fill(least, limit) for stream in empty])
+            else:
+                self._merge_into(ids, limit)
+            self._streams = [stream for stream in self._streams if stream.entries or not stream.source.is_finished]
+        return ids
+
+    def _merge_into(self, ids: list[bytes], limit: int) -> None:
+        """Take entries until an unfinished scan has none left: it may have the next one."""
+        assert self._entries is not None
+        tick()
+        heads: list[tuple[bytes, int, Any]] = [(one.entries[0][0], at, one) for at, one in enumerate(self._streams)]
+        heapify(heads)
+        while heads and len(ids) < limit:
+            _, place, stream = heads[0]
+            _, encoded, values, version = stream.entries.popleft()
+            if encoded not in self._seen:
+                self._seen.add(encoded)
+                self._entries[encoded] = values, version
+                ids.append(encoded)
+            if stream.entries:
+                heapreplace(heads, (stream.entries[0][0], place, stream))
+            elif stream.source.is_finished:
+                heappop(heads)
+            else:
+                return

@@ -1,0 +1,101 @@
+"""Keeps documents in the order of an index, also those that change after their entry was read."""
+
+from collections.abc import Sequence
+from itertools import groupby
+
+from zkv.documents.errors import Code, DocumentError
+from zkv.documents.meter import Hold, each, ordered
+from zkv.documents.store.indexes.entries import KEPT_BYTES, entries_of
+from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.layout.stored_documents import Stored
+from zkv.documents.store.sources.combined_source import SortKey
+from zkv.documents.store.sources.sources import IndexSource, Scan, Source
+
+Place = bytes  # the encoded values, then the encoded `_id`
+
+
+class OrderedSource:
+    """The documents of `source`, which reads `entries`. A changed one comes at its new place, if that is ahead.
+
+    An entry has only the beginning of long values. Documents with the same beginning are sorted by `sort_key`.
+    """
+
+    def __init__(self, source: Source, entries: IndexSource, scans: Sequence[Scan], sort_key: SortKey | None) -> None:
+        self._source = source
+        self._entries = entries
+        self._scans = scans
+        self._sort_key = sort_key
+        self._kept = KEPT_BYTES - max(scan.skipped for scan in scans)
+        self._waiting: list[tuple[Place, Stored]] = []
+        self._passed: Place | None = None
+        self._hold = Hold()
+
+    @property
+    def is_finished(self) -> bool:
+        """See Source."""
+        return self._source.is_finished
+
+    def next_page(self, limit: int) -> Steps[list[Stored]]:
+        """See Source."""
+        end = self._passed
+        for stored in (yield from self._source.next_page(limit)):
+            values, version = self._entries.take_entry(stored.encoded_id)
+            end = values + stored.encoded_id
+            # A document is written before its entries. So an older one has not changed since.
+            place = end if stored.row.version <= version else self._place(stored, values)
+            if place is not None and (place == end or self._passed is None or self._is_after(place, self._passed)):
+                self._waiting.append((place, stored))
+        self._passed = end
+        self._waiting.sort(key=lambda one: one[0], reverse=self._entries.reverse)
+        count = len(self._waiting)
+        while count and end is not None and not self.is_finished and self._is_after(self._waiting[count - 1][0], end):
+            count -= 1
+        if self._sort_key is not None and end is not None and not self.is_finished:
+            count = self._before_long(count, self._beginning(end))
+        ready, self._waiting = self._waiting[:count], self._waiting[count:]
+        return self._sorted(ready)
+
+    def _beginning(self, place: Place) -> bytes | None:
+        """The part of the values that has their order; None: all of them."""
+        return place[: self._kept] if len(place) > self._kept else None
+
+    def _before_long(self, count: int, beginning: bytes | None) -> int:
+        """How many of the first `count` waiting documents precede those with this beginning. Raises DocumentError."""
+        size = 0
+        while beginning is not None and count and self._beginning(self._waiting[count - 1][0]) == beginning:
+            count -= 1
+            size += len(self._waiting[count][1].row.value) + KEPT_BYTES
+        if size > limits.SORT_BYTES_MAX:
+            what = f"Sort exceeded memory limit of {limits.SORT_BYTES_MAX} bytes"
+            why = f"too many indexed values have the same first {self._kept} bytes; add the hint {{_id: 1}}"
+            raise DocumentError(f"{what}: {why}", Code.QueryExceededMemoryLimitNoDiskUseAllowed)
+        self._hold.add(size - self._hold.size)
+        return count
+
+    def _sorted(self, ready: Sequence[tuple[Place, Stored]]) -> list[Stored]:
+        sort_key = self._sort_key
+        found: list[Stored] = []
+        for beginning, group in groupby(ready, lambda one: self._beginning(one[0])):
+            some = [stored for _, stored in group]
+            found += (
+                some if beginning is None or sort_key is None else ordered(some, lambda one: sort_key(one.document))
+            )
+        return found
+
+    def _place(self, stored: Stored, before: bytes) -> Place | None:
+        """The present place of the document; None: it is outside of the ranges."""
+        indexes = {scan.by.number: scan.by for scan in self._scans}
+        values = {number: entries_of(index, stored.document).values for number, index in indexes.items()}
+        inside = [
+            one[scan.skipped :]
+            for scan in self._scans
+            for one in each(values[scan.by.number])
+            if any(low <= one and (not high or one < high) for low, high in scan.ranges)
+        ]
+        if before in inside:
+            return before + stored.encoded_id
+        return (max if self._entries.reverse else min)(inside) + stored.encoded_id if inside else None
+
+    def _is_after(self, place: Place, other: Place) -> bool:
+        return place < other if self._entries.reverse else place > other

@@ -1,0 +1,303 @@
+"""Reads the documents of a collection page by page: by `_id`, in the order of `_id`, or by an index.
+
+Each page is confirmed by the index row, which is read with it or after it: see OpenCollection.
+"""
+
+from collections.abc import Sequence
+from typing import Any, NamedTuple, Protocol
+
+from zkv.core.client.scan import ScanPage
+from zkv.core.shard.key_layout import Row
+from zkv.core.shardmap.partitioner import after_prefix
+from zkv.documents.meter import tick
+from zkv.documents.store.catalogue.recent_documents import RecentEntries
+from zkv.documents.store.layout import limits, requests
+from zkv.documents.store.layout.collection import Index, index_row_keys
+from zkv.documents.store.layout.headers import is_header
+from zkv.documents.store.layout.keys import BUCKETS, DOCUMENT, INDEXES
+from zkv.documents.store.layout.parallel import RunAll
+from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.layout.stored_documents import Stored, document_key
+from zkv.documents.store.sources.open_collection import OpenCollection
+from zkv.documents.store.sources.raw_tests import RawTest
+
+
+class KeyRange(NamedTuple):
+    """The encoded values from `low` to below `high`; `high` b"": no end."""
+
+    low: bytes = b""
+    high: bytes = b""
+
+
+class Scan(NamedTuple):
+    """Ranges of the values of an index, ascending and without overlaps.
+
+    `skipped`: the first bytes of the values, which are equal in all entries and do not count in a merge.
+    """
+
+    by: Index
+    ranges: tuple[KeyRange, ...]
+    skipped: int = 0
+
+
+class Source(Protocol):
+    """The documents of a collection that can match a query."""
+
+    @property
+    def is_finished(self) -> bool:
+        """Whether there are no further documents."""
+        ...
+
+    def next_page(self, limit: int) -> Steps[list[Stored]]:
+        """About `limit` further documents. Raises ChangedCollection."""
+        ...
+
+
+class IdSource:
+    """The documents with these encoded `_id`s, in this order."""
+
+    def __init__(self, opened: OpenCollection, ids: Sequence[bytes]) -> None:
+        self.is_finished = False
+        self._opened = opened
+        self._ids = ids
+        self._size = _ReadSize()
+
+    def next_page(self, limit: int) -> Steps[list[Stored]]:
+        """See Source."""
+        count = min(limit, self._size.count)
+        wanted, self._ids = self._ids[:count], self._ids[count:]
+        self.is_finished = not self._ids
+        if not wanted:
+            return []
+        bucket = self._opened.collection.bucket
+        found = yield from read_stored(self._opened, [(bucket(one), one) for one in wanted])
+        self._size.learn(found)
+        return found
+
+
+class BucketSource:
+    """The documents of one bucket in the order of `_id`, within a range. `test`: leave out small ones that fail it."""
+
+    def __init__(
+        self, opened: OpenCollection, bucket: int, ids: KeyRange, *, reverse: bool, test: RawTest | None = None
+    ) -> None:
+        self._test = test
+        self.is_finished = False
+        self._opened = opened
+        self._bucket = bucket
+        self._reverse = reverse
+        self._prefix = prefix = opened.collection.prefixes[bucket]
+        self._start = prefix + DOCUMENT + ids.low
+        self._end = prefix + DOCUMENT + ids.high if ids.high else after_prefix(prefix + DOCUMENT)
+        self._position: bytes | None = None
+
+    def next_page(self, limit: int) -> Steps[list[Stored]]:
+        """See Source. The index row lies directly before the documents, so a scan of all reads it at no cost."""
+        has_index_row = self._position is None and not self._reverse and self._start == self._prefix + DOCUMENT
+        has_index_row = has_index_row and not self._opened.collection.has_heads
+        start = self._prefix + INDEXES if has_index_row else self._start
+        rows_max = min(limit, limits.PAGE_ROWS) + has_index_row
+        page: ScanPage = yield requests.scan_page(
+            start, self._end, limit=rows_max, reverse=self._reverse, position=self._position
+        )
+        self._position = page.position
+        self.is_finished = page.position is None
+        rows = page.rows
+        if has_index_row and rows and rows[0][0] == start:
+            yield from self._opened.confirm(self._bucket, Row(rows[0][1], rows[0][2]))
+            rows = rows[1:]
+        else:
+            yield from self._opened.check([self._bucket])
+        if (test := self._test) is not None:
+            tick()
+            passing = [row for row in rows if test(row[2]) or is_header(row[2])]
+            self._opened.passed += len(rows) - len(passing)
+            rows = tuple(passing)
+        skipped = len(self._prefix) + 1
+        return [Stored(self._bucket, key[skipped:], Row(version, value)) for key, version, value in rows]
+
+
+class IndexSource:
+    """The documents of one bucket that have entries in the scans, in the order of these, one scan after the other.
+
+    Each comes once, also if it has several entries or gets another one. `keeps_entries`: for `take_entry`.
+    """
+
+    def __init__(
+        self,
+        opened: OpenCollection,
+        bucket: int,
+        scans: Sequence[Scan],
+        run_all: RunAll,
+        *,
+        reverse: bool = False,
+        keeps_entries: bool = False,
+    ) -> None:
+        self.run_all = run_all
+        self.reverse = reverse
+        self._unread: Sequence[bytes] = ()  # the encoded `_id`s of documents whose entries were read
+        self._opened = opened
+        self._bucket = bucket
+        self._prefix = opened.collection.prefixes[bucket]
+        self._ranges = [(scan.by, one) for scan in scans for one in (scan.ranges[::-1] if reverse else scan.ranges)]
+        self._position: bytes | None = None
+        self._size = _ReadSize()
+        self._seen: set[bytes] = set()
+        self._entries: dict[bytes, tuple[bytes, int]] | None = {} if keeps_entries else None
+
+    @property
+    def is_finished(self) -> bool:
+        """See Source."""
+        return not self._ranges and not self._unread
+
+    @property
+    def lookup(self) -> tuple[bytes, bytes]:
+        """The first range of keys."""
+        index, (low, high) = self._ranges[0]
+        return self._prefix + index.prefix + low, high
+
+    def next_page(self, limit: int) -> Steps[list[Stored]]:
+        """See Source."""
+        unread = self._unread or (yield from self.next_ids(min(limit, self._size.count)))
+        return (yield from self.page_of(unread, limit))
+
+    def page_of(self, unread: Sequence[bytes], limit: int) -> Steps[list[Stored]]:
+        """The first documents of these results of `next_ids`. The others follow in the next pages."""
+        count = min(limit, self._size.count)
+        ids, self._unread = unread[:count], unread[count:]
+        if not ids:
+            yield from self._opened.check([self._bucket])
+            return []
+        return (yield from self.read(ids))
+
+    def read(self, ids: Sequence[bytes]) -> Steps[list[Stored]]:
+        """The documents with these encoded `_id`s. Raises ChangedCollection."""
+        bucket = self._opened.collection.bucket  # a unique index has the entries of all buckets in the first one
+        found = yield from read_stored(self._opened, [(bucket(one), one) for one in ids])
+        self._size.learn(found)
+        return found
+
+    def share_documents(self, other: "IndexSource") -> None:
+        """Before the first page: a document comes from only one of both. It can have entries in several buckets."""
+        self._seen = other._seen
+
+    def count(self, most: int | None = None) -> Steps[int]:
+        """The number of documents by their entries alone, at least up to `most`. The caller checks the index row."""
+        while self._ranges and (most is None or len(self._seen) < most):
+            yield from self.next_ids(min(most or limits.PAGE_ROWS, limits.PAGE_ROWS))
+        return len(self._seen)
+
+    def next_ids(self, limit: int) -> Steps[list[bytes]]:
+        """The encoded `_id`s of the next entries, each once. The caller checks the index row afterwards.
+
+        Several ranges, such as those of `$in`, are read at once.
+        """
+        reads = [
+            self._read_range(*one, self._position if place == 0 else None, limit)
+            for place, one in enumerate(self._ranges[: limits.RANGES_AT_ONCE])
+        ]
+        pages = yield from self.run_all(reads)
+        ids: list[bytes] = []
+        for page in pages:
+            ids += self._new_ids(self._ranges[0][0], page)
+            self._position = page.position
+            if page.position is not None:
+                break  # the order requires the rest of this range first
+            del self._ranges[0]
+        return ids
+
+    def take_entry(self, encoded_id: bytes) -> tuple[bytes, int]:
+        """The encoded values and the version of the entry by which a document was found; 0: it does not compare."""
+        assert self._entries is not None
+        values, version = self._entries.pop(encoded_id)
+        return values, 0 if self._opened.collection.has_heads else version
+
+    def _read_range(self, index: Index, one: KeyRange, position: bytes | None, limit: int) -> Steps[ScanPage]:
+        prefix = self._prefix + index.prefix
+        end = prefix + one.high if one.high else after_prefix(prefix)
+        page: ScanPage = yield requests.scan_page(
+            prefix + one.low, end, limit=limit, reverse=self.reverse, position=position
+        )
+        self._opened.keys_examined += len(page.rows)
+        return page
+
+    def _new_ids(self, index: Index, page: ScanPage) -> list[bytes]:
+        ids: list[bytes] = []
+        start, is_unique = len(self._prefix) + len(index.prefix), index.is_unique
+        for key, version, value in page.rows:
+            end = len(key) if is_unique else start + int.from_bytes(value, "big")
+            encoded = value if is_unique else key[end:]
+            if encoded in self._seen:
+                continue
+            self._seen.add(encoded)
+            ids.append(encoded)
+            if self._entries is not None:
+                self._entries[encoded] = key[start:end], version
+        return ids
+
+
+class LookupSource:
+    """The documents of an IndexSource with one range. Those that it had the last time are read with the index.
+
+    They can be older than their entries, so this serves only queries for any one document.
+    """
+
+    def __init__(self, source: IndexSource, recent: RecentEntries) -> None:
+        self._source = source
+        self._recent = recent
+        self._is_first = True
+
+    @property
+    def is_finished(self) -> bool:
+        """See Source."""
+        return self._source.is_finished
+
+    def next_page(self, limit: int) -> Steps[list[Stored]]:
+        """See Source."""
+        if not self._is_first:
+            return (yield from self._source.next_page(limit))
+        self._is_first = False
+        lookup = self._source.lookup
+        guessed = self._recent.find(lookup)[:limit]
+        if not guessed:
+            page = yield from self._source.next_page(limit)
+            self._recent.learn(lookup, [stored.encoded_id for stored in page])
+            return page
+        steps: list[Steps[Any]] = [self._source.next_ids(limit), self._source.read(guessed)]
+        ids, page = yield from self._source.run_all(steps)
+        if tuple(ids) != guessed:
+            self._recent.learn(lookup, ids)
+            page = yield from self._source.page_of(ids, limit)
+        return page
+
+
+def read_stored(opened: OpenCollection, wanted: Sequence[tuple[int, bytes]]) -> Steps[list[Stored]]:
+    """The documents with these buckets and encoded `_id`s, in this order, without those that do not exist.
+
+    Large ones are not complete.
+    """
+    collection = opened.collection
+    buckets = sorted({bucket for bucket, _ in wanted})
+    keys = {place: document_key(collection, *place) for place in wanted}
+    index_keys = index_row_keys([collection.heads[one] for one in buckets])
+    rows = yield requests.read_rows([*index_keys, *keys.values()])
+    for bucket, key in zip(buckets, index_keys, strict=True):
+        yield from opened.confirm(bucket, rows[key])
+    found = [(bucket, encoded, rows[key]) for (bucket, encoded), key in keys.items()]
+    stored = [Stored(bucket, encoded, row) for bucket, encoded, row in found if row is not None]
+    if len(stored) < len(found):
+        yield from opened.confirm_absence(buckets)
+    return stored
+
+
+class _ReadSize:
+    """How many documents to read at once, by the sizes of those before."""
+
+    def __init__(self) -> None:
+        self.count = limits.FIRST_PAGE_ROWS
+
+    def learn(self, found: Sequence[Stored]) -> None:
+        """Aim at limits.READ_BYTES, and at most double the number."""
+        if found:
+            average = sum(len(one.row.value) for one in found) // len(found) + 1
+            self.count = max(1, min(limits.READ_BYTES // average, 2 * self.count, limits.READ_ROWS - BUCKETS))

@@ -1,0 +1,88 @@
+"""Finds the outcomes of a retryable write in the collections that had its name before, and while the name had none.
+
+A commit requires that its collection still has the name. So for as long as the present collection has it, no attempt
+stores an outcome in a former one, and one read for each session is enough. The rows of sessions outlast a drop.
+"""
+
+from collections.abc import Mapping, Sequence
+
+from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion, ExtendTtl, PutWithTtl
+from zkv.core.shard.key_layout import Row
+from zkv.documents.errors import Code, DocumentError
+from zkv.documents.store.catalogue.catalogue import read_rows
+from zkv.documents.store.catalogue.state import StoreState
+from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.collection import Collection, Namespace, former_prefixes
+from zkv.documents.store.layout.keys import SESSION_TTL_MS, former_key, name_key, sessions_of_name
+from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.layout.sessions import Answer, Outcome, RetryableWrite, SessionRow, session_row
+
+
+def read_former(state: StoreState, collection: Collection, retry: RetryableWrite) -> Steps[None]:
+    """Give the write the outcomes that it has in the former collections."""
+    namespace, key = collection.namespace, former_key(*collection.namespace)
+    assert collection.former is not None
+    rows = yield from _read_all([key, *_session_keys(namespace, collection.former, retry)])
+    if rows.pop(key) is None:  # it has expired, after the rows of the sessions
+        state.catalogue.forget(namespace)
+    retry.learn_former(collection, list((yield from _session_rows(rows, retry)).values()))
+
+
+def without_collection(
+    state: StoreState, namespace: Namespace, retry: RetryableWrite, answers: Mapping[int, Answer]
+) -> Steps[dict[int, Outcome] | None]:
+    """The outcomes of statements that have found no collection: those of an earlier attempt, or else `answers`.
+
+    These are stored, so that no other attempt takes effect in a new collection. None: something has changed.
+    """
+    key = former_key(*namespace)
+    version, former = (yield from read_rows([key]))[key] or (0, b"")
+    keys = _session_keys(namespace, former, retry)
+    rows = yield from _session_rows((yield from _read_all(keys)), retry)
+    own = keys[0]
+    retry.learn_former(None, list(rows.values()))
+    retry.learn(own, rows[own], 0)
+    known = {statement: retry.outcome(own, statement) for statement in answers}
+    new = {statement: answer for statement, answer in answers.items() if known[statement] is None}
+    if new:
+        row = retry.row_with(own, new)
+        operations: list[AtomicOperation] = [
+            CheckVersion(name_key(*namespace), 0),
+            ExtendTtl(key, SESSION_TTL_MS, version) if version else PutWithTtl(key, b"", SESSION_TTL_MS, 0),
+            row.put(own),
+            *retry.new_parts(own, row),
+        ]
+        if not (yield from state.catalogue.write(operations)):
+            return None
+    return {statement: answers[statement] if found is None else found for statement, found in known.items()}
+
+
+def require_first_attempt(namespace: Namespace, retry: RetryableWrite | None) -> Steps[None]:
+    """A write has met a view. Raise DocumentError if an attempt can have taken effect before the view got the name."""
+    if retry is None:
+        return
+    key = former_key(*namespace)
+    _, former = (yield from read_rows([key]))[key] or (0, b"")
+    rows = yield from _session_rows((yield from _read_all(_session_keys(namespace, former, retry))), retry)
+    if any(row.number >= retry.id.number for row in rows.values()):
+        what = f"{namespace} has become a view since an earlier attempt of this write, which can have taken effect"
+        raise DocumentError(what, Code.IncompleteTransactionHistory, effect="unknown")
+
+
+def _session_keys(namespace: Namespace, former: bytes, retry: RetryableWrite) -> list[bytes]:
+    """The first one is for the times without a collection."""
+    return [retry.key(prefix) for prefix in (sessions_of_name(*namespace), *former_prefixes(former))]
+
+
+def _read_all(keys: Sequence[bytes]) -> Steps[dict[bytes, Row | None]]:
+    rows: dict[bytes, Row | None] = {}
+    for start in range(0, len(keys), limits.READ_ROWS):
+        rows |= yield from read_rows(keys[start : start + limits.READ_ROWS])
+    return rows
+
+
+def _session_rows(rows: Mapping[bytes, Row | None], retry: RetryableWrite) -> Steps[dict[bytes, SessionRow]]:
+    found: dict[bytes, SessionRow] = {}
+    for key, row in rows.items():
+        found[key], _ = yield from session_row(key, row, retry)
+    return found

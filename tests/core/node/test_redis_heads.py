@@ -4,8 +4,9 @@ import pytest
 
 from tests.core.node.requests import write
 from tests.core.node.three_nodes import SHARD, Trio
-from zkv.core.shard.commands import Page, Put
-from zkv.core.shard.key_scans import ScanKeys
+from zkv.core.shard.commands import Page, Put, Values
+from zkv.core.shard.key_layout import unpack_row
+from zkv.core.shard.key_reads import ReadKeys, ScanKeys
 from zkv.ids import NodeId
 
 STRING = b"s" + bytes(8)
@@ -53,3 +54,14 @@ def test_a_forwarded_scan_asks_only_for_keys_if_the_leader_knows_that(trio: Trio
     trio.machines[leader].protocol = protocol
     trio.pass_ms(1_000)
     assert scanned(trio, trio.others(leader)[0], 1, enough=1) == [(b"0001/ha", value)]
+
+
+@pytest.mark.parametrize(("protocol", "value"), [(4, ROWS[b"0001/ha"]), (5, STRING)], ids=["4", "5"])
+def test_a_read_of_keys_cuts_only_strings_and_only_if_the_leader_knows_that(trio: Trio, protocol: int, value: bytes):
+    leader, others = trio.leader(), {b"0001/hl": b"l" + bytes(50), b"0001/ps": STRING + b"a page"}
+    trio.answer(leader, write(100, *[Put(key, row) for key, row in others.items()]))
+    trio.machines[leader].protocol = protocol
+    trio.pass_ms(1_000)
+    (reply,) = trio.answer(trio.others(leader)[0], ReadKeys(9, SHARD, 1, 500, False, (b"0001/ha", b"0001/hx", *others)))
+    assert isinstance(reply, Values)
+    assert [row and unpack_row(row).value for row in reply.rows] == [value, None, *others.values()]

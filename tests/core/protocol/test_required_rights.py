@@ -29,7 +29,7 @@ from zkv.core.shard.commands import GetWithTtl, Put, ReadGroup, ScanGroup, Write
 from zkv.core.shard.grants.messages import CachedRead, ReleaseGrants, RenewLease
 from zkv.core.shard.groups import Group
 from zkv.core.shard.key_counts import CountKeys
-from zkv.core.shard.key_scans import ScanKeys
+from zkv.core.shard.key_reads import ReadKeys, ScanKeys
 from zkv.core.shard.large_values.read_groups import ReadCauses, ReadPiece, asking_for_headers
 from zkv.core.shard.read_views.messages import (
     PauseWrites,
@@ -136,6 +136,7 @@ GROUP_REQUESTS += [(asking_for_headers(group), READERS) for group, _ in GROUP_RE
 GROUP_REQUESTS += [
     (CountKeys(*GROUP, False, b"", b"", b"", 1, False), READERS),
     (ScanKeys(*GROUP, False, b"", b"", b"", 1, False), READERS),
+    (ReadKeys(*GROUP, False, (b"k",)), READERS),
     (ReadCauses(*GROUP, b"", b"", b"", b"", 1), READERS),
     (ReadPiece(*GROUP, False, (b"k",), 1, 0), READERS),
     (CachedRead(*GROUP, False, (b"k",), ID, 1), READERS),

@@ -8,7 +8,7 @@ from zkv.core.shard.atomic_batch import PutLarge, PutWithTtl
 from zkv.core.shard.commands import Delete
 from zkv.core.shard.key_counts import KeyCounts
 from zkv.core.shard.large_values.messages import FIRST_BYTES, LargeValue
-from zkv.core.shardmap.known_tables import is_same_redis_slot
+from zkv.core.shardmap.known_tables import REDIS_HEADER_BYTES, is_redis_string, is_same_redis_slot
 from zkv.errors import TooLarge, ValueReplaced
 from zkv.gateway.redis.cluster.large_rows import LargeRows
 from zkv.gateway.redis.model import rows as r
@@ -89,6 +89,16 @@ class MemoryRows:
 
     async def load_cached(self, addresses):
         return await self.load(addresses)
+
+    async def load_keys(self, addresses):
+        load = await self.load(addresses)
+        strings = {
+            one: row
+            for one, row in load.rows.items()
+            if row and not row.large and is_redis_string(one.key, row.value[:1])
+        }
+        cut = {one: row._replace(value=row.value[:REDIS_HEADER_BYTES]) for one, row in strings.items()}
+        return load._replace(rows=load.rows | cut)
 
     def _get(self, address):
         return None if self.expires_at.get(address, self.now_ms + 1) <= self.now_ms else self.rows.get(address)

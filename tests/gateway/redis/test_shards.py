@@ -420,3 +420,39 @@ def test_a_scan_over_shards_and_gateways_gets_few_rows_and_no_values(on_shards, 
         assert (len(await other("KEYS", "{a}1*")), len(await other("KEYS", "*y1*"))) == (61, 11)
 
     loop.run_until_complete(run())
+
+
+def test_commands_that_need_no_content_load_none(on_shards, loop, monkeypatch):
+    one, other, _, _ = on_shards
+    keys, value = [f"key{number}" for number in range(20)], "x" * 50_000
+
+    async def run():
+        for key in keys:
+            await one("SET", key, value, "EX", 1_000)
+        await one("RPUSH", "a", *LONG)
+        monkeypatch.setattr(limits, "EXECUTION_BYTES_MAX", 200_000)
+        assert await other("EXISTS", *keys, "a", "b") == 21
+        assert await other("MULTI") == b"OK"
+        for key in keys:
+            await other("TTL", key)
+        await other("TYPE", "a")
+        *ttls, kind = await other("EXEC")
+        assert all(900 < ttl <= 1_000 for ttl in ttls)
+        assert kind == b"list"
+        assert await other("DEL", *keys[1:], "a", "b") == 20
+        assert await other("APPEND", keys[0], "y") == len(value) + 1
+
+    loop.run_until_complete(run())
+
+
+def test_a_flush_of_few_but_large_rows_drops_the_table(on_shards, loop, monkeypatch):
+    one, other, client, table = on_shards
+    monkeypatch.setattr(limits, "FLUSH_BYTES_MAX", 10_000)
+
+    async def run():
+        await one("MSET", "a", "x" * 6_000, "b", "x" * 6_000)
+        assert await other("FLUSHDB") == b"OK"
+        assert table not in await client.tables()
+        assert await one("EXISTS", "a", "b") == 0
+
+    loop.run_until_complete(run())

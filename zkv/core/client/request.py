@@ -32,6 +32,7 @@ LINEARIZABLE: Final = 0  # the level of a read; the level of a write is its numb
 ANY_REPLICA: Final = 1
 WITH_TTL: Final = 2  # linearizable, with the remaining time of each row
 CACHED: Final = 4  # a flag beside LINEARIZABLE or WITH_TTL: the reply may fill the read cache
+ONLY_KEYS: Final = 8  # linearizable, and the strings of a Redis database can lack their content; see ReadKeys
 
 TableOrder = m.CreateTable | m.DropTable | m.SplitTable | m.MergeTable | m.SetSplitThresholds | m.SetMergeThresholds
 AdminCommand = (

@@ -34,7 +34,7 @@ from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import ALL, MAJORITY, Delete, WriteGroup, invalid_write_level
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.groups import Group, WritingGroup
-from zkv.core.shard.key_scans import ScanKeys
+from zkv.core.shard.key_reads import WithoutValues
 from zkv.core.shard.large_values.read_groups import KnowsHeaders
 from zkv.core.shard.read_views.messages import PinChanges, PinChangesAndClock
 from zkv.core.shard.state_machine import ShardStateMachine
@@ -137,7 +137,7 @@ def protocol_needed(group: Group) -> int:
         return POINTS_SINCE
     if type(group) is PinChangesAndClock:
         return POINT_CLOCKS_SINCE
-    if type(group) is ScanKeys:
+    if isinstance(group, WithoutValues):
         return KEYS_ONLY_SINCE
     if isinstance(group, KnowsHeaders):
         return LARGE_VALUES_SINCE

@@ -15,7 +15,7 @@ from zkv.core.node.grants.grant_service import GrantService
 from zkv.core.node.large_rows import LARGE_ROW_BYTES, LargeRows
 from zkv.core.node.pending_requests import PendingRead, ReplyRoute, ShardRequestQueue
 from zkv.core.node.pending_writes import PendingWrites
-from zkv.core.node.redis_heads import scan_past_pages, type_and_expiry
+from zkv.core.node.redis_heads import scan_past_pages, type_and_expiry, without_string
 from zkv.core.node.shard_clocks import ShardClocks
 from zkv.core.node.stats.key_counter import KeyCounter
 from zkv.core.node.transactions.locked_reads import LockedReads
@@ -38,7 +38,7 @@ from zkv.core.shard.grants.messages import CachedRead
 from zkv.core.shard.groups import ReadingGroup
 from zkv.core.shard.key_counts import CountKeys
 from zkv.core.shard.key_layout import FLAGS_AT, LARGE_HEADER, ROW_HEADER_BYTES, SPACE_BYTES, KvReader, WriteBatch
-from zkv.core.shard.key_scans import ScanKeys
+from zkv.core.shard.key_reads import ReadKeys, ScanKeys
 from zkv.core.shard.large_values.messages import StoredValue, decode_header
 from zkv.core.shard.large_values.read_groups import KnowsHeaders, ReadPiece, in_pieces
 from zkv.core.shard.large_values.rows import USER_ENGINE_KEY_BYTES_MAX, has_header, piece_key, pieces_around
@@ -259,6 +259,8 @@ class ReadService:
             return
         self.served += group.count
         self._sent_bytes[route] = sent + size
+        if type(group) is ReadKeys:  # the strings were read, so they have counted for the limits above
+            rows = list(map(without_string, group.keys, rows))
         self._reply_rows(hosted, group, route, Values(group.id, tuple(rows), stale_ms))
 
     def _show_unexpired(

@@ -2,11 +2,11 @@
 
 from collections.abc import Iterator
 
-from zkv.core.shard.key_layout import SPACE_BYTES, KvReader
+from zkv.core.shard.key_layout import FLAGS_AT, LARGE_HEADER, ROW_HEADER_BYTES, SPACE_BYTES, KvReader
 from zkv.core.shard.large_values.messages import LargeValue, StoredValue
 from zkv.core.shard.large_values.scans import scan_past_pieces
 from zkv.core.shard.space_map import SpaceMap
-from zkv.core.shardmap.known_tables import REDIS_HEADER_BYTES, after_redis_pages
+from zkv.core.shardmap.known_tables import REDIS_HEADER_BYTES, after_redis_pages, is_redis_string
 
 
 def scan_past_pages(engine: KvReader, spaces: SpaceMap, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
@@ -23,3 +23,14 @@ def scan_past_pages(engine: KvReader, spaces: SpaceMap, start: bytes, end: bytes
 def type_and_expiry(value: StoredValue) -> bytes:
     """The first bytes of a head row."""
     return (value.first if isinstance(value, LargeValue) else value)[:REDIS_HEADER_BYTES]
+
+
+def without_string(key: bytes, row: bytes | None) -> bytes | None:
+    """A row of a reply, without the content if it is a string. The header of a large string stays whole."""
+    if (
+        row is None
+        or row[FLAGS_AT] & LARGE_HEADER
+        or not is_redis_string(key, row[ROW_HEADER_BYTES : ROW_HEADER_BYTES + 1])
+    ):
+        return row
+    return row[: ROW_HEADER_BYTES + REDIS_HEADER_BYTES]

@@ -57,7 +57,7 @@ from zkv.core.shard.commands import (
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.grants.messages import ReleaseGrants, RenewLease
 from zkv.core.shard.groups import Group, LeaderGroup, WritingGroup
-from zkv.core.shard.key_scans import ScanKeys
+from zkv.core.shard.key_reads import WithoutValues
 from zkv.core.shard.large_values.read_groups import KnowsHeaders
 from zkv.core.shard.read_views.messages import PauseWrites, PinChanges, PinChangesAndClock, PinnedGroup, PinnedRequest
 from zkv.core.shard.sessions import BIRTH_BYTES
@@ -301,7 +301,7 @@ class RequestService:
         if leader and leader != self.me and forward:
             if type(group) is PinChangesAndClock and 0 < self._protocol_of(leader) < protocol_needed(group):
                 group = group.without_clock()
-            if type(group) is ScanKeys and 0 < self._protocol_of(leader) < protocol_needed(group):
+            if isinstance(group, WithoutValues) and 0 < self._protocol_of(leader) < protocol_needed(group):
                 group = group.with_values()
             if not self._is_unknown_to(group, leader):
                 self.forwards.setdefault(leader, {}).setdefault(route.origin, []).append(group)

@@ -28,7 +28,7 @@ from zkv.core.shard.commands import GetWithTtl, ReadGroup, ScanGroup, WriteGroup
 from zkv.core.shard.grants.messages import CachedRead, ReleaseGrants, RenewLease
 from zkv.core.shard.groups import Group
 from zkv.core.shard.key_counts import CountKeys
-from zkv.core.shard.key_scans import ScanKeys
+from zkv.core.shard.key_reads import ReadKeys, ScanKeys
 from zkv.core.shard.large_values import read_groups as large
 from zkv.core.shard.read_views.messages import (
     PauseWrites,
@@ -117,6 +117,7 @@ GROUPS: Final[Mapping[type[Message], Right]] = {
     ScanGroup: Right.READ,
     CountKeys: Right.READ,
     ScanKeys: Right.READ,
+    ReadKeys: Right.READ,
     WaitForChange: Right.READ,
     ReadChanges: Right.READ,
     PauseWrites: Right.READ,

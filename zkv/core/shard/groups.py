@@ -18,14 +18,15 @@ from zkv.core.shard.commands import (
 )
 from zkv.core.shard.grants.messages import CachedRead, Granted, Invalidate, ReleaseGrants, Renewed, RenewLease
 from zkv.core.shard.key_counts import CountKeys
-from zkv.core.shard.key_scans import ScanKeys
+from zkv.core.shard.key_reads import ReadKeys, ScanKeys
 from zkv.core.shard.large_values.read_groups import HeaderReads, ReadPiece, SnapshotHeaders
 from zkv.core.shard.read_views.messages import PauseWrites, PinChanges, PinChangesAndClock, PinnedGroup, SnapshotReply
 from zkv.core.shard.waiting.messages import Changed, WaitForChange
 
 WritingGroup = WriteGroup | AtomicGroup | PartGroup  # stands in a BATCH entry of the log
 _Scans = ScanGroup | CountKeys | ScanKeys
-ReadingGroup = ReadGroup | GetWithTtl | _Scans | WaitForChange | ReadChanges | HeaderReads | ReadPiece | CachedRead
+_Reads = ReadGroup | GetWithTtl | ReadKeys | ReadPiece | CachedRead
+ReadingGroup = _Reads | _Scans | WaitForChange | ReadChanges | HeaderReads
 LeaderGroup = WritingGroup | ReadingGroup | PauseWrites | PinChanges | PinChangesAndClock  # for the leader of the shard
 Group = LeaderGroup | PinnedGroup | SnapshotHeaders | RenewLease | ReleaseGrants
 _Changes = Changes | CausedChanges

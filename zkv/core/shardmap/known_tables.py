@@ -199,6 +199,11 @@ def is_redis_key(key: bytes, first: bytes) -> bool:
     return key.startswith(b"h", _REDIS_KIND_AT) and first != b"w"
 
 
+def is_redis_string(key: bytes, first: bytes) -> bool:
+    """Whether a row of a Redis database is that of a string. `first`: the first byte of its value."""
+    return key.startswith(b"h", _REDIS_KIND_AT) and first == b"s"
+
+
 def redis_pages_of(key: bytes) -> bytes:
     """The prefix of the pages to which a row of a Redis database belongs; b"": it is no dependent."""
     size = _REDIS_KIND_AT + 1 + _REDIS_GENERATION_BYTES

@@ -5,6 +5,7 @@ import gc
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from functools import partial
 from itertools import count
+from math import inf
 from typing import Any, Final, TypeVar, cast
 
 import hiredis
@@ -60,10 +61,15 @@ class _LockedRows(ClusterRows):
         self._state = state
 
     async def commit(
-        self, required: Versions, writes: Sequence[Placed], flushed: Sequence[int] = (), in_parts: bool = False
+        self,
+        required: Versions,
+        writes: Sequence[Placed],
+        flushed: Sequence[int] = (),
+        in_parts: bool = False,
+        flushed_bytes_max: float = inf,
     ) -> Sequence[int] | None:
         """See Rows.commit. Raises NotPossible if the lock is lost."""
-        versions = await super().commit(required, writes, flushed, in_parts)
+        versions = await super().commit(required, writes, flushed, in_parts, flushed_bytes_max)
         if versions is None:
             self._state.require_lock()
         return versions

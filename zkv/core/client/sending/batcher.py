@@ -14,6 +14,7 @@ from zkv.core.client.endpoints import Endpoint, RequestTarget
 from zkv.core.client.request import (
     ANY_REPLICA,
     CACHED,
+    ONLY_KEYS,
     PIECE,
     READ,
     SCAN,
@@ -44,7 +45,7 @@ from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import GROUP_BYTES, MAJORITY, GetWithTtl, Operation, ReadGroup, ScanGroup, WriteGroup
 from zkv.core.shard.groups import Group
 from zkv.core.shard.key_counts import CountKeys
-from zkv.core.shard.key_scans import ScanKeys
+from zkv.core.shard.key_reads import ReadKeys, ScanKeys
 from zkv.core.shard.large_values.read_groups import ReadCauses, ReadPiece, asking_for_headers
 from zkv.core.shard.waiting.messages import WaitForChange
 
@@ -203,6 +204,8 @@ class Batcher:
             attempt.cached_read = self._holder.read(lease, info.range_version, attempt.id, budget_ms, keys)
             if attempt.cached_read is not None:
                 return attempt.cached_read
+        if level == ONLY_KEYS and protocol >= KEYS_ONLY_SINCE:
+            return ReadKeys(attempt.id, info.shard, info.range_version, budget_ms, stale, keys)
         kind_of_read = GetWithTtl if level & WITH_TTL and protocol >= TRANSACTIONS_SINCE else ReadGroup
         return kind_of_read(attempt.id, info.shard, info.range_version, budget_ms, stale, keys)
 

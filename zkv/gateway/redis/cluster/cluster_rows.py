@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import AsyncIterator, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
+from math import inf
 from typing import Any, Final, TypeVar
 
 from zkv.budget import Charge, no_memory
@@ -12,7 +13,7 @@ from zkv.client.runners import run_async
 from zkv.core.client import admin
 from zkv.core.client import operations as ops
 from zkv.core.client.key_counts import count_keys
-from zkv.core.client.request import WRITE, CommitRequest, KeyRequest, ReplyInfo
+from zkv.core.client.request import LINEARIZABLE, ONLY_KEYS, WRITE, CommitRequest, KeyRequest, ReplyInfo
 from zkv.core.client.several_shards import SeveralShards
 from zkv.core.client.transactions.open_snapshot import OpenSnapshot
 from zkv.core.client.transactions.snapshot_requests import SnapshotEntry, TableReader
@@ -108,10 +109,16 @@ class ClusterRows:
         """See Rows.load_cached."""
         return await self.load(addresses, is_cached=True)
 
-    async def load(self, addresses: Sequence[RowAddress], *, is_cached: bool = False) -> Loaded:
+    async def load_keys(self, addresses: Sequence[RowAddress]) -> Loaded:
+        """See Rows.load_keys."""
+        return await self.load(addresses, level=ONLY_KEYS)
+
+    async def load(
+        self, addresses: Sequence[RowAddress], *, is_cached: bool = False, level: int = LINEARIZABLE
+    ) -> Loaded:
         """See Rows.load."""
         parts = await on_rows(len(addresses), partial(_parts, keys_max=limits.LOAD_ROWS_MAX), addresses)
-        reader = LimitedReader()
+        reader = LimitedReader(level)
         rows: dict[RowAddress, StoredRow | None] = {}
         try:
             if len(parts) == 1:
@@ -155,7 +162,7 @@ class ClusterRows:
         try:
             if len(absent) > 1:
                 await self._absent.require(absent)
-            elif any((await self.load(absent)).rows.values()):
+            elif any((await self.load_keys(absent)).rows.values()):
                 return False
         except Conflict:
             return False
@@ -164,7 +171,7 @@ class ClusterRows:
             return False
         except ZkvError as error:
             raise error.with_effect("none") from None
-        return await on_rows(len(present), partial(_have_versions, versions), (await self.load(present)).rows)
+        return await on_rows(len(present), partial(_have_versions, versions), (await self.load_keys(present)).rows)
 
     async def snapshot(self, heads: Sequence[RowAddress]) -> RowsByAddress | None:
         """See Rows.snapshot. It reads the shards with these keys, each up to its last key."""
@@ -173,7 +180,7 @@ class ClusterRows:
         by_database = {one: keys for one, keys in parts.items() if await has_table(self._client, table_name(one))}
         if not by_database:
             return rows
-        before = (await self.load(heads)).rows
+        before = (await self.load_keys(heads)).rows
         elsewhere = {_pages_elsewhere(one, row) for one, row in before.items()}
         try:
             async with self._client.snapshot(*map(table_name, by_database), timeout_s=limits.REQUEST_S) as snapshot:
@@ -308,15 +315,20 @@ class ClusterRows:
     # Writes ----------------------------------------------------------------------------------------------------------
 
     async def commit(
-        self, required: Versions, writes: Sequence[Placed], flushed: Sequence[int] = (), in_parts: bool = False
+        self,
+        required: Versions,
+        writes: Sequence[Placed],
+        flushed: Sequence[int] = (),
+        in_parts: bool = False,
+        flushed_bytes_max: float = inf,
     ) -> Sequence[int] | None:
-        """See Rows.commit."""
+        """See Rows.commit. Raises TooLarge if a flushed database has more than `flushed_bytes_max`."""
         if self.events.flags:
             await self._first_changes.keep(database for database, _ in writes)
         before = await on_rows(len(required), _checks, required)
         absent: Sequence[int] = ()  # flushed databases without a table
         if flushed:
-            emptying = await self._emptying(flushed)
+            emptying = await self._emptying(flushed, flushed_bytes_max)
             before += emptying
             absent = sorted({*flushed}.difference([one for one, _ in emptying])) if before or writes else ()
         try:
@@ -393,10 +405,10 @@ class ClusterRows:
                 self.to_sweep[one] = at_ms
 
     async def flush(self, databases: Sequence[int]) -> None:
-        """See Rows.flush. Few rows are deleted by one transaction. Otherwise the tables are dropped."""
+        """See Rows.flush. Few and small rows are deleted by one transaction. Otherwise the tables are dropped."""
         try:
             for _ in range(limits.FLUSH_CONFLICTS_MAX):
-                if await self.commit({}, [], databases) is not None:
+                if await self.commit({}, [], databases, flushed_bytes_max=limits.FLUSH_BYTES_MAX) is not None:
                     return
                 await asyncio.sleep(machine.random() * _PAUSE_S)
         except (TooLarge, NotPossible) as error:
@@ -413,22 +425,26 @@ class ClusterRows:
         change = admin.set_quota(map(table_name, range(DATABASES)), max_bytes, when_full, label)
         await self._client.ask(change, timeout_s=limits.REQUEST_S)
 
-    async def _emptying(self, databases: Sequence[int]) -> list[Placed]:
+    async def _emptying(self, databases: Sequence[int], bytes_max: float) -> list[Placed]:
         """The operations that delete all keys. Raises TooLarge."""
-        operations = [one for some in await asyncio.gather(*map(self._emptying_one, databases)) for one in some]
+        by_database = await asyncio.gather(*[self._emptying_one(database, bytes_max) for database in databases])
+        operations = [one for some in by_database for one in some]
         _require_few_rows(sum([isinstance(operation, Delete) for _, operation in operations]))
         return operations
 
-    async def _emptying_one(self, database: int) -> list[Placed]:
+    async def _emptying_one(self, database: int, bytes_max: float) -> list[Placed]:
         """Delete the rows whatever their versions, and require that only the markers of watched keys are left.
 
         So a change of a key is no conflict, but a new row is. Only without a table, there is no operation.
         """
         operations: list[Placed] = []
-        start, rows = b"", 0
+        start, rows, size = b"", 0, 0
         async for page in scan_pages(self._client, table_name(database)):
             rows += len(page.rows)
             _require_few_rows(rows)
+            size += sum([len(row) for _, _, row in page.rows])
+            if size > bytes_max:
+                raise TooLarge(f"the database has more than {bytes_max} bytes")
             kept = {key: version for key, version, row in page.rows if r.is_head(key) and r.is_marker(row)}
             operations += [(database, Delete(key)) for key, _, _ in page.rows if key not in kept]
             operations.append((database, CheckRange(start, page.position or b"", len(kept), max([0, *kept.values()]))))

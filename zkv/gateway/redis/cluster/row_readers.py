@@ -15,13 +15,14 @@ from zkv.limits import SMALL_WORK_BYTES
 class RowReader:
     """Makes a request that returns stored rows by key. `replies` counts the replies: each shows one moment."""
 
-    def __init__(self) -> None:
+    def __init__(self, level: int = LINEARIZABLE) -> None:
+        self._level = level
         self.replies = 0
 
     def request(self, database: int, keys: tuple[bytes, ...]) -> KeyRequest[dict[bytes, bytes | None]]:
         """The request for these rows."""
         size = sum(map(len, keys)) + OPERATION_BYTES * len(keys)
-        return with_headers(KeyRequest(READ, table_name(database), LINEARIZABLE, keys, self._count, size, single=False))
+        return with_headers(KeyRequest(READ, table_name(database), self._level, keys, self._count, size, single=False))
 
     def _count(self, rows: Any, reply: ReplyInfo) -> Any:
         self.replies += 1
@@ -31,8 +32,8 @@ class RowReader:
 class LimitedReader(RowReader):
     """Ends its requests when their rows exceed the limit of an execution, or the budget. Then `is_full` is set."""
 
-    def __init__(self) -> None:
-        super().__init__()
+    def __init__(self, level: int) -> None:
+        super().__init__(level)
         self.size = 0
         self.is_full = False
         self._charge = Charge()

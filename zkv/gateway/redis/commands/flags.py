@@ -12,3 +12,4 @@ NOT_QUEUED: Final = 1 << 6  # after MULTI, it runs at once
 WHILE_SUBSCRIBED: Final = 1 << 7  # a subscriber may send it in version 2 of the protocol
 SECRET: Final = 1 << 8  # its arguments can contain a password, so MONITOR does not show them
 ONE_STRING: Final = 1 << 9  # it only reads and replaces the string of its first argument; see `engine.shortcut`
+ONLY_KEYS: Final = 1 << 10  # it uses the type and the TTL of its keys, and never the content of a string

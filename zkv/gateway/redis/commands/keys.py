@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 
+from zkv.gateway.redis.commands.flags import ONLY_KEYS
 from zkv.gateway.redis.commands.needs import READ, WRITE
 from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.commands.registry import Context, all_keys, command, first_key, two_keys
@@ -14,21 +15,21 @@ from zkv.gateway.redis.protocol import numbers as n
 from zkv.gateway.redis.protocol.replies import OK, SYNTAX_ERROR, RedisError, Reply
 
 
-@command("del", -2, all_keys, "Delete keys", right=WRITE)
-@command("unlink", -2, all_keys, "Delete keys, as DEL does", right=WRITE)
+@command("del", -2, all_keys, "Delete keys", right=WRITE, flags=ONLY_KEYS)
+@command("unlink", -2, all_keys, "Delete keys, as DEL does", right=WRITE, flags=ONLY_KEYS)
 def delete(c: Context, *keys: bytes) -> Reply:
     """DEL key [key ...]"""
     return sum([c.delete(key) for key in keys])
 
 
-@command("exists", -2, all_keys, "Count the given keys that exist", right=READ)
-@command("touch", -2, all_keys, "Count the given keys that exist", right=READ)
+@command("exists", -2, all_keys, "Count the given keys that exist", right=READ, flags=ONLY_KEYS)
+@command("touch", -2, all_keys, "Count the given keys that exist", right=READ, flags=ONLY_KEYS)
 def exists(c: Context, *keys: bytes) -> Reply:
     """EXISTS key [key ...]"""
     return sum([c.find(key) is not None for key in keys])
 
 
-@command("type", 2, first_key, "Name the type of a key", right=READ)
+@command("type", 2, first_key, "Name the type of a key", right=READ, flags=ONLY_KEYS)
 def type_(c: Context, key: bytes) -> Reply:
     """TYPE key"""
     value = c.find(key)
@@ -37,14 +38,14 @@ def type_(c: Context, key: bytes) -> Reply:
     return "string" if isinstance(value, bytes) else value.name
 
 
-@command("ttl", 2, first_key, "Read the TTL in seconds", right=READ)
+@command("ttl", 2, first_key, "Read the TTL in seconds", right=READ, flags=ONLY_KEYS)
 def ttl(c: Context, key: bytes) -> Reply:
     """TTL key"""
     left_ms = _left(c, key)
     return left_ms if left_ms < 0 else (left_ms + 500) // 1_000
 
 
-@command("pttl", 2, first_key, "Read the TTL in milliseconds", right=READ)
+@command("pttl", 2, first_key, "Read the TTL in milliseconds", right=READ, flags=ONLY_KEYS)
 def pttl(c: Context, key: bytes) -> Reply:
     """PTTL key"""
     return _left(c, key)
@@ -55,14 +56,14 @@ def _left(c: Context, key: bytes) -> int:
     return expires_ms if expires_ms < 0 else max(expires_ms - c.now_ms, 0)
 
 
-@command("expiretime", 2, first_key, "Read when a key expires, in Unix seconds", right=READ)
+@command("expiretime", 2, first_key, "Read when a key expires, in Unix seconds", right=READ, flags=ONLY_KEYS)
 def expiretime(c: Context, key: bytes) -> Reply:
     """EXPIRETIME key"""
     expires_ms = _expires(c, key)
     return expires_ms if expires_ms < 0 else (expires_ms + 500) // 1_000
 
 
-@command("pexpiretime", 2, first_key, "Read when a key expires, in Unix milliseconds", right=READ)
+@command("pexpiretime", 2, first_key, "Read when a key expires, in Unix milliseconds", right=READ, flags=ONLY_KEYS)
 def pexpiretime(c: Context, key: bytes) -> Reply:
     """PEXPIRETIME key"""
     return _expires(c, key)

@@ -36,7 +36,7 @@ from zkv.gateway.redis.model.missing import (
 )
 from zkv.gateway.redis.model.recent_rows import NewKeys, RecentRows
 from zkv.gateway.redis.model.rows import now_ms
-from zkv.gateway.redis.model.store import Placed, RowAddress, Rows, StoredRow, version_of
+from zkv.gateway.redis.model.store import Loaded, Placed, RowAddress, Rows, StoredRow, version_of
 from zkv.gateway.redis.model.used_rows import UsedRows
 from zkv.gateway.redis.model.view import LargeWrite, View
 from zkv.gateway.redis.protocol import limits
@@ -166,7 +166,7 @@ class Attempts(Generic[T]):
         used, self._snapshot_ms = self._used, 0
         self._may_only_read |= len(used.loaded) + len(used.wanted) > limits.LOAD_ROWS_MAX  # it may never end to tell
         if self._has_writes or not self._may_only_read or self._conflicts < limits.READ_CONFLICTS_MAX:
-            load = await (self._rows.load_cached if used.only_reads else self._rows.load)(used.next_load())
+            load = await self._load_rows(used.next_load())
             if not await on_rows(len(load.rows) + len(used.loaded), used.add, load):
                 self._count_conflict(_SMALL_CONFLICT if load.is_one_moment and used.only_reads else 1)
             return
@@ -176,6 +176,13 @@ class Attempts(Generic[T]):
         if rows is not None:
             await on_rows(len(rows), used.replace, rows)
             self._snapshot_ms = began_ms
+
+    def _load_rows(self, addresses: Sequence[RowAddress]) -> Coroutine[Any, Any, Loaded]:
+        """A read of one key is worth its content, because the read cache can then answer the next one."""
+        used = self._used
+        if used.only_keys and (len(addresses) > 1 or not used.only_reads):
+            return self._rows.load_keys(addresses)
+        return self._rows.load_cached(addresses) if used.only_reads else self._rows.load(addresses)
 
     # Run ------------------------------------------------------------------------------------------------------------
 

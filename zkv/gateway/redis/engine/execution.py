@@ -18,7 +18,7 @@ from zkv.documents.meter import tick
 from zkv.errors import QuotaExceeded, Timeout, Unavailable, ZkvError
 from zkv.gateway.large_replies import LargeReplies
 from zkv.gateway.redis.cluster.pubsub import Relay
-from zkv.gateway.redis.commands.flags import BLIND, RUNS_SCRIPT
+from zkv.gateway.redis.commands.flags import BLIND, ONLY_KEYS, RUNS_SCRIPT
 from zkv.gateway.redis.commands.registry import Blocked, Context, Message
 from zkv.gateway.redis.commands.scripting import named_scripts
 from zkv.gateway.redis.commands.scripts.context import ScriptContext
@@ -281,6 +281,8 @@ class Executor:
             script = calls[0].arguments[0] if name.startswith("eval") else b""
             used = UsedRows(self.recent, self.new_keys, (name, crc32(script)))
             used.has_reads = any(not call.command.writes or call.command.flags & RUNS_SCRIPT for call in calls)
+        if batches[0].flags & ONLY_KEYS:
+            used.only_keys = all(call.command.flags & ONLY_KEYS for call in calls)
         if not _is_blind(calls) or batches[0].watched:
             wanted: dict[RowAddress, object] = {}
             for batch in batches:

@@ -82,6 +82,9 @@ class Rows(Protocol):
     async def load_cached(self, addresses: Sequence[RowAddress]) -> Loaded:
         """As `load`, for commands that write nothing. It can use the read cache."""
 
+    async def load_keys(self, addresses: Sequence[RowAddress]) -> Loaded:
+        """As `load`, but a string can be empty although the stored one is not."""
+
     async def snapshot(self, heads: Sequence[RowAddress]) -> RowsByAddress | None:
         """Read head rows and all their pages at one moment, whatever is written meanwhile. None: try again."""
 

@@ -25,12 +25,14 @@ class UsedRows:
     """`recent`: rows that can be assumed to be unchanged; None: the commands only read. `command`: see NewKeys.
 
     `assumed` has the rows that were not loaded. `is_one_moment`: the loaded rows need no check of their versions.
+    `only_keys`: the commands use no content of strings. Loaded rows can then lack it, so `recent` does not get them.
     """
 
     def __init__(self, recent: RecentRows | None, new_keys: NewKeys, command: CommandKind) -> None:
         self.recent = recent
         self.only_reads = recent is None
         self.has_reads = self.only_reads  # a command that only reads, or a script
+        self.only_keys = False
         self._new_keys = new_keys
         self._command = command
         self._has_changed = False
@@ -145,7 +147,7 @@ class UsedRows:
             self._measure()
         self.is_one_moment = load.is_one_moment and all(one in rows for one in known)
         if self.recent is not None:
-            self.recent.loaded(rows)
+            self.recent.loaded({} if self.only_keys else rows)
             self._new_keys.found(self._command, is_new=not any(rows.values()))
         return not has_changed
 

@@ -70,6 +70,7 @@ COUNTED_ROWS_MAX = 1_000  # DBSIZE reads a database with so few rows, to see one
 INFO_S = 0.5  # then INFO shows the last known number of keys
 
 FLUSH_ROWS_MAX = 900  # a flush of more rows drops the tables
+FLUSH_BYTES_MAX = 16 * 1024 * 1024  # a flush outside transactions and scripts also drops them above this size
 FLUSH_CONFLICTS_MAX = 10  # then a flush of fewer rows does so too
 FLUSH_CLAIM_S = 10.0  # after one to two such intervals, a gateway finishes the FLUSHALL of another
 

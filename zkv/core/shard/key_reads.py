@@ -1,9 +1,9 @@
-"""The request for the keys of a Redis database without their values. Protocol version 5."""
+"""The requests for the keys of a Redis database without their values. Protocol version 5."""
 
 from msgspec.structs import astuple
 
 from zkv.core.shard.commands import Count
-from zkv.core.shard.large_values.read_groups import ScanHeaders
+from zkv.core.shard.large_values.read_groups import ReadHeaders, ScanHeaders
 
 
 class ScanKeys(ScanHeaders, tag=44, frozen=True, gc=False):
@@ -19,3 +19,17 @@ class ScanKeys(ScanHeaders, tag=44, frozen=True, gc=False):
     def with_values(self) -> ScanHeaders:
         """The same scan for a node of protocol 4."""
         return ScanHeaders(*astuple(self)[:-1])
+
+
+class ReadKeys(ReadHeaders, tag=45, frozen=True, gc=False):
+    """As ReadHeaders, but the head row of a string ends after its type and its time of expiry.
+
+    An older node gets a plain read in its place. So the client must also accept whole strings.
+    """
+
+    def with_values(self) -> ReadHeaders:
+        """The same read for a node of protocol 4."""
+        return ReadHeaders(*astuple(self))
+
+
+WithoutValues = ScanKeys | ReadKeys

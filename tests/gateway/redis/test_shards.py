@@ -2,7 +2,7 @@
 
 import asyncio
 from contextlib import asynccontextmanager
-from itertools import count, cycle
+from itertools import cycle
 
 import pytest
 
@@ -26,7 +26,7 @@ from zkv.net import machine
 pytestmark = pytest.mark.cluster
 
 LONG = ["x" * 100] * 300
-DATABASES = count(1)
+DATABASES = cycle(range(1, 16))
 
 
 @pytest.fixture
@@ -38,6 +38,8 @@ def on_shards(zkv_cluster, loop, monkeypatch):
 
     async def start():
         clients = [await zkv.connect_async(*zkv_cluster.addresses(), timeout_s=30) for _ in range(2)]
+        if f"redis-{database}" in await clients[0].tables():
+            await clients[0].drop_table(f"redis-{database}")
         await clients[0].create_table(f"redis-{database}", "range", delimiter=b"/", splits=[b"2000/"])
         services = [RedisService(client, [Listener("127.0.0.1", 0)]) for client in clients]
         for service in services:

@@ -36,7 +36,7 @@ OPERATORS: dict[str, Collection[str]] = {
     "Accumulators": accumulators.ACCUMULATORS,
     "Window functions": {*windowing._RANKS, *windowing._ORDERED, *accumulators.ACCUMULATORS},
 }
-_NOT_SHOWN = {"$currentOp", "$listSessions", "$listLocalSessions", "$sampleRate", "$ref"}  # refused, or no operator
+_NOT_SHOWN = {"$currentOp", "$listSessions", "$sampleRate", "$ref"}  # refused, or no operator
 _TITLES = {  # by module
     "reads": "Reads",
     "writes": "Writes",

@@ -24,6 +24,7 @@ PADDING_VALUES_MAX = 1_500_000  # nulls that an update adds to an array to reach
 DOCUMENT_LEVELS_MAX = 100  # of objects and arrays in a stored document, a filter or a pipeline; above it, error 15
 RESULT_LEVELS_MAX = 200  # of objects and arrays in a computed document, and parts of a path; above it, error 15
 DATE_FORMAT_CHARACTERS_MAX = 2_000  # of the format of a date; above it, error 2
+DATE_CHARACTERS_MAX = 500  # of a date as text without a format; above it, error 238
 SORT_FIELDS_MAX = 32  # of one sort order; above it, error 13103
 TEXT_SEARCH_BYTES_MAX = 64 * 1024  # of the `$search` of `$text`; above it, error 2
 # Of a string that a collation of ICU compares or indexes, in the normal form NFKD. Of many accents on one letter, n

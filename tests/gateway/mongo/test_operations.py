@@ -104,7 +104,7 @@ def test_records_have_the_plan_and_no_password(secured: Secured) -> None:
 )
 def test_a_record_is_small(secured: Secured, value: object) -> None:
     secured.ok("admin", {"profile": 2})
-    secured.ok("admin", {"ping": 1, "comment": value})
+    secured.ok("admin", {"find": "people", "comment": value})
     assert len(encode(secured.documents("shop.system.profile")[-1])) < 2 * limits.DESCRIBED_BYTES_MAX
 
 

@@ -105,7 +105,7 @@ def _parse(stages: Any) -> ParsedStages:
     if not isinstance(stages, list):
         raise DocumentError("A pipeline must be an array of objects", Code.TypeMismatch)
     check_length(stages)
-    return scored_stages(list(map(parse_stage, stages)))
+    return geo_near.with_distances(scored_stages(list(map(parse_stage, stages))))
 
 
 def _compile_stages(stages: Any, scope: Scope) -> Stages:

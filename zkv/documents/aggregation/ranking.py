@@ -1,6 +1,5 @@
 """The accumulators that keep some values of an order: `$firstN`, `$top`, `$median` and their kin."""
 
-import math
 from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple
 
@@ -9,11 +8,12 @@ from zkv.documents.aggregation.stage import Kept, Memory, Scope
 from zkv.documents.errors import DocumentError
 from zkv.documents.expressions import Evaluate, Variables
 from zkv.documents.expressions.arrays import greatest, least
-from zkv.documents.meter import each, ordered
+from zkv.documents.expressions.statistics import Quantiles, parse_quantiles
+from zkv.documents.meter import ordered
 from zkv.documents.query import compile_sort
 from zkv.documents.query.variables import NO_VARIABLES
-from zkv.documents.scalars.numbers import is_number, to_double, to_integer
-from zkv.documents.scalars.types import shown, type_name
+from zkv.documents.scalars.numbers import is_number, to_integer
+from zkv.documents.scalars.types import shown
 from zkv.documents.values import MISSING
 
 _SPARE = 64  # values above the limit, so that few sorts are needed
@@ -116,42 +116,23 @@ def _ranked(key: Callable[[Any], Any], output: Evaluate) -> Evaluate:
 
 
 class _Quantiles:
-    def __init__(self, memory: Memory, shares: list[float], *, is_single: bool) -> None:
+    def __init__(self, memory: Memory, wanted: Quantiles) -> None:
         self._memory = memory
-        self._shares = shares
-        self._is_single = is_single
-        self._values: list[float] = []
+        self._wanted = wanted
+        self._values: list[Any] = []
 
     def add(self, value: Any) -> None:
         if is_number(value):
             self._memory.add(value)
-            self._values.append(to_double(value))
+            self._values.append(value)
 
     def result(self) -> Any:
-        values = ordered(self._values)
-        places = [max(0, math.ceil(share * len(values)) - 1) for share in each(self._shares)]
-        found = [values[place] if values else None for place in places]
-        return found[0] if self._is_single else found
+        return self._wanted.of(self._values)
 
 
-def _compile_median(name: str, argument: Any, scope: Scope) -> Field:
-    parts = _arguments(name, argument, {"input": 40414, "method": 40414})
-    value = scope.compile(parts["input"])
-    return Field(value, lambda memory: _Quantiles(memory, [0.5], is_single=True))
-
-
-def _compile_percentile(name: str, argument: Any, scope: Scope) -> Field:
-    parts = _arguments(name, argument, {"input": 40414, "p": 40414, "method": 40414})
-    shares = scope.compile(parts["p"])(None, NO_VARIABLES)
-    if not isinstance(shares, list) or not shares:
-        message = f"The $percentile 'p' field must be an array of numbers from [0.0, 1.0], but found: {shown(shares)}"
-        raise DocumentError(message, 7750301)
-    for share in each(shares):
-        if not is_number(share) or not 0 <= to_double(share) <= 1:
-            message = f"The $percentile 'p' field must be an array of numbers from [0.0, 1.0], found {type_name(share)}"
-            raise DocumentError(f"{message}: {shown(share)}", 7750303)
-    wanted = list(map(to_double, each(shares)))
-    return Field(scope.compile(parts["input"]), lambda memory: _Quantiles(memory, wanted, is_single=False))
+def _compile_quantiles(name: str, argument: Any, scope: Scope) -> Field:
+    wanted = parse_quantiles(name, argument, lambda spec: scope.compile(spec)(None, NO_VARIABLES))
+    return Field(scope.compile(argument["input"]), lambda memory: _Quantiles(memory, wanted))
 
 
 ACCUMULATORS: Final[dict[str, Callable[[str, Any, Scope], Field]]] = {
@@ -163,6 +144,6 @@ ACCUMULATORS: Final[dict[str, Callable[[str, Any, Scope], Field]]] = {
     "$topN": _of_order(is_top=True, is_single=False),
     "$bottom": _of_order(is_top=False, is_single=True),
     "$bottomN": _of_order(is_top=False, is_single=False),
-    "$median": _compile_median,
-    "$percentile": _compile_percentile,
+    "$median": _compile_quantiles,
+    "$percentile": _compile_quantiles,
 }

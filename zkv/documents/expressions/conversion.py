@@ -5,7 +5,7 @@ import math
 import re
 import uuid
 from collections.abc import Callable
-from decimal import Decimal, InvalidOperation
+from decimal import Decimal
 from typing import Any, Final
 
 from bson import Binary, Decimal128, Int64, ObjectId, Timestamp, encode
@@ -39,6 +39,7 @@ _INTEGER = re.compile(r"[+-]?[0-9]+\Z")
 _DOUBLE = re.compile(
     r"[+-]?([0-9]++\.?[0-9]*+(e[+-]?[0-9]++)?|\.[0-9]++(e[+-]?[0-9]++)?|inf|infinity|nan)\Z", re.I | re.A
 )
+_NOT_ZERO = re.compile(r"[+-]?[0.]*+[1-9]")
 
 
 def to_text(value: Any) -> str:
@@ -113,27 +114,36 @@ def _to_long(value: Any) -> Any:
     return Int64((date_ms(value) or 0) if is_date(value) else _to_integer(value, LONG_MIN, LONG_MAX, "long"))
 
 
+def _fits(text: str, number: float | Decimal) -> bool:
+    """Whether the number in the text is neither too large nor too small for the type of its conversion."""
+    return (number != 0 and number not in (math.inf, -math.inf)) or not _NOT_ZERO.match(text)
+
+
 def _to_double(value: Any) -> Any:
     if is_string(value):
         if not _DOUBLE.match(value):
             raise _unparsable(value, "Invalid number")
+        if not _fits(value, float(value)):
+            raise _unparsable(value, "Out of range")
         return float(value)
     if is_date(value):
         return float(date_ms(value) or 0)
     if not is_number(value) and not isinstance(value, bool):
         raise _unsupported(value, "double")
     result = float(value) if isinstance(value, bool) else numbers.to_double(value)
-    if math.isinf(result) and isinstance(value, Decimal128) and decimal_of(value).is_finite():
+    if isinstance(value, Decimal128) and not _fits(str(value), result):
         raise _overflow(value)
     return result
 
 
 def _to_decimal(value: Any) -> Any:
     if is_string(value):
-        try:
-            return numbers.from_decimal(Decimal(value if value.strip() == value else ""))
-        except InvalidOperation:
-            raise _unparsable(value, "Failed to parse string to decimal") from None
+        if not _DOUBLE.match(value):
+            raise _unparsable(value, "Failed to parse string to decimal")
+        number = numbers.DECIMAL_CONTEXT.create_decimal(value)
+        if not _fits(value, number):
+            raise _unparsable(value, "Out of range")
+        return Decimal128(number)
     if is_date(value):
         return Decimal128(Decimal(date_ms(value) or 0))
     if isinstance(value, bool):
@@ -169,6 +179,8 @@ def _to_object_id(value: Any) -> Any:
 def _to_binary(value: Any) -> Any:
     if isinstance(value, bytes):
         return value
+    if isinstance(value, list) or type_name(value) in ("int", "long", "double"):  # `onError` must not hide this
+        raise DocumentError(f"$convert from {type_name(value)} to binData is not supported", Code.NotImplemented)
     if not is_string(value):
         raise _unsupported(value, "binData")
     try:

@@ -16,10 +16,11 @@ from zkv.documents.expressions.evaluation import (
     is_null,
     named_operand,
 )
-from zkv.documents.scalars.date_text import UNREADABLE, format_date, parse_date
+from zkv.documents.scalars.date_text import format_date, parse_date
 from zkv.documents.scalars.dates import to_date
 from zkv.documents.scalars.sizes import produced
 from zkv.documents.scalars.types import shown, type_name
+from zkv.documents.scalars.written_dates import UNREADABLE
 from zkv.documents.values import MISSING
 from zkv.documents.values.order import is_string
 
@@ -52,7 +53,7 @@ def _compile_from_string(argument: Any, scope: Scope) -> Evaluate:
         value, form, place = text(document, variables), pattern(document, variables), zone(document, variables)
         if is_null(value):
             return on_null(document, variables)
-        if form is None or place is None:
+        if (form is None or place is None) and is_string(value):
             return None
         try:
             return produced(_from_string(value, form, place))

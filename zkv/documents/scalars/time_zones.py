@@ -44,6 +44,11 @@ def utc_ms(local: datetime.datetime) -> int:
     return (local.replace(tzinfo=None) - EPOCH - offset) // MILLISECOND
 
 
+def last_utc_ms(local: datetime.datetime) -> int:
+    """Return the same, but the second time if clocks show `local` twice because they are put back."""
+    return max(utc_ms(local), utc_ms(local.replace(fold=1)))
+
+
 def offset_minutes(local: datetime.datetime) -> int:
     """Return how far local time is ahead of UTC."""
     return int((local.utcoffset() or datetime.timedelta()).total_seconds() // 60)

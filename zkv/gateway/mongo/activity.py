@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 from zkv.documents.store.catalogue.usage import IndexUses
 from zkv.gateway.mongo import limits
-from zkv.gateway.mongo.descriptions import describe, namespace_of
+from zkv.gateway.mongo.descriptions import namespace_of
+from zkv.gateway.mongo.profile_records import command_record, is_in_profile, statement_records
 from zkv.net import machine
 
 if TYPE_CHECKING:
@@ -15,7 +16,6 @@ if TYPE_CHECKING:
 
 PROFILE_SLOW: Final = 1
 PROFILE_ALL: Final = 2
-_RESULTS: Final = {"n": "n", "nModified": "nModified", "code": "errCode", "codeName": "errName"}
 
 
 class Activity:
@@ -60,18 +60,18 @@ class Activity:
         return self.sample_rate >= 1 or machine.random() < self.sample_rate
 
     def _record(self, call: "Call", reply: Mapping[str, Any], seconds: float, *, is_slow: bool) -> None:
-        is_profiled = self.levels.get(call.database, 0) >= (PROFILE_SLOW if is_slow else PROFILE_ALL)
+        level = self.levels.get(call.database, 0) if is_in_profile(call) else 0
+        is_profiled = level >= (PROFILE_SLOW if is_slow else PROFILE_ALL)
         if not is_slow and not is_profiled:
             return
-        record = describe(call) | {name: reply[field] for field, name in _RESULTS.items() if field in reply}
+        record = command_record(call, reply)
         record |= {"millis": int(seconds * 1_000), "ts": datetime.fromtimestamp(machine.wall_s(), UTC)}
-        if call.peer.login is not None:
-            record["user"] = call.peer.login.user
+        record["user"] = "" if call.peer.login is None else call.peer.login.user
         if is_slow:
             self.slow.append(record)
             self.logged += 1
         if is_profiled:
-            self.profiled.append((call.database, record))
+            self.profiled.extend((call.database, one) for one in statement_records(call, reply, record))
 
 
 def _waits(call: "Call") -> bool:

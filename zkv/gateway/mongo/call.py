@@ -168,11 +168,12 @@ class Call:
     `transaction`: the one that the command is part of. `deadline`: the end of `maxTimeMS` on the event loop's clock.
     `rights`: what it may open; None: the cluster has no users. `cursor_id`: the cursor that it opens or continues.
     `operation_id`: for `killOp`; 0: `currentOp` has not shown the command yet. `snapshot`: the one that it reads.
+    `written`: the statements of `update` or `delete`, for the profile.
     """
 
     __slots__ = (
         *("command", "cursor_id", "deadline", "declared", "gateway", "is_killed", "name", "peer", "request"),
-        *("began_s", "operation_id", "reads", "rights", "session", "snapshot", "transaction"),
+        *("began_s", "operation_id", "reads", "rights", "session", "snapshot", "transaction", "written"),
     )
 
     def __init__(self, gateway: Gateway, peer: Peer, request: Request, declared: Command) -> None:
@@ -189,6 +190,7 @@ class Call:
         self.began_s = machine.monotonic_s()
         self.reads = Reads(gateway.activity.index_uses, peer.address)
         self.is_killed = False
+        self.written: Sequence[Mapping[str, Any]] = ()
         self.rights = self._admit() if gateway.access.has_users else None
         check_request(declared, request)
         given = self.command.get("lsid")

@@ -13,7 +13,14 @@ if TYPE_CHECKING:
 
 _SECRETS: Final = frozenset(("pwd", "payload", "speculativeAuthenticate"))
 _OMITTED: Final = frozenset(("documents", "$clusterTime"))
-_OPERATIONS: Final = {"find": "query", "getMore": "getmore", "insert": "insert", "update": "update", "delete": "remove"}
+_OPERATIONS: Final = {
+    "find": "query",
+    "getMore": "getmore",
+    "insert": "insert",
+    "update": "update",
+    "delete": "remove",
+    "killCursors": "killcursors",
+}
 _VALUE_BYTES: Final = 16  # what each value counts, beside its text
 _CUT: Final = "..."
 
@@ -23,7 +30,7 @@ def describe(call: "Call") -> dict[str, Any]:
     described: dict[str, Any] = {
         "op": _OPERATIONS.get(call.name, "command"),
         "ns": namespace_of(call),
-        "command": _Copy().of(_without_secrets(call.command)),
+        "command": brief(_without_secrets(call.command)),
         "client": call.peer.remote,
         "appName": call.peer.application,
     }
@@ -32,10 +39,16 @@ def describe(call: "Call") -> dict[str, Any]:
     return described
 
 
+def brief(value: Any) -> Any:
+    """A copy of the value, with `...` in place of what is above the limit."""
+    return _Copy().of(value)
+
+
 def namespace_of(call: "Call") -> str:
     """The collection that the command names, or `$cmd` of its database."""
     name = call.command.get("collection" if call.name == "getMore" else call.name)
-    is_collection = call.declared.is_on_data and type(name) is str and not call.declared.is_for_admin
+    is_on_data = call.declared.is_on_data or call.name == "killCursors"
+    is_collection = is_on_data and type(name) is str and not call.declared.is_for_admin
     return f"{call.database}.{name if is_collection else '$cmd'}"[:NAMESPACE_BYTES_MAX]
 
 

@@ -1,6 +1,7 @@
 """Collections and first stages whose documents the gateway computes for each command.
 
-These are `system.profile`, `$currentOp`, and at a `mongos` the collections of `config` and the stages about shards.
+These are `system.profile`, `$currentOp`, `$listLocalSessions`, and at a `mongos` the collections of `config`
+and the stages about shards.
 """
 
 from collections.abc import Awaitable, Callable, Mapping
@@ -19,6 +20,7 @@ from zkv.gateway.mongo.call import Call, Reply
 from zkv.gateway.mongo.commands.operations import operations, require_profile
 from zkv.gateway.mongo.commands.reads import first_batch
 from zkv.gateway.mongo.declarations import Handler
+from zkv.gateway.mongo.local_sessions import local_sessions
 
 Source = Callable[[Call], Awaitable[list[Document]]]
 _PROFILE: Final = "system.profile"
@@ -39,7 +41,7 @@ def handler_of(call: Call) -> Handler:
 def _with_first_stage(call: Call) -> Handler:
     stages = call.command.get("pipeline")
     first = stages[0] if stages and isinstance(stages[0], Mapping) and len(stages[0]) == 1 else {}
-    sources: dict[str, Source] = {"$currentOp": _operations}
+    sources: dict[str, Source] = {"$currentOp": _operations, "$listLocalSessions": _sessions}
     if call.peer.is_mongos:
         sources |= {"$collStats": placement.collection_stats, "$shardedDataDistribution": _distribution}
     source = sources.get(next(iter(first), ""))
@@ -48,6 +50,16 @@ def _with_first_stage(call: Call) -> Handler:
 
 async def _operations(call: Call) -> list[Document]:
     return operations(call, _options_on_admin(call, "$currentOp"))
+
+
+async def _sessions(call: Call) -> list[Document]:
+    options = call.array("pipeline")[0]["$listLocalSessions"]
+    if call.command["aggregate"] != 1:
+        what = "$listLocalSessions must be run against the database with {aggregate: 1}, not a collection"
+        raise DocumentError(what, Code.InvalidNamespace)
+    if not isinstance(options, Mapping):
+        raise DocumentError("$listLocalSessions options must be specified in an object", Code.TypeMismatch)
+    return local_sessions(call, options)
 
 
 async def _distribution(call: Call) -> list[Document]:

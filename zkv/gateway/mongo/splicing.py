@@ -24,6 +24,17 @@ class RawDocument:
         self.raw = raw
 
 
+class RawCursor(RawDocument):
+    """The field `cursor` of a reply, with its id and the number of its documents."""
+
+    __slots__ = ("count", "id")
+
+    def __init__(self, raw: bytes, cursor_id: int, count: int) -> None:
+        self.raw = raw
+        self.id = cursor_id
+        self.count = count
+
+
 def cursor_reply(
     namespace: str,
     cursor_id: int,
@@ -35,7 +46,8 @@ def cursor_reply(
     """The reply to a command that returns documents. `cursor_id` 0: there are no others. `fields`: further fields."""
     rest = bson.encode(fields)[4:] if fields else b"\0"
     elements = _array(b"firstBatch" if is_first else b"nextBatch", batch) + _identity(cursor_id, namespace) + rest
-    return {"cursor": RawDocument((len(elements) + 4).to_bytes(4, "little") + elements), "ok": 1.0}
+    raw = (len(elements) + 4).to_bytes(4, "little") + elements
+    return {"cursor": RawCursor(raw, cursor_id, len(batch)), "ok": 1.0}
 
 
 @lru_cache

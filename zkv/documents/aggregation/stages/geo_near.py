@@ -25,6 +25,7 @@ from zkv.documents.geo.near import parse_near
 from zkv.documents.geo.points import distance_of
 from zkv.documents.query.path_search import values_at
 from zkv.documents.scalars.numbers import is_number
+from zkv.documents.values.metadata import Metadata
 from zkv.documents.values.order import is_string
 
 GEO_NEAR: Final = "$geoNear"
@@ -34,6 +35,7 @@ _FIELDS: Final = frozenset(
 )
 _REMOVED: Final = {"num": 50857, "limit": 50858, "start": 50856}
 _TARGETS: Final = {"distanceField": 16606, "includeLocs": 16607}
+_DISTANCE: Final = Metadata("geoNearDistance", "$geoNear distance")
 
 
 class GeoNear(NamedTuple):
@@ -60,7 +62,7 @@ class GeoNear(NamedTuple):
                 distance, location = near.nearest(values_at(item, key))
                 for target, value in zip(targets, (distance * factor, location), strict=True):
                     item = item if target is None else with_value(item, target, value)
-                yield item
+                yield {**item, _DISTANCE.field: distance} if _DISTANCE.field in self.spec else item
 
     def _operators(self, variables: Variables) -> Document:
         values = {f"${name}": operand({}, variables) for name, operand in self.operands.items()}
@@ -76,7 +78,7 @@ def parse_geo_near(spec: Any, scope: Scope) -> GeoNear:
     """Check the stage. Raises DocumentError."""
     if not isinstance(spec, Mapping):
         raise DocumentError("invalid parameter: expected an object ($geoNear)", 10065)
-    if unknown := next((name for name in spec if name not in _FIELDS), None):
+    if unknown := next((name for name in spec if name not in _FIELDS and name != _DISTANCE.field), None):
         raise DocumentError(f"Unknown argument to $geoNear: {unknown}", _REMOVED.get(unknown, Code.BadValue))
     if "near" not in spec:
         raise DocumentError("$geoNear requires a 'near' argument", 5860400)
@@ -93,6 +95,19 @@ def parse_geo_near(spec: Any, scope: Scope) -> GeoNear:
     test = compile_match(query, scope)
     operands = {name: scope.compile(spec[name]) for name in ("near", *_LIMITS) if name in spec}
     return GeoNear(spec, operands, test if has_expression(query) else None)
+
+
+def with_distances(stages: ParsedStages) -> ParsedStages:
+    """Return the stages of a pipeline with a field for `{$meta: "geoNearDistance"}`. Raises DocumentError.
+
+    `$geoNear` adds that field if it has an option of the same name.
+    """
+    if not any(_DISTANCE.is_used({name: spec}) for name, spec in stages):
+        return stages
+    name, spec = stages[0]
+    if name != GEO_NEAR or not isinstance(spec, Mapping):
+        raise _DISTANCE.unavailable()
+    return [(name, {**spec, _DISTANCE.field: True}), *_DISTANCE.stages(stages[1:])]
 
 
 def leading_near(stages: ParsedStages, scope: Scope, variables: Variables) -> Find:

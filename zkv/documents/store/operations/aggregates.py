@@ -18,6 +18,7 @@ from zkv.documents.store.operations.explanations import Verbosity, explain_pipel
 from zkv.documents.store.operations.foreign import Foreign
 from zkv.documents.store.operations.index_statistics import index_stats
 from zkv.documents.store.operations.outputs import merge, replace_collection
+from zkv.documents.store.operations.statistics_stages import scaled, stage_scale
 from zkv.documents.store.planning.bounds import Hint
 from zkv.documents.store.reading.cursors import Cursor, ResultCursor
 from zkv.documents.store.reading.matches import Matches, Query
@@ -50,7 +51,7 @@ def aggregate(
     if has_documents:
         run = PipelineRun(None, start)
     elif pipeline.source is not None:
-        documents = yield from _source(state, namespace, pipeline.source[0])
+        documents = yield from _source(state, namespace, *pipeline.source)
         run = PipelineRun(None, lambda _: start(documents))
     elif pipeline.counting is not None:
         found = yield from count(state, namespace, query._replace(sort={}))
@@ -77,10 +78,11 @@ def require_rights(state: StoreState, namespace: Namespace, pipeline: Pipeline) 
         require(Right.WRITE, Namespace(output.database or namespace.database, output.collection))
 
 
-def _source(state: StoreState, namespace: Namespace, name: str) -> Steps[Iterable[Document]]:
+def _source(state: StoreState, namespace: Namespace, name: str, options: Any) -> Steps[Iterable[Document]]:
     """The documents of a first stage that takes the place of the collection."""
     if name == "$collStats":
-        stats = yield from collection_stats(state, namespace)
+        scale = stage_scale(options)
+        stats = scaled((yield from collection_stats(state, namespace)), scale)
         return [{"ns": str(namespace), "count": stats["count"], "storageStats": stats}]
     if name == "$indexStats":
         return (yield from index_stats(state, namespace))

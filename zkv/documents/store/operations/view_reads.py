@@ -7,6 +7,7 @@ from zkv.documents.aggregation.pipeline import compile_pipeline, only_reads
 from zkv.documents.aggregation.stage import Memory
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions import variables_of
+from zkv.documents.scalars.numbers import INT_MAX
 from zkv.documents.scalars.sizes import OBJECT_BYTES
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.catalogue.view import IsView, View
@@ -22,6 +23,7 @@ from zkv.documents.store.planning.bounds import Bounds, Hint
 from zkv.documents.store.reading.cursors import BATCH_BYTES_MAX, Cursor
 from zkv.documents.store.reading.matches import Query
 from zkv.documents.store.views.resolution import query_stages, resolve
+from zkv.documents.values.paths import place, split
 
 T = TypeVar("T")
 
@@ -121,10 +123,19 @@ def only_result(found: Steps[Cursor]) -> Steps[Document]:
 
 def _distinct_stages(path: str) -> list[Any]:
     """The stages that give each value at the path as an `_id`, in order."""
-    parts = path.split(".")
-    arrays = [".".join(parts[:count]) for count in range(1, len(parts) + 1)]
-    unwinds = [{"$unwind": {"path": f"${one}", "preserveNullAndEmptyArrays": True}} for one in arrays]
-    return [*unwinds, {"$match": {path: {"$exists": True}}}, {"$group": {"_id": f"${path}"}}, {"$sort": {"_id": 1}}]
+    stages: list[Any] = [{"$replaceWith": {"value": "$$ROOT"}}]
+    is_array = {"$isArray": "$value"}
+    for part in split(path):
+        index, field = place(part), {"$getField": {"field": {"$literal": part}, "input": "$value"}}
+        if index is None:
+            stages.append({"$unwind": "$value"})
+        element = "$$REMOVE" if index is None else {"$arrayElemAt": ["$value", min(index, INT_MAX)]}
+        is_document = {"$eq": [{"$type": "$value"}, "object"]}
+        inner = {"$cond": [is_document, field, {"$cond": [is_array, element, "$$REMOVE"]}]}
+        stages.append({"$replaceWith": {"value": inner}})
+    elements = {"$unwind": {"path": "$value", "preserveNullAndEmptyArrays": True}}
+    present = {"$match": {"value": {"$exists": True}}}
+    return [*stages, elements, present, {"$group": {"_id": "$value"}}, {"$sort": {"_id": 1}}]
 
 
 def _values(found: Steps[Cursor], field: str) -> Steps[list[Any]]:

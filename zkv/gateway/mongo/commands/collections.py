@@ -12,6 +12,7 @@ from zkv.documents.store.catalogue.authority import ALL
 from zkv.documents.store.catalogue.validation import IMAGES
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.parallel import at_once
+from zkv.documents.store.operations.statistics_stages import scaled
 from zkv.gateway.mongo.call import Call, Reply
 from zkv.gateway.mongo.declarations import Needs, command
 from zkv.gateway.mongo.fields import (
@@ -49,7 +50,6 @@ _CREATE_FIELDS: Final[Fields] = {
     "viewOn": TEXT,
     "pipeline": ARRAY,
 }
-_SIZES: Final = ("size", "dataSize", "storageSize", "indexSize", "totalIndexSize", "totalSize", "maxSize")
 _LIST_FIELDS: Final[Fields] = {"filter": DOCUMENT, "nameOnly": FLAG}
 
 
@@ -214,11 +214,7 @@ async def collection_stats(call: Call) -> Reply:
 
 def _scaled(call: Call, stats: Mapping[str, Any]) -> dict[str, Any]:
     """The sizes in the unit of the command's `scale`."""
-    scale = call.number("scale", 1, least=1)
-    scaled = {name: value // scale if name in _SIZES else value for name, value in stats.items()}
-    if "indexSizes" in stats:
-        scaled["indexSizes"] = {name: size // scale for name, size in stats["indexSizes"].items()}
-    return scaled | {"scaleFactor": scale}
+    return scaled(stats, call.number("scale", 1, least=1))
 
 
 @command("dbStats", "dbstats", right=Needs.READ, fields={"scale": NUMBER, "freeStorage": FLAG})

@@ -54,7 +54,7 @@ async def insert(call: Call) -> Reply:
 )
 async def update(call: Call) -> Reply:
     """Change documents."""
-    statements = await call.statements("updates")
+    statements = call.written = await call.statements("updates")
     _check_size(len(statements))
     ordered, let = _is_ordered(call), call.document("let")
     steps = call.store.update(call.namespace, statements, ordered=ordered, retry=_retry_id(call), let=let)
@@ -70,7 +70,7 @@ async def update(call: Call) -> Reply:
 )
 async def delete(call: Call) -> Reply:
     """Delete documents."""
-    statements = await call.statements("deletes")
+    statements = call.written = await call.statements("deletes")
     _check_size(len(statements))
     ordered, let = _is_ordered(call), call.document("let")
     steps = call.store.delete(call.namespace, statements, ordered=ordered, retry=_retry_id(call), let=let)

@@ -1,0 +1,52 @@
+"""`$listLocalSessions`. A gateway registers no sessions: it knows those with a command, a cursor or a transaction."""
+
+from collections.abc import Iterator, Mapping
+from datetime import UTC, datetime
+from typing import Any, Final
+
+from bson import Binary
+from bson.binary import UUID_SUBTYPE
+
+from zkv.documents.errors import DocumentError
+from zkv.gateway.mongo.call import Call, Gateway
+from zkv.gateway.mongo.fields import BOOLEAN, TEXT, Fields, array_of, check_fields, document_of
+from zkv.gateway.mongo.owners import USERS_DATABASE, Owner
+from zkv.net import machine
+
+_FIELDS: Final[Fields] = {"allUsers": BOOLEAN, "users": array_of(document_of(user=TEXT, db=TEXT))}
+_UNSUPPORTED_FORMAT: Final = 12
+
+
+def local_sessions(call: Call, options: Mapping[str, Any]) -> list[dict[str, Any]]:
+    """The sessions of the user, or of those that the options name. Raises ZkvError."""
+    check_fields("$listLocalSessions", options, _FIELDS)
+    own, is_for_all = _name(call.owner), options.get("allUsers")
+    if is_for_all and options.get("users"):
+        raise DocumentError("$listLocalSessions may not specify allUsers with users", _UNSUPPORTED_FORMAT)
+    users = {one.get("user") for one in options.get("users") or ()} or {own}
+    if is_for_all or users != {own}:
+        call.require_cluster()
+    uses = sorted(_uses(call.gateway), key=lambda use: use[2])
+    last = {(owner.id, session): (owner, used_s) for owner, session, used_s in uses if session}
+    return [
+        _described(owner, session, used_s)
+        for (_, session), (owner, used_s) in last.items()
+        if is_for_all or _name(owner) in users
+    ]
+
+
+def _uses(gateway: Gateway) -> Iterator[tuple[Owner, bytes, float]]:
+    """Owner, session and monotonic time."""
+    yield from ((call.owner, call.session, call.began_s) for call in gateway.running)
+    yield from ((cursor.owner, cursor.session, cursor.used) for _, cursor in gateway.cursors.idle())
+    yield from ((one.owner, one.retry.session, one.used) for one in gateway.transactions.idle())
+
+
+def _name(owner: Owner) -> str:
+    return "" if owner.login is None else owner.login.user
+
+
+def _described(owner: Owner, session: bytes, used_s: float) -> dict[str, Any]:
+    used = datetime.fromtimestamp(machine.wall_s() - machine.monotonic_s() + used_s, UTC)
+    user = {"user": {"name": f"{_name(owner)}@{USERS_DATABASE}"}} if owner.login is not None else {}
+    return {"_id": {"id": Binary(session, UUID_SUBTYPE), "uid": owner.uid}, "lastUse": used, **user}

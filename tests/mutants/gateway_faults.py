@@ -332,6 +332,30 @@ FAULTS = (
         include=("mongo model", "quiet"),
     ),
     Mutant(
+        "pages that are read at once get no check",
+        "44",
+        "a group or count has only a part of a dropped collection",
+        (Edit(_STORE + "sources/open_collection.py", "self._unchecked.add(bucket)", "pass"),),
+        seeds=0,
+        tests=("tests/documents/store/test_cursors.py",),
+        why="the markers also show the drop, unless the read is too large for a snapshot",
+    ),
+    Mutant(
+        "markers from before a large read are replaced by later ones",
+        "41",
+        "a large read shows a part of a transaction",
+        (
+            Edit(
+                _STORE + "reading/moments.py",
+                "self._markers, self._answers = self._first_markers, {}",
+                "self._markers, self._answers = (yield from self._read_markers()), {}",
+            ),
+        ),
+        seeds=0,
+        tests=("tests/documents/store/test_moments.py",),
+        why="it needs a repeated large read with a write only during its first pages",
+    ),
+    Mutant(
         "SETs of a pipeline are separate writes",
         "44",
         "other clients see the SETs of a pipeline in another order",

@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from zkv.core.shardmap.messages import Partitioner
-from zkv.core.shardmap.partitioner import hash_slot, initial_ranges, partition_key, partition_of, user_key
+from zkv.core.shardmap.partitioner import hash_slot, initial_ranges, partition_key, partition_of, user_key, user_key_of
 from zkv.errors import InvalidRequest
 
 HASH, RANGE = Partitioner.HASH, Partitioner.RANGE
@@ -28,6 +28,7 @@ def test_range_partition_key_is_the_user_key() -> None:
 @given(st.binary(min_size=1, max_size=40), st.sampled_from(Partitioner))
 def test_user_key_is_recovered_from_partition_key(key: bytes, partitioner: Partitioner) -> None:
     assert user_key(partitioner, partition_key(partitioner, key)) == key
+    assert user_key_of(partitioner)(partition_key(partitioner, key)) == key
     assert partition_of(partitioner)(key) == partition_key(partitioner, key)
     assert hash_slot(key) == zlib.crc32(key) % 65_536
 

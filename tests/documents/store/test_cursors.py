@@ -110,6 +110,20 @@ def test_reads_are_whole_or_fail_when_their_collection_goes(name: str, monkeypat
             assert running.finish() in allowed, removal
 
 
+@pytest.mark.parametrize("last", [{"$project": {"n": 1}}, {"$project": {"n": {"$divide": [COUNT, "$whole"]}}}])
+def test_a_group_of_a_dropped_collection_has_no_result_or_error_from_a_part(
+    last: dict[str, Any], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "SNAPSHOT_ROWS_MAX", -1)  # so that only the index row shows the drop
+    monkeypatch.setattr(limits, "SNAPSHOT_FACTOR", -1)
+    monkeypatch.setattr(limits, "MOMENT_ROWS", 2)
+    group = {"$group": {"_id": None, "n": {"$sum": 1}, "whole": {"$sum": {"$toInt": {"$eq": ["$_id", ALL[-1]]}}}}}
+    for shop, running in at_each_step(filled, lambda shop: all_of(shop.client.aggregate(USERS, [group, last]))):
+        REMOVALS["drop"](shop)
+        keep_house(shop)
+        assert running.finish() in ([], [{"_id": None, "n": COUNT}])
+
+
 @pytest.mark.parametrize("removal", REMOVALS)
 @pytest.mark.parametrize("is_sharded", [False, True])
 def test_an_open_cursor_fails_when_its_collection_goes(removal: str, *, is_sharded: bool) -> None:

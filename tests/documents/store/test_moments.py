@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from tests.documents.store.shop import USERS, Shop
-from tests.documents.store.stepping import Running, all_of, tiny_pages  # noqa: F401  a fixture
+from tests.documents.store.stepping import Running, all_of, at_each_step, tiny_pages  # noqa: F401  a fixture
 from zkv.core.client.request import Request
 from zkv.core.client.transactions.snapshot_requests import PageRequest, SnapshotRequest
 from zkv.documents.store.document_store import DocumentStore
@@ -125,7 +125,28 @@ def test_writes_of_other_documents_need_no_snapshot() -> None:
 def test_a_large_read_without_writes_is_not_sent_twice() -> None:
     bank = Bank()
     bank.insert(*({"_id": one} for one in range(ACCOUNTS, 100)))
-    assert bank.requests_of(lambda: bank.find(batch=1_000)) < 110  # two for each page
+    first, second = (bank.requests_of(lambda: bank.find(batch=1_000)) for _ in range(2))
+    assert first < 60  # one for each of the 50 pages
+    assert second < first  # it takes the markers first, so no page is read again
+
+
+@pytest.mark.parametrize("is_sharded", [False, True])
+def test_a_read_that_takes_its_markers_first_sees_a_write_after_any_request(*, is_sharded: bool) -> None:
+    def read_before() -> Bank:
+        bank = Bank(is_sharded=is_sharded)
+        bank.run(total(bank.client.aggregate(USERS, [SUM])))
+        return bank
+
+    for bank, running in at_each_step(read_before, lambda bank: total(bank.client.aggregate(USERS, [SUM]))):
+        bank.transfer()
+        assert running.finish() == TOTAL
+
+
+def test_a_read_that_has_become_small_takes_no_markers_again() -> None:
+    bank = Bank()
+    bank.find()
+    bank.run(bank.client.delete(USERS, [{"q": {}, "limit": 0}]))
+    assert [bank.requests_of(bank.find) for _ in range(2)] == [2, 1]
 
 
 def test_a_read_begins_again_after_its_snapshot_is_lost() -> None:

@@ -75,7 +75,7 @@ from zkv.core.shard.merge.messages import (
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shardmap.follower import MapFollower
 from zkv.core.shardmap.messages import CoordinatorAddresses, MapDelta, MapVersion, Partitioner
-from zkv.core.shardmap.partitioner import partition_of, user_key
+from zkv.core.shardmap.partitioner import partition_of, user_key_of
 from zkv.core.snapshot.messages import SnapshotMessage
 from zkv.ids import NodeId, ReplicaId, ShardId
 
@@ -546,4 +546,4 @@ class Node:
 def _make_machine(rows: KvReader, replica: ReplicaId, descriptor: records.ReplicaRecord) -> ShardStateMachine:
     """The state machine of one replica, from its rows."""
     partitioner = Partitioner(descriptor.descriptor.partitioner)
-    return ShardStateMachine(replica, descriptor, rows, partition_of(partitioner), partial(user_key, partitioner))
+    return ShardStateMachine(replica, descriptor, rows, partition_of(partitioner), user_key_of(partitioner))

@@ -5,6 +5,7 @@ A shard owns a range of partition keys. Split, merge, move and scan are therefor
 
 from collections.abc import Callable
 from itertools import pairwise
+from operator import itemgetter
 from typing import Final
 from zlib import crc32
 
@@ -51,6 +52,11 @@ def partition_key(partitioner: Partitioner, key: bytes) -> bytes:
 def user_key(partitioner: Partitioner, partition: bytes) -> bytes:
     """Return the user key inside a partition key: the inverse of `partition_key`."""
     return partition[SLOT_BYTES:] if partitioner == Partitioner.HASH else partition
+
+
+def user_key_of(partitioner: Partitioner) -> Callable[[bytes], bytes]:
+    """Return `user_key` for a table, for loops over many keys of one table."""
+    return itemgetter(slice(SLOT_BYTES if partitioner == Partitioner.HASH else 0, None))
 
 
 def after_prefix(prefix: bytes) -> bytes:

@@ -158,7 +158,7 @@ def compile_accumulator(name: str, spec: Any, scope: Scope) -> Field:
     return ACCUMULATORS[kind](kind, argument, scope)
 
 
-ACCUMULATORS: Final[dict[str, Callable[[str, Any, Scope], Field]]] = {
+OF_ONE_EXPRESSION: Final[dict[str, Callable[[str, Any, Scope], Field]]] = {  # they see nothing else of a document
     "$sum": _plain(lambda memory: _Total()),
     "$avg": _plain(lambda memory: _Average()),
     "$min": _plain(lambda memory: _Extreme(memory, operator.lt)),
@@ -171,5 +171,5 @@ ACCUMULATORS: Final[dict[str, Callable[[str, Any, Scope], Field]]] = {
     "$stdDevPop": _plain(lambda memory: _Deviation(is_sample=False)),
     "$stdDevSamp": _plain(lambda memory: _Deviation(is_sample=True)),
     "$count": _compile_count,
-    **ranking.ACCUMULATORS,
 }
+ACCUMULATORS: Final = {**OF_ONE_EXPRESSION, **ranking.ACCUMULATORS}

@@ -7,8 +7,10 @@ from decimal import Decimal
 from bson import Decimal128
 
 from zkv.documents.scalars import numbers
-from zkv.documents.scalars.numbers import DECIMAL_CONTEXT, Number, Width, is_number
+from zkv.documents.scalars.numbers import DECIMAL_CONTEXT, INT_MAX, INT_MIN, Number, Width, is_number
 from zkv.documents.values.order import decimal_of
+
+_INT, _LONG, _DOUBLE, _DECIMAL = Width  # a member is slow to look up
 
 
 class Sum:
@@ -26,25 +28,22 @@ class Sum:
 
     def add(self, value: object) -> None:
         """Count a value."""
-        if not is_number(value):
+        if isinstance(value, float):
+            high, width = self._high, _DOUBLE
+            self._high = total = high + value
+            if math.isfinite(total):
+                part = total - high
+                self._low += (high - (total - part)) + (value - part)
+        elif isinstance(value, int) and type(value) is not bool:
+            self._whole += value
+            width = _INT if type(value) is int and INT_MIN <= value <= INT_MAX else _LONG
+        elif isinstance(value, Decimal128):
+            self._decimal, width = DECIMAL_CONTEXT.add(self._decimal, decimal_of(value)), _DECIMAL
+        else:
             return
         self.count += 1
-        if isinstance(value, Decimal128):
-            self._decimal = DECIMAL_CONTEXT.add(self._decimal, decimal_of(value))
-        elif isinstance(value, float):
-            self._add_double(value)
-        else:
-            self._whole += value  # type: ignore[operator]  # an int
-        width = numbers.width(value)  # type: ignore[arg-type]  # a number
         if width > self._width:
             self._width = width
-
-    def _add_double(self, value: float) -> None:
-        total = self._high + value
-        if math.isfinite(total):
-            part = total - self._high
-            self._low += (self._high - (total - part)) + (value - part)
-        self._high = total
 
     def total(self) -> Number:
         """Return the sum, with the widest type of the values."""

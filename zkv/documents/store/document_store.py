@@ -18,7 +18,7 @@ from zkv.documents.query import is_plain
 from zkv.documents.spilling.files import Disk
 from zkv.documents.store.catalogue.authority import ALL, ALL_RIGHTS, Authority
 from zkv.documents.store.catalogue.catalogue import Catalogue
-from zkv.documents.store.catalogue.recent_documents import RecentDocuments, RecentEntries
+from zkv.documents.store.catalogue.recent_documents import LargeReads, RecentDocuments, RecentEntries
 from zkv.documents.store.catalogue.segments import RecentSegments
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.catalogue.usage import Reads
@@ -79,6 +79,7 @@ class DocumentStore:
             RecentDocuments(),
             RecentEntries(),
             RecentSegments(),
+            LargeReads(),
             {},
         )
 

@@ -58,7 +58,8 @@ class Groups(Step):
         """Add the documents to their groups."""
         groups, variables, identify, held = self._groups, self._variables, self._identify, self._memory.held
         values = [field.value for field in self._fields.values()]
-        is_few = len(values) < _FEW
+        values = [value.__call__ if type(value) is Constant else value for value in values]  # quicker to call
+        numbered, is_few, bytes_max = list(enumerate(values)), len(values) < _FEW, 2 * self._bytes_max
         for document in documents:
             identifier = identify(document, variables)
             if identifier is MISSING:
@@ -67,11 +68,12 @@ class Groups(Step):
             group = groups.get(key)
             if group is None and held.size <= self._bytes_max and not self._rows.count:
                 group = groups[key] = self._new_group(identifier)
-            if group is None or held.size > 2 * self._bytes_max:  # it stays so large, since no group changes
+            if group is None or held.size > bytes_max:  # it stays so large, since no group changes
                 self._rows.add(key, (identifier, [value(document, variables) for value in each(values)]))
                 continue
-            for accumulator, value in zip(group.fields, values if is_few else each(values), strict=True):
-                accumulator.add(value(document, variables))
+            accumulators = group.fields
+            for place, value in numbered if is_few else each(numbered):
+                accumulators[place].add(value(document, variables))
         return ()
 
     def finish(self) -> Iterator[Document]:

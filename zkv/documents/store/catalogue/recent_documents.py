@@ -1,10 +1,11 @@
-"""Documents that a client has written last, so that an update needs no read, and results of recent index lookups.
+"""Documents that a client has written last, so that an update needs no read, and hints from recent reads.
 
 A document here can be old. So it only serves a write that requires its version, and never an answer to a reader.
 """
 
 from collections.abc import Sequence
 
+from zkv.core.client.scan import ScanWindow
 from zkv.core.shard.key_layout import Row
 from zkv.documents.store.layout import limits
 
@@ -52,3 +53,21 @@ class RecentEntries:
             self._found[lookup] = tuple(ids)
             if len(self._found) > limits.CACHED_LOOKUPS:
                 del self._found[next(iter(self._found))]
+
+
+class LargeReads:
+    """The first requests of recent large reads: see `at_one_moment`. A wrong hint costs one request."""
+
+    def __init__(self) -> None:
+        self._firsts: dict[ScanWindow, None] = {}
+
+    def __contains__(self, first: object) -> bool:
+        return first in self._firsts
+
+    def learn(self, first: ScanWindow, *, is_large: bool) -> None:
+        """Keep or forget the first request of a read."""
+        self._firsts.pop(first, None)
+        if is_large:
+            self._firsts[first] = None
+            if len(self._firsts) > limits.CACHED_LARGE_READS:
+                del self._firsts[next(iter(self._firsts))]

@@ -8,7 +8,7 @@ from zkv.documents.environment import Environment
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.spilling.files import Disk
 from zkv.documents.store.catalogue.catalogue import Catalogue
-from zkv.documents.store.catalogue.recent_documents import RecentDocuments, RecentEntries
+from zkv.documents.store.catalogue.recent_documents import LargeReads, RecentDocuments, RecentEntries
 from zkv.documents.store.catalogue.segments import RecentSegments
 from zkv.documents.store.catalogue.usage import Reads
 from zkv.documents.store.layout import limits
@@ -31,6 +31,7 @@ class StoreState(NamedTuple):
     recent: RecentDocuments
     entries: RecentEntries
     segments: RecentSegments
+    large_reads: LargeReads
     queues: dict[tuple[Namespace, bytes], list[Any]]  # the jobs of each document that is being changed
     validates: bool = True
     collation: Collation | None = None

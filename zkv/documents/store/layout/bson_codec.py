@@ -50,7 +50,15 @@ def decode(content: bytes) -> Document:
             return bson_pieces.decode_in_pieces(content, _OPTIONS)
         return bson.decode(content, _OPTIONS)
     except (InvalidBSON, RecursionError) as error:
-        raise DocumentError(f"invalid BSON: {error}", Code.InvalidBSON) from error
+        raise _invalid(error) from error
+
+
+def decode_joined(contents: bytes) -> list[Document]:
+    """Decode small documents that follow each other, without ticks. Raises DocumentError."""
+    try:
+        return bson.decode_all(contents, _OPTIONS)
+    except (InvalidBSON, RecursionError) as error:
+        raise _invalid(error) from error
 
 
 def encodes_to(decoded: Document, content: bytes) -> bool:
@@ -118,6 +126,10 @@ def _encode_fields(document: Mapping[str, Any], *, keeps_all: bool) -> bytes:
             fields.append(element(name, value, keeps_all=keeps_all))
         later.add(name)
     return enclosed(b"".join(reversed(fields)))
+
+
+def _invalid(error: Exception) -> DocumentError:
+    return DocumentError(f"invalid BSON: {error}", Code.InvalidBSON)
 
 
 def _unencodable(error: Exception) -> DocumentError:

@@ -30,7 +30,7 @@ from zkv.documents.values.order import Verbatim
 
 T = TypeVar("T")
 _ITEM_HEADS: Final = [b"%c%d\0" % (OBJECT_TYPE, place) for place in range(100)]
-_TOGETHER_BYTES: Final = 64 * 1024
+TOGETHER_BYTES: Final = 64 * 1024  # of documents that are decoded in one call
 _FILTERS: Final = ("$match", "restrictSearchWithMatch")
 
 
@@ -61,7 +61,7 @@ def exact_documents(contents: Sequence[bytes]) -> Iterator[Document]:
     """Yield `exact_document` of each. Small ones are decoded and checked together, which is several times quicker."""
     for start in range(0, len(contents), len(_ITEM_HEADS)):
         some = contents[start : start + len(_ITEM_HEADS)]
-        if sum(map(len, some)) > _TOGETHER_BYTES:
+        if sum(map(len, some)) > TOGETHER_BYTES:
             yield from map(exact_document, each(some))
             continue
         tick()

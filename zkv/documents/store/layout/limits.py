@@ -93,5 +93,6 @@ CACHED_WRITE_OPERATIONS = 20  # the documents of a write with more operations ar
 CACHED_SEGMENT_BYTES = 16 * 1024 * 1024  # of the maps for `$sample`
 CACHED_LOOKUPS = 20_000  # in indexes
 CACHED_LOOKUP_IDS = 3  # a lookup that finds more documents is not cached
+CACHED_LARGE_READS = 500
 CACHED_SESSIONS = 10_000
 CACHED_SESSION_BYTES = 64 * 1024  # a larger row of a session is not cached

@@ -1,6 +1,6 @@
 """Documents on their way into and out of the table."""
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from zkv.core.shard.key_layout import Row
@@ -11,7 +11,7 @@ from zkv.documents.query import Filter
 from zkv.documents.scalars.depth import check_depth
 from zkv.documents.store.layout.bson_codec import Document, decode, encode, require_size
 from zkv.documents.store.layout.collection import Collection
-from zkv.documents.store.layout.exact_bson import exact_documents, exact_form, with_id, with_id_first
+from zkv.documents.store.layout.exact_bson import exact_form, with_id, with_id_first
 from zkv.documents.store.layout.headers import is_header
 from zkv.documents.store.layout.keys import DOCUMENT
 from zkv.documents.values import encode_key, is_exact
@@ -81,12 +81,11 @@ class Stored:
         """Keep only the bytes: the decoded document takes several times their memory."""
         self._document = None
 
-
-def exact_page(page: Sequence[Stored]) -> Iterator[Document]:
-    """Yield `exact` of each document."""
-    if page and page[0].is_decoded:
-        return (stored.exact for stored in page)
-    return exact_documents([stored.row.value for stored in page])
+    @staticmethod
+    def keep_documents(page: Sequence["Stored"], documents: Sequence[Document]) -> None:
+        """Give each its `document`, which the caller has decoded."""
+        for stored, document in zip(page, documents, strict=True):
+            stored._document = document
 
 
 def changed_document(content: bytes, encoded_id: bytes) -> NewDocument:

@@ -7,6 +7,7 @@ from typing import Any, Final
 from zkv.core.access.rules import Right
 from zkv.documents.aggregation.pipeline import Pipeline, compile_pipeline
 from zkv.documents.aggregation.stages.selecting import parse_sample
+from zkv.documents.aggregation.used_paths import pipeline_paths
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions import variables_of
 from zkv.documents.store.catalogue.state import StoreState
@@ -57,7 +58,7 @@ def aggregate(
         found = yield from count(state, namespace, query._replace(sort={}))
         run = PipelineRun(None, lambda _: pipeline.run_count(found, foreign, environment, state.disk))
     else:
-        run = PipelineRun(Matches(state, namespace, query), start)
+        run = PipelineRun(Matches(state, namespace, query), start, pipeline_paths(pipeline.stages.parsed))
     if pipeline.output is None:
         return PipelineCursor(run)
     results = yield from all_results(run, state.required_disk)

@@ -9,8 +9,8 @@ from zkv.documents.aggregation.stages.geo_near import GEO_NEAR
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.catalogue.view import IsView
 from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.layout.page_decoding import exact_page
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.layout.stored_documents import exact_page
 from zkv.documents.store.operations.counts import count
 from zkv.documents.store.planning.geo_plans import location_key
 from zkv.documents.store.reading.matches import Matches, Query

@@ -8,8 +8,8 @@ from zkv.documents.collation import fold
 from zkv.documents.meter import each, ordered, tick
 from zkv.documents.query import distinct_values
 from zkv.documents.scalars.sizes import OBJECT_BYTES
+from zkv.documents.store.layout.page_decoding import exact_page
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.layout.stored_documents import exact_page
 from zkv.documents.store.reading.matches import Matches
 from zkv.documents.values import sort_key
 from zkv.documents.values.order import SortKey

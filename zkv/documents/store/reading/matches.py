@@ -12,15 +12,16 @@ from zkv.documents.collation import Collation, effective
 from zkv.documents.collation.scopes import filter_in, for_each_collation, is_ambient, run_in
 from zkv.documents.errors import DocumentError
 from zkv.documents.geo.near import with_near
-from zkv.documents.meter import each
 from zkv.documents.query import Filter, compile_filter, compile_sort, is_plain
 from zkv.documents.query.projection import Project, compile_projection
+from zkv.documents.query.used_paths import filter_paths, sort_paths
 from zkv.documents.query.variables import NO_VARIABLES
 from zkv.documents.store.catalogue.libraries import require_readable
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.keys import DOCUMENT, PIECE
+from zkv.documents.store.layout.page_decoding import matching
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored
 from zkv.documents.store.planning.bounds import Hint
@@ -207,7 +208,7 @@ class Matches:
     def _from_beginning(self, consume: Callable[[], Steps[T]], kinds: Sequence[bytes] | None) -> Steps[T]:
         def attempt(opened: OpenCollection) -> Steps[list[T]]:
             self._begin(opened)
-            return [(yield from consume())]
+            return [(yield from opened.checked_once(consume()))]
 
         def read(opened: OpenCollection) -> Steps[list[T]]:
             self.plan = self.plan_for(opened.collection)
@@ -302,8 +303,7 @@ class Matches:
         if self._state.reads is not None:
             self._state.reads.documents += read
         if self.plan.needs_filter:
-            test = self.filter
-            found = [one for one in each(found) if test.matches(one.seen_by(test))]
+            found = matching(found, self.filter, filter_paths(self._query.filter) if len(found) > 1 else None)
         self.is_finished = self._source.is_finished
         return with_scores(found, self._search) if self._search is not None and self._search.adds_score else found
 
@@ -311,5 +311,5 @@ class Matches:
         """Read all matching documents and sort them."""
         found = SortedDocuments(sort_key, self._left + self._skip if self._left is not None else None, self._state.disk)
         while not self.is_finished:
-            found.add((yield from self._filtered_page(limits.PAGE_ROWS)))
+            found.add((yield from self._filtered_page(limits.PAGE_ROWS)), sort_paths(self._query.sort))
         return found

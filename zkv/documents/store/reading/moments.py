@@ -1,7 +1,7 @@
 """Makes the requests of a read show one moment. There are three ways, the cheapest first:
 
 - A large read takes the markers of its buckets when it has become large, and again at its end. If they are equal,
-  nothing was written in between.
+  nothing was written in between. If the last read with the same first request was large, it takes them before that.
 - The other requests are sent again. If each has the same answer, all answers held at once, after the first round and
   before the second. A row that comes and goes in between is not noticed. A small read is repeated with the new answers.
 - If the answers still differ, the read is repeated on a snapshot.
@@ -60,9 +60,10 @@ def at_one_moment(
     """
     if state.is_at_one_moment:
         return (yield from read())
-    record = _Record(state, opened, {})
+    record = _Record(state, opened, {}, may_look_ahead=kinds is not None)
     for left in reversed(range(limits.MOMENT_ATTEMPTS)):
         result = yield from _run(read(), record.answer)
+        record.remember_size()
         if not needs_check(result) or (kinds is None and record.is_large) or (yield from record.is_one_moment()):
             return result
         if record.is_large or not left:
@@ -147,15 +148,21 @@ def _close(snapshot: OpenSnapshot) -> Steps[None]:
 class _Record:
     """The answers that one attempt has used. `known`: earlier answers, each of which replaces one request.
 
-    `new_answers`: those of the second round, while the read is small.
+    `new_answers`: those of the second round, while the read is small. `may_look_ahead`: a read that will probably be
+    large takes the markers first, so that no request needs a second round.
     """
 
-    def __init__(self, state: StoreState, opened: OpenCollection, known: dict[Wanted, Any]) -> None:
+    def __init__(
+        self, state: StoreState, opened: OpenCollection, known: dict[Wanted, Any], *, may_look_ahead: bool = False
+    ) -> None:
         self.new_answers: dict[Wanted, Any] = {}
         self._state = state
         self._opened = opened
         self._answers: dict[Wanted, Any] = {}  # from before the markers
         self._markers: object = None
+        self._may_look_ahead = may_look_ahead
+        self._first: ScanWindow | None = None  # the first request, if the read may look ahead
+        self._first_markers: object = None  # from before it
         self._later: list[tuple[Wanted, object]] = []  # the versions in the answers after the markers
         self._known = known
         self._is_first = not known
@@ -178,7 +185,12 @@ class _Record:
         is_full = max(self._scanned, self._read) > limits.MOMENT_ROWS or self._bytes > limits.MOMENT_BYTES
         if is_full and not self.is_large and any(wanted):
             self._known = {}
-            self._markers = yield from self._read_markers()
+            yield from self._become_large()
+        elif self._may_look_ahead and any(wanted):
+            self._may_look_ahead = False
+            self._first = wanted[0] if isinstance(wanted[0], ScanWindow) else None
+            if self._first in self._state.large_reads:
+                self._first_markers = yield from self._read_markers()
         answers = [self._known.pop(one, None) if one is not None else None for one in wanted]
         unknown = [place for place, answer in enumerate(answers) if answer is None]
         if len(unknown) == 1:
@@ -192,6 +204,18 @@ class _Record:
             if one is not None and not isinstance(answer, ZkvError):
                 self._add(one, answer)
         return answers
+
+    def remember_size(self) -> None:
+        """Tell the next read with the same first request whether this one was large."""
+        if self._first is not None and (self.is_large or self._first_markers is not None):
+            self._state.large_reads.learn(self._first, is_large=self.is_large)
+
+    def _become_large(self) -> Steps[None]:
+        if self._first_markers is None:
+            self._markers = yield from self._read_markers()
+        else:
+            self._later = [(wanted, _versions_in(answer)) for wanted, answer in self._answers.items()]
+            self._markers, self._answers = self._first_markers, {}
 
     def is_one_moment(self) -> Steps[bool]:
         """Whether all answers held at once."""

@@ -7,13 +7,14 @@ from typing import Any, NamedTuple, TypeVar, cast
 
 from zkv.documents.aggregation.stage import Item, Wait, waiting
 from zkv.documents.meter import Hold, tick
+from zkv.documents.query.used_paths import Paths
 from zkv.documents.scalars.sizes import Size
 from zkv.documents.spilling.files import Disk
 from zkv.documents.spilling.sorter import Sorter
 from zkv.documents.store.layout.bson_codec import Document, encode_result
 from zkv.documents.store.layout.exact_bson import exact_document
+from zkv.documents.store.layout.page_decoding import exact_page
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.layout.stored_documents import exact_page
 from zkv.documents.store.reading.cursors import BATCH_BYTES_MAX
 from zkv.documents.store.reading.matches import Matches
 from zkv.documents.store.reading.sorting import failed_before
@@ -27,9 +28,13 @@ class PipelineRun:
     """One run. `start` gives the results for the documents of `matches`; None: the pipeline reads no collection.
 
     What the first call of `advance` reads of `matches` shows one moment. Reads of other collections are no part of it.
+    `paths`: those of the documents that `start` uses.
     """
 
-    def __init__(self, matches: Matches | None, start: Callable[[Iterable[Item]], Iterator[Item]]) -> None:
+    def __init__(
+        self, matches: Matches | None, start: Callable[[Iterable[Item]], Iterator[Item]], paths: Paths = None
+    ) -> None:
+        self._paths = paths
         self.is_finished = False
         self._matches = matches
         self._start = start
@@ -53,7 +58,7 @@ class PipelineRun:
 
     def _attempt(self, matches: Matches, keep: Keep, forget: Callable[[], None]) -> Steps[None]:
         forget()
-        return self._compute(self._start(_documents(matches)), keep, is_in_moment=True)
+        return self._compute(self._start(_documents(matches, self._paths)), keep, is_in_moment=True)
 
     def _compute(self, results: Iterator[Item], keep: Keep, *, is_in_moment: bool) -> Steps[None]:
         self._results, self.is_finished = results, False
@@ -89,9 +94,9 @@ def _with_requests(steps: Steps[T], change: Callable[[Any], Any]) -> Steps[T]:
             answer = error
 
 
-def _documents(matches: Matches) -> Iterator[Item]:
+def _documents(matches: Matches, paths: Paths) -> Iterator[Item]:
     while not matches.is_finished:
-        yield from exact_page((yield from waiting(matches.next_page(), is_of_source=True)))
+        yield from exact_page((yield from waiting(matches.next_page(), is_of_source=True)), paths)
 
 
 class PipelineCursor:

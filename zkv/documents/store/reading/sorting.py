@@ -6,11 +6,12 @@ from typing import Any
 
 from zkv.documents.aggregation.stages.selecting import SORT_MEMORY
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.meter import each
+from zkv.documents.query.used_paths import Paths
 from zkv.documents.scalars.sizes import OBJECT_BYTES, Size
 from zkv.documents.spilling.files import Disk
 from zkv.documents.spilling.sorter import Sorter
 from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.page_decoding import decoded_page
 from zkv.documents.store.layout.stored_documents import Stored
 
 
@@ -24,10 +25,9 @@ class SortedDocuments:
         self._sorter = Sorter(disk, SORT_MEMORY, most, _size)
         self._sorted: Iterator[Stored] | None = None
 
-    def add(self, page: Sequence[Stored]) -> None:
-        """Add documents. Raises DocumentError if they need too much memory or disk space."""
-        for stored in each(page):
-            key = self._sort_key(stored.document)
+    def add(self, page: Sequence[Stored], paths: Paths) -> None:
+        """Add documents. `paths`: of the sort key. Raises DocumentError if they need too much memory or disk space."""
+        for stored, key in zip(page, map(self._sort_key, decoded_page(page, paths)), strict=True):
             stored.forget_document()
             self._sorter.add(key, stored)
         self.left = self._sorter.count if self._most is None else min(self._sorter.count, self._most)

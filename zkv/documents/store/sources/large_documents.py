@@ -16,7 +16,7 @@ from zkv.errors import TooLarge
 
 def complete_some(opened: OpenCollection, page: Sequence[Stored]) -> Steps[tuple[list[Stored], Sequence[Stored]]]:
     """Read the pieces of the first documents. Returns those with limits.PAGE_BYTES, or one larger, and the others."""
-    if all(stored.is_complete for stored in page):
+    if all(stored.is_complete for stored in page if stored.header):
         return list(page), ()
     found: list[Stored] = []
     size = 0

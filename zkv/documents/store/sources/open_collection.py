@@ -2,7 +2,7 @@
 
 A read shows the index row of each page to its OpenCollection, with the page or after it. The first row must have the
 cached version, or the read begins again. Later ones may differ, as long as the collection and the index that is read
-exist: their rows are deleted only after a drop.
+exist: their rows are deleted only after a drop. So pages that the caller gets at once need one check, at the end.
 """
 
 from collections.abc import Callable, Sequence
@@ -34,6 +34,7 @@ class OpenCollection:
 
     __slots__ = (
         "_catalogue",
+        "_unchecked",
         "collection",
         "indexes",
         "is_confirmed",
@@ -51,6 +52,7 @@ class OpenCollection:
         self.needs_moment = True
         self.is_in_key_order = False
         self._catalogue = catalogue
+        self._unchecked: set[int] | None = None  # within `checked_once`: the buckets of pages that wait for their check
 
     def confirm(self, bucket: int, row: Row | None) -> Steps[None]:
         """Raise ChangedCollection unless what was read up to this index row is valid."""
@@ -73,6 +75,28 @@ class OpenCollection:
         rows = yield requests.read_rows(keys)
         for bucket, key in zip(buckets, keys, strict=True):
             yield from self.confirm(bucket, rows[key])
+
+    def check_page(self, bucket: int) -> Steps[None]:
+        """A page was read without its index row. See `check` and `checked_once`."""
+        if self._unchecked is None or not self.is_confirmed:
+            yield from self.check([bucket])
+        else:
+            self._unchecked.add(bucket)
+
+    def checked_once(self, steps: Steps[T]) -> Steps[T]:
+        """Do steps that only read, with one check of their pages at the end. Until then, pages can lack documents."""
+        unchecked = self._unchecked = set()
+        try:
+            result = yield from steps
+        except DocumentError:
+            if unchecked:
+                yield from self.check(sorted(unchecked))
+            raise
+        finally:
+            self._unchecked = None
+        if unchecked:
+            yield from self.check(sorted(unchecked))
+        return result
 
     def confirm_absence(self, buckets: Sequence[int]) -> Steps[None]:
         """A document is missing. The shard of its head may have replied first, before a drop that has deleted it."""

@@ -4,7 +4,8 @@ Each page is confirmed by the index row, which is read with it or after it: see 
 """
 
 from collections.abc import Sequence
-from typing import Any, NamedTuple, Protocol
+from itertools import compress
+from typing import Any, Final, NamedTuple, Protocol
 
 from zkv.core.client.scan import ScanPage
 from zkv.core.shard.key_layout import Row
@@ -20,6 +21,8 @@ from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored, document_key
 from zkv.documents.store.sources.open_collection import OpenCollection
 from zkv.documents.store.sources.raw_tests import RawTest
+
+_new_tuple: Final = tuple.__new__  # takes half the time of the constructor of a NamedTuple
 
 
 class KeyRange(NamedTuple):
@@ -107,14 +110,16 @@ class BucketSource:
             yield from self._opened.confirm(self._bucket, Row(rows[0][1], rows[0][2]))
             rows = rows[1:]
         else:
-            yield from self._opened.check([self._bucket])
-        if (test := self._test) is not None:
+            yield from self._opened.check_page(self._bucket)
+        if (test := self._test) is not None and rows:
             tick()
-            passing = [row for row in rows if test(row[2]) or is_header(row[2])]
-            self._opened.passed += len(rows) - len(passing)
-            rows = tuple(passing)
-        skipped = len(self._prefix) + 1
-        return [Stored(self._bucket, key[skipped:], Row(version, value)) for key, version, value in rows]
+            values = [row[2] for row in rows]
+            has_headers = is_header(min(values))  # a header sorts before all BSON
+            passes = [is_header(value) or test(value) for value in values] if has_headers else map(test, values)
+            rows = tuple(compress(rows, passes))
+            self._opened.passed += len(values) - len(rows)
+        bucket, skipped = self._bucket, len(self._prefix) + 1
+        return [Stored(bucket, key[skipped:], _new_tuple(Row, (version, value))) for key, version, value in rows]
 
 
 class IndexSource:

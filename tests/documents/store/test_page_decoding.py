@@ -1,0 +1,84 @@
+"""Filters, sorts and groups that decode only a part of each document give the results of whole documents."""
+
+from typing import Any
+
+import bson
+import pytest
+
+from tests.documents.store.raw_bson import FIELDS, SYMBOL, document, element
+from tests.documents.store.shop import USERS, Shop
+from zkv.documents.errors import DocumentError
+
+UNUSED = {"unused": [{"a": place, "b": "x"} for place in range(40)]}
+WHOLE = {"$replaceWith": "$$ROOT"}  # after it, no stage is known to use only some paths
+REFERENCE = element("$ref", "c") + element("$id", 1) + element("$db", None)
+VALUES = {
+    **FIELDS,
+    "number": element("a", 1.5) + element("b", "x"),
+    "inner symbol": b"\x03a\0" + document(b"\x0eb" + SYMBOL[2:]),
+    "inner numbers": element("a", [{"b": 1}, {"b": bson.Int64(2)}]),
+    "DBRef with a null": b"\x03a\0" + document(REFERENCE),
+    "DBRef at the top": REFERENCE + element("a", 1),
+    "many fields": b"".join(element(f"f{place}", place) for place in range(120)) + element("a", 1),
+}
+
+
+def pushed(value: Any) -> dict[str, Any]:
+    return {"$group": {"_id": None, "all": {"$push": value}}}
+
+
+PIPELINES: list[list[dict[str, Any]]] = [
+    *([pushed(value)] for value in ("$a", "$b", "$a.b", "$a.$db", {"$type": "$a"}, {"$cond": ["$b", "$a", ["$b"]]})),
+    *([pushed(value)] for value in ("$$ROOT", "$$CURRENT.a", {"$getField": "a"})),
+    [{"$group": {"_id": "$a", "n": {"$count": {}}}}],
+    [{"$group": {"_id": None, "first": {"$top": {"sortBy": {"a": 1, "_id": 1}, "output": "$_id"}}}}],
+    [{"$unwind": {"path": "$a", "includeArrayIndex": "place"}}, pushed(["$place", "$a.b"])],
+    [{"$unwind": "$a"}],
+    [{"$sortByCount": "$a"}],
+    [{"$bucket": {"groupBy": "$_id", "boundaries": [0, 9], "output": {"all": {"$push": "$a"}}}}],
+    [{"$match": {"_id": {"$ne": 9}}}, pushed("$a")],
+    [{"$match": {"$or": [{"a.b": 1}, {"$nor": [{"b": None}]}]}}],
+    [{"$match": {"a": {"$type": "symbol"}}}, pushed("$a")],
+    [{"$match": {"$jsonSchema": {"required": ["a"]}}}],
+    [{"$sort": {"a": -1, "b": 1}}],
+]
+
+
+def filled(fields: bytes, unused: dict[str, Any]) -> Shop:
+    shop, other = Shop(), bson.encode(unused)[4:-1]
+    shop.insert({"_id": 0, **unused}, *(document(element("_id", one), other, fields) for one in (1, 2)))
+    return shop
+
+
+def outcome(shop: Shop, stages: list[dict[str, Any]]) -> list[bytes] | int:
+    try:
+        return shop.run(shop.run(shop.client.aggregate(USERS, stages)).next_batch(100))
+    except DocumentError as error:
+        return error.code
+
+
+@pytest.mark.parametrize("unused", [{}, UNUSED], ids=["small", "cut"])
+@pytest.mark.parametrize("name", VALUES)
+def test_results_are_those_of_whole_documents(name: str, unused: dict[str, Any]) -> None:
+    shop = filled(VALUES[name], unused)
+    for stages in PIPELINES:
+        assert outcome(shop, stages) == outcome(shop, [WHOLE, *stages]), stages
+
+
+def test_a_filter_with_an_expression_sees_its_fields() -> None:
+    shop = filled(VALUES["number"], UNUSED)
+    for expression in ({"$gt": ["$a", 1]}, {"$getField": "a"}, "$$ROOT.b"):
+        assert [one["unused"] for one in shop.find({"$expr": expression})] == [UNUSED["unused"]] * 2
+
+
+@pytest.mark.parametrize(
+    "stages", [[pushed("$a")], [{"$match": {"a": {"$ne": 0}}}, {"$count": "n"}], [{"$sort": {"a": 1}}, pushed("$_id")]]
+)
+def test_large_unused_fields_are_not_decoded(stages: list[dict[str, Any]], monkeypatch: pytest.MonkeyPatch) -> None:
+    shop, decoded = filled(VALUES["number"], UNUSED), []
+    for name in ("decode", "decode_all"):
+        own = getattr(bson, name)
+        monkeypatch.setattr(bson, name, lambda content, *rest, own=own: decoded.append(content) or own(content, *rest))
+    assert len(outcome(shop, stages)) == 1
+    assert decoded
+    assert not any(b"unused" in content for content in decoded)

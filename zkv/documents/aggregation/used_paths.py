@@ -1,0 +1,32 @@
+"""The paths of its documents on which the results of a pipeline depend. They are known if it begins with a group."""
+
+from collections.abc import Mapping
+from typing import Any
+
+from zkv.documents.aggregation.accumulators import OF_ONE_EXPRESSION
+from zkv.documents.aggregation.stage import ParsedStages
+from zkv.documents.meter import each
+from zkv.documents.query.used_paths import Paths, expression_paths, united
+
+
+def pipeline_paths(stages: ParsedStages) -> Paths:
+    """Return the paths that valid stages use."""
+    unwound: list[Paths] = []
+    for name, spec in each(stages):
+        if name != "$unwind":
+            return united([*unwound, _group_paths(name, spec)])
+        unwound.append(expression_paths(spec))
+    return None
+
+
+def _group_paths(name: str, spec: Any) -> Paths:
+    if name == "$group":
+        return united(expression_paths(part) if field == "_id" else _field_paths(part) for field, part in spec.items())
+    if name in ("$bucket", "$bucketAuto"):
+        return united([expression_paths(spec["groupBy"]), *map(_field_paths, spec.get("output", {}).values())])
+    return expression_paths(spec) if name in ("$sortByCount", "$count") else None
+
+
+def _field_paths(spec: Mapping[str, Any]) -> Paths:
+    ((accumulator, argument),) = spec.items()
+    return expression_paths(argument) if accumulator in OF_ONE_EXPRESSION else None

@@ -1,0 +1,119 @@
+"""Decodes the documents of a page for a caller that uses only some paths of them.
+
+Small documents are decoded together, in one call of `bson`. That is quicker than to skip fields in Python, unless the
+unused fields are large objects or arrays. Then these are cut out first.
+"""
+
+import re
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import chain
+from typing import Final
+
+from zkv.documents.meter import each, tick
+from zkv.documents.query import Filter
+from zkv.documents.query.used_paths import Paths
+from zkv.documents.store.layout.bson_codec import ARRAY_TYPE, OBJECT_TYPE, Document, decode, decode_joined, enclosed
+from zkv.documents.store.layout.bson_pieces import value_end
+from zkv.documents.store.layout.exact_bson import TOGETHER_BYTES, exact_documents
+from zkv.documents.store.layout.stored_documents import Stored
+
+_PART_DOCUMENTS: Final = 64  # between two ticks
+_FIELD_BYTES: Final = 48  # `bson` decodes so much of an object or array while Python skips one field
+_CUT_BYTES_MIN: Final = 8 * _FIELD_BYTES  # a smaller document is not looked at
+_CUT_FIELDS_MAX: Final = 100  # a document with more is decoded whole
+_PATHS_MAX: Final = 6  # with more, encoding the documents again is quicker than a search for each name
+# The types whose values can change by decoding, or contain such values. See `exact_bson`.
+_CHANGING_TYPES: Final = rb"[\x03-\x06\x0b-\x0f]"
+
+
+def decoded_page(page: Sequence[Stored], paths: Paths) -> Iterator[Document]:
+    """Yield for each document what `Stored.document` is, as far as these paths are concerned."""
+    return chain.from_iterable(_decoded(part, paths) for part in _parts(page))
+
+
+def exact_page(page: Sequence[Stored], paths: Paths = None) -> Iterator[Document]:
+    """The same for `Stored.exact`. The paths are those of expressions, in which a number is no place in an array."""
+    return chain.from_iterable(_exact(part, paths) for part in _parts(page))
+
+
+def matching(page: Sequence[Stored], filter: Filter, paths: Paths) -> list[Stored]:
+    """Return the documents that match the filter, which tests these paths."""
+    matches = filter.matches
+    documents = (one.exact for one in each(page)) if filter.tests_types else decoded_page(page, paths)
+    return [one for one, document in zip(page, documents, strict=True) if matches(document)]
+
+
+def _parts(page: Sequence[Stored]) -> Iterator[Sequence[Stored]]:
+    for start in range(0, len(page), _PART_DOCUMENTS):
+        tick()
+        yield page[start : start + _PART_DOCUMENTS]
+
+
+def _decoded(part: Sequence[Stored], paths: Paths) -> Iterable[Document]:
+    """Whole documents stay with their Stored, for the next caller."""
+    if not part[0].is_decoded:
+        contents = [one.row.value for one in part]
+        cut = _cut(contents, paths)
+        if sum(map(len, cut or contents)) <= TOGETHER_BYTES:
+            documents = decode_joined(b"".join(cut or contents))
+            if not cut:
+                Stored.keep_documents(part, documents)
+            return documents
+        if cut:
+            return map(_decode_after_tick, cut)
+    return (one.document for one in part)
+
+
+def _exact(part: Sequence[Stored], paths: Paths) -> Iterable[Document]:
+    contents, is_decoded = [one.row.value for one in part], part[0].is_decoded
+    if not is_decoded:
+        contents = _cut(contents, paths) or contents
+    if paths is not None and len(paths) <= _PATHS_MAX and sum(map(len, contents)) <= TOGETHER_BYTES:
+        joined = b"".join(contents)
+        if not any(_can_change(joined, path) for path in paths):
+            return [one.document for one in part] if is_decoded else decode_joined(joined)
+    return (one.exact for one in part) if is_decoded else exact_documents(contents)
+
+
+def _decode_after_tick(content: bytes) -> Document:
+    tick()
+    return decode(content)
+
+
+def _can_change(contents: bytes, path: str) -> bool:
+    """Whether decoding can change a value at the path. Bytes that only look like such a field count, too."""
+    _, dot, last = path.rpartition(".")
+    if len(last) > _FIELD_BYTES or (dot and b"$ref\0" in contents):  # a long pattern is slow to compile
+        return True
+    name = re.escape(_encoded(last) + b"\0")
+    return re.search(b"%b(?<=%b%b)" % (name, _CHANGING_TYPES, name), contents) is not None
+
+
+def _cut(contents: Sequence[bytes], paths: Paths) -> list[bytes] | None:
+    """The documents without the fields at the top with which no path begins; None: the first shows no gain by that."""
+    if paths is None or len(contents[0]) < _CUT_BYTES_MIN or len(paths) > _CUT_FIELDS_MAX:
+        return None
+    names = {_encoded(path.partition(".")[0]) for path in paths}
+    first, gain = _only(contents[0], names)
+    return [first, *[_only(content, names)[0] for content in contents[1:]]] if gain > 0 else None
+
+
+def _only(content: bytes, names: set[bytes]) -> tuple[bytes, int]:
+    """Valid BSON with at least these fields. Also about how many bytes need no decoding, less the cost of the cut."""
+    kept: list[bytes] = []
+    position, gain = 4, 0
+    for count in range(_CUT_FIELDS_MAX):
+        if not (kind := content[position]):
+            return enclosed(b"".join(kept)), gain - count * _FIELD_BYTES
+        start = content.index(0, position + 1) + 1
+        end = value_end(content, kind, start)
+        if content[position + 1 : start - 1] in names:
+            kept.append(content[position:end])
+        elif kind in (OBJECT_TYPE, ARRAY_TYPE):
+            gain += end - start
+        position = end
+    return content, 0
+
+
+def _encoded(name: str) -> bytes:
+    return name.encode(errors="surrogatepass")

@@ -3,10 +3,12 @@
 python -m tests.differential.run redis --count 100000
 python -m tests.differential.run lua --count 20000 --in-memory
 python -m tests.differential.run mongodb --count 30000 --first-seed 500 --in-memory
+python -m tests.differential.run collations --count 20000 --in-memory
 
 Redis programs use all types of keys, alone and in pipelines, transactions and scripts; errors are compared by code.
 Lua programs call the functions of the libraries with arguments of each type; all errors count as equal.
 MongoDB programs have indexes, finds, updates and pipelines, some on a sharded collection; all errors count as equal.
+The subject `collations` compares pairs of words in many scripts, each in the strengths 1 to 3.
 `bin/test` runs a few seeds in memory against recorded checksums, and with `-m release` more on real processes.
 """
 
@@ -27,6 +29,7 @@ from tests.differential import (
     real_servers,
     redis_servers,
     redis_tester,
+    word_pairs,
 )
 from tests.differential.small_limits import small_limits
 from zkv.testing import Cluster
@@ -42,7 +45,7 @@ def differences(
     shrink_s: float = 5,
 ) -> Iterator[str]:
     """Yield each seed's differences until `count` commands were sent. `counts` gets the totals."""
-    is_redis = protocol != "mongodb"
+    is_redis = protocol in ("redis", "lua")
     servers = redis_servers if is_redis else mongo_servers
     with ExitStack() as stack:
         real = servers.OnPorts(stack.enter_context(real_servers.redis_server() if is_redis else real_servers.mongod()))
@@ -56,6 +59,8 @@ def differences(
         for seed in itertools.takewhile(lambda _: counts["commands"] < count, itertools.count(first_seed)):
             if protocol == "lua":
                 size, found = lua_tester.CALLS, lua_tester.difference(real, own, seed)
+            elif protocol == "collations":
+                size, found = word_pairs.PAIRS, word_pairs.difference(real, own, seed)
             elif is_redis:
                 size, found = redis_tester.size(seed), redis_tester.difference(real, own, seed, shrink_s)
             else:
@@ -69,7 +74,7 @@ def differences(
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("protocol", choices=("redis", "lua", "mongodb"))
+    parser.add_argument("protocol", choices=("redis", "lua", "mongodb", "collations"))
     parser.add_argument("--count", type=int, default=5_000, help="commands, calls or operations")
     parser.add_argument("--first-seed", type=int, default=0)
     parser.add_argument("--in-memory", action="store_true", help="with tiny pages and caches, and without a cluster")

@@ -15,7 +15,12 @@ pytestmark = [pytest.mark.release, pytest.mark.cluster]
 @pytest.mark.timeout(1_200)
 @pytest.mark.parametrize(
     ("protocol", "program", "count"),
-    [("redis", "redis-server", 5_000), ("lua", "redis-server", 5_000), ("mongodb", "mongod", 1_500)],
+    [
+        ("redis", "redis-server", 5_000),
+        ("lua", "redis-server", 5_000),
+        ("mongodb", "mongod", 1_500),
+        ("collations", "mongod", 20_000),
+    ],
 )
 def test_random_programs_show_only_named_differences(protocol: str, program: str, count: int) -> None:
     if real_servers.find(program) is None:

@@ -8,10 +8,12 @@ import pytest
 
 from tests.documents.store.shop import USERS
 from tests.moving.model import Importer, Model
+from zkv.documents.errors import Code
 from zkv.documents.store.layout.bson_codec import enclosed
 from zkv.documents.store.layout.collection import Namespace
 from zkv.errors import HistoryGone, NotPossible
 from zkv.moving.mongo import mongo_move
+from zkv.moving.mongo.source import definition_of
 from zkv.moving.mongo.target import SHARED_ID
 from zkv.moving.move import Report
 
@@ -258,3 +260,16 @@ def test_verify_compares_filters_exactly(other: dict) -> None:
     importer.run()
     importer.source.alter("users").options = {"validator": validator | other}
     assert importer.run(verifies=True).differences == ["shop.users: the option validator differs"]
+
+
+def test_collations_of_another_version_of_icu_are_imported() -> None:
+    importer, collation = Importer(), {"locale": "en", "strength": 2, "version": "78.3"}
+    index = {"v": 2, "key": {"name": 1}, "name": "name", "unique": True, "collation": collation}
+    listed = definition_of("shop", {"name": "users", "options": {"collation": collation}}, [index])
+    importer.source.create("users", **listed.options)
+    importer.source.alter("users").indexes.update(listed.indexes)
+    for number, name in enumerate(["Th\u1ee7y", "Th\u1ee5y"]):
+        importer.source.put("users", {"_id": number, "name": name})
+    importer.run()
+    assert importer.stored() == importer.expected()
+    assert importer.shop.insert({"name": "TH\u1ee6Y"})["writeErrors"][0]["code"] == Code.DuplicateKey

@@ -20,6 +20,7 @@ from tests.differential import (
     real_servers,
     redis_servers,
     redis_tester,
+    word_pairs,
 )
 from tests.differential.small_limits import small_limits
 
@@ -29,6 +30,7 @@ LUA_SEEDS = range(8)
 MONGODB_SEEDS = range(10)
 GEOMETRY_SEEDS = range(1, 4)
 KIND_SEEDS = range(1, 4)
+WORD_SEEDS = range(2, 9)
 
 
 def checksum(reply: str) -> str:
@@ -119,3 +121,16 @@ def test_programs_with_text_wildcards_and_caps_have_the_recorded_answers(rewrite
                 kind_programs.program(seed), answers, recorded("kinds.txt", seed), strict=True
             ):
                 assert checksum(got) == wanted, f"seed {seed}: {command}: {got}"
+
+
+@pytest.mark.slow
+def test_pairs_of_words_have_the_recorded_order(rewrite: bool) -> None:
+    def answers(server: mongo_servers.Server, seed: int) -> list[str]:
+        return list(map(str, word_pairs.answers(server, seed)))
+
+    if rewrite:
+        with real_servers.mongod() as port:
+            write("words.txt", WORD_SEEDS, lambda seed: answers(mongo_servers.OnPorts(port), seed))
+    with mongo_servers.in_memory(2) as own:
+        for seed in WORD_SEEDS:
+            assert list(map(checksum, answers(own, seed))) == recorded("words.txt", seed), f"seed {seed}"

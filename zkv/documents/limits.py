@@ -30,6 +30,7 @@ TEXT_SEARCH_BYTES_MAX = 64 * 1024  # of the `$search` of `$text`; above it, erro
 # Of a string that a collation of ICU compares or indexes, in the normal form NFKD. Of many accents on one letter, n
 # count as n * n / 2 more. Above it, error 146.
 ICU_CHARACTERS_MAX = 500_000
+TIBETAN_MARKS_MAX = 100  # combining marks in a row after U+0F71, in a built-in collation; above it, error 2
 PIPELINE_STAGES_MAX = 1_000  # of one pipeline; above it, error 7749501
 
 # Lines and polygons on the sphere

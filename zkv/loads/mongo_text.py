@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
+from zkv.documents.store.layout.keys import GATEWAY_MEMBERS, TABLE
 from zkv.loads.driver import Document
 from zkv.loads.load import Step, expect, persist
 from zkv.loads.mongo_indexes import allowed, validate
@@ -11,6 +12,7 @@ from zkv.loads.mongo_load import MongoLoad, update
 
 _WORDS: Final = ("cake", "tea", "shop", "dog")
 _DOCUMENTS: Final = 6
+_OLDER_GATEWAY_S: Final = 2.0
 _SIMPLE: Final = {"locale": "simple"}
 
 
@@ -25,7 +27,9 @@ class Text(MongoLoad):
     name = "mongo text"
 
     async def prepare(self) -> None:
-        """See Load.prepare."""
+        """See Load.prepare. Beside the row of an older gateway, the indexes are approximate until it expires."""
+        if self.rng.random() < 0.5:
+            await self.driver.client.put(GATEWAY_MEMBERS + b"older", b"", table=TABLE, ttl_s=_OLDER_GATEWAY_S)
         await self.command({"create": "notes", "collation": {"locale": "en", "strength": 2}})
         text = {"key": {"body.words": "text"}, "name": "text", "collation": _SIMPLE}
         await self.command({"createIndexes": "notes", "indexes": [text, {"key": {"body.$**": 1}, "name": "all"}]})

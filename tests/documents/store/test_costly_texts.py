@@ -8,7 +8,7 @@ import pytest
 from tests.documents.store.shop import USERS, Shop
 from tests.documents.store.stepping import checked_content, keep_house
 from zkv.documents import limits
-from zkv.documents.collation import icu, keys, parse_collation
+from zkv.documents.collation import approximate_keys, icu, parse_collation
 from zkv.documents.collation.icu_effort import CostlyText, require_bounded
 from zkv.documents.errors import Code
 
@@ -111,10 +111,10 @@ def test_new_index_ends_at_such_a_text() -> None:
 
 
 @pytest.mark.parametrize("options", [{"locale": "es"}, {"locale": "en", "numericOrdering": True}])
-def test_built_in_key_is_the_same_in_pieces(monkeypatch: pytest.MonkeyPatch, options: dict[str, Any]) -> None:
+def test_approximate_key_is_the_same_in_pieces(monkeypatch: pytest.MonkeyPatch, options: dict[str, Any]) -> None:
     text, collation = "A\u00f1o 0012, Stra\u00dfe 9a10 \u039f\u03a3 " * 5 + "123456", parse_collation(options)
     assert collation is not None
-    whole = keys.collation_key(text, collation)
+    whole = approximate_keys.approximate_key(text, collation)
     for size in range(1, 8):
-        monkeypatch.setattr(keys, "PIECE_CHARACTERS", size)
-        assert keys.collation_key(text, collation) == whole
+        monkeypatch.setattr(approximate_keys, "PIECE_CHARACTERS", size)
+        assert approximate_keys.approximate_key(text, collation) == whole

@@ -101,6 +101,6 @@ def test_variant_of_a_built_in_language_needs_no_icu(locale: str, monkeypatch: p
     icu._collator.cache_clear()
     shop, collation = Shop(), {"locale": locale, "strength": 2}
     shop.run(shop.client.create_indexes(USERS, [{"key": {"a": 1}, "unique": True, "collation": collation}]))
-    assert shop.insert({"_id": 1, "a": "ada"}, {"_id": 2, "a": "ADA"})["n"] == 1
+    assert shop.insert({"_id": 1, "a": "ada"}, {"_id": 2, "a": "a\xadda"})["n"] == 1  # a soft hyphen
     shop.client = shop.client.with_collation(collation)
-    assert shop.find({"a": "Ada"}) == [{"_id": 1, "a": "ada"}]
+    assert shop.find({"a": "ad\xada"}) == [{"_id": 1, "a": "ada"}]

@@ -3,8 +3,9 @@
 from collections.abc import Mapping
 from typing import Any
 
-from bson import Regex
+from bson import Code, DBRef, Regex
 
+from zkv.documents.collation.approximate_keys import approximate_key
 from zkv.documents.collation.icu import icu_key
 from zkv.documents.collation.keys import collation_key
 from zkv.documents.collation.options import Collation
@@ -16,17 +17,28 @@ def fold(value: Any, collation: Collation) -> Any:
     """Return the value with a key in place of each string. The names of fields stay."""
     value = unwrapped(value)
     if isinstance(value, str):
-        return icu_key(value, collation.of_icu) if collation.of_icu else collation_key(value, collation)
+        return _key(value, collation)
+    if isinstance(value, DBRef) and not (collation.of_icu or collation.is_approximate):  # see `_key`
+        value = value.as_doc()
     if isinstance(value, dict):
         return {name: fold(item, collation) for name, item in each(value.items())}
     return [fold(item, collation) for item in each(value)] if isinstance(value, list) else value
+
+
+def _key(text: str, collation: Collation) -> str:
+    """JavaScript code is no string. Stored entries of the first two kinds treat it as one, and a DBRef as no object."""
+    if collation.of_icu:
+        return icu_key(text, collation.of_icu)
+    if collation.is_approximate:
+        return approximate_key(text, collation)
+    return text if isinstance(text, Code) else collation_key(text, collation)
 
 
 def has_string(value: Any) -> bool:
     """Return whether the value is or contains a string, or a regular expression."""
     if isinstance(value, dict):
         return any(map(has_string, value.values()))
-    return any(map(has_string, value)) if isinstance(value, list) else isinstance(value, str | Regex)
+    return any(map(has_string, value)) if isinstance(value, list) else isinstance(unwrapped(value), str | Regex | DBRef)
 
 
 def without_strings(spec: Mapping[str, Any]) -> dict[str, Any]:

@@ -1,4 +1,4 @@
-"""The collations that `keys` lacks, through ICU. Its keys differ between versions of ICU."""
+"""The collations that are not built in, through ICU. Its keys differ between versions of ICU."""
 
 from collections.abc import Mapping
 from functools import cache, lru_cache

@@ -1,119 +1,149 @@
-"""Strings that compare by their code points as others do in a collation.
+"""The keys of the built-in collations, by the Unicode collation algorithm as ICU applies it.
 
-A key has the letters, then the accents, then the case, as far as the collation regards them. The order of letters,
-digits and frequent punctuation is that of the Unicode collation algorithm. Other symbols come after the letters.
+A key is a string that compares by its code points as its text does in the collation. It has the weights of the letters,
+then those of the accents, then those of case and width, as far as the strength regards them.
+Stored indexes depend on all rules here: a change needs a new `table.VERSION`.
 """
 
 import re
-import unicodedata
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Iterator
+from functools import cache, partial
 from typing import Final
 
-from zkv.documents.collation.normal_forms import composed, decomposed
+from zkv.documents import limits
 from zkv.documents.collation.options import Collation
-from zkv.documents.meter import each, tick
+from zkv.documents.collation.table import COMMON, SEPARATOR, root_table
+from zkv.documents.collation.tailorings import tailored
+from zkv.documents.errors import Code, DocumentError
+from zkv.documents.meter import ordered, tick
+from zkv.documents.values.translations import Translation
 
-_SECONDARY: Final = 2
-_TERTIARY: Final = 3
-_END: Final = "\1"  # of a part; less than all that follows
-_PLAIN: Final = "\2"  # a letter without an accent, or in lower case
-_UPPER: Final = "\3"
+PIECE_CHARACTERS = 4 * 1024  # of a long text, between two ticks
 
-_PUNCTUATION: Final = (
-    "\t\n\v\f\r _-\u2013\u2014,;:!\u00a1?\u00bf.\u00b7'\u2018\u2019\"\u201c\u201d\u00ab\u00bb()[]{}"
-    "\u00a7@*/\\&#%`^\u00b0\u00a9+\u00b1\u00f7\u00d7<=>|~$\u00a3\u00a5\u20ac"
-)
-_DIGITS: Final = 0x50  # punctuation is below, letters are above
-_ACCENTS: Final = "\u0301\u0300\u0306\u0302\u030c\u030a\u0308\u030b\u0303\u0307\u0338\u0327\u0328\u0304"  # in order
-# Letters that the normal form of Unicode leaves whole.
-_WHOLE: Final = str.maketrans(
-    {"\u00f8": "o\u0338", "\u00d8": "O\u0338", "\u0142": "l\u0338", "\u0141": "L\u0338", "\u0111": "d\u0338"}
-    | {
-        "\u0110": "D\u0338",
-        "\u00e6": "a\u0359e",
-        "\u00c6": "A\u0359E",
-        "\u0153": "o\u0359e",
-        "\u0152": "O\u0359E",
-        "\u00df": "s\u0359s",
-    }
-)
-_SPANISH: Final = str.maketrans({"\u00f1": "n\uffff", "\u00d1": "N\uffff"})  # a letter between n and o
-_LETTERS: Final[dict[int, str | None]] = {
-    **dict.fromkeys(range(32)),  # control characters do not count, but white space does
-    **{ord(sign): chr(place) for place, sign in enumerate(_PUNCTUATION, 2)},
-    **{ord("0") + digit: chr(_DIGITS + digit) for digit in range(10)},
-    **{ord("A") + place: chr(ord("a") + place) for place in range(26)},
-    ord("\u00fe"): "{",  # a letter after z
-}
-_CASES: Final = {code: _UPPER if chr(code).isupper() else _PLAIN for code in range(128)}
-_NUMBER: Final = re.compile("([0-9]+)")
-_REST_OF_NUMBER: Final = re.compile("[0-9]*")
-PIECE_CHARACTERS = 16 * 1024  # of a long text, between two ticks
+_NUMBERS: Final = "\x0f"  # the primary weight that CLDR keeps for numbers: before all that looks like a digit
+_NUMBER_DIGITS: Final = 254  # ICU divides a longer number
+_SYLLABLES: Final = range(0xAC00, 0xD7A4)  # of Hangul; a formula gives their two or three letters
+_VOWELS, _FINALS = 21, 28
 
 
 def collation_key(text: str, collation: Collation) -> str:
-    """Return the key of a string."""
-    accents = ""
-    if not text.isascii():
-        text, accents = _apart(composed(text), is_spanish=collation.is_spanish)
-    key = _letters(text, is_numeric=collation.is_numeric)
-    if collation.strength >= _SECONDARY:
-        key += _END + accents
-    if collation.strength >= _TERTIARY:
-        key += _END + _cases(text)
-    return key
+    """Return the key of a string. Raises DocumentError."""
+    order = _order(collation.order)
+    if text.isascii() and len(text) <= PIECE_CHARACTERS and not collation.is_numeric:
+        primary, *others = (text.translate(level) for level in order.levels[: collation.strength])
+    else:
+        primary, *others = order.weigh(text, collation)
+    # Texts with equal letters have equally many weights of letters on the further levels, so the last ones can go.
+    return SEPARATOR.join([primary, *(level.rstrip(COMMON) for level in others)])
 
 
-def _apart(text: str, *, is_spanish: bool) -> tuple[str, str]:
-    """The string without accents, and the accents by letter."""
-    text = _translated(text, _SPANISH) if is_spanish else text
-    letters: list[str] = []
-    accents: list[str] = []
-    for character in each(decomposed("NFKD", _translated(text, _WHOLE))):
-        if unicodedata.combining(character):
-            accents.append(chr(ord(_PLAIN) + 1 + _ACCENTS.find(character) % 64))
-        else:
-            letters.append(character)
-            accents.append(_PLAIN)
-    return "".join(letters), "".join(accents).rstrip(_PLAIN)
+class _Order:
+    """The root order, or that of a language. `levels` translate characters in the form NFD to their weights."""
+
+    def __init__(self, name: str) -> None:
+        self._table = table = root_table()
+        self._own = tailored(name, table.weights)
+        self._contractions = {text for text in (*table.weights, *self._own) if len(text) > 1}
+        self._prefixes = {text[:end] for text in self._contractions for end in range(1, len(text))}
+        self.levels = [Translation(partial(self._weight, level)) for level in range(3)]
+        self._decomposition = Translation(self._decomposed)
+        self._digits = str.maketrans(table.digits)
+        marks = _any_of(table.classes)
+        following = _any_of({*table.classes, *(text[1] for text in self._contractions)})
+        contraction = f"{_any_of(text[0] for text in self._contractions)}(?={following})"
+        self._marks = re.compile(f"{marks}{{2,}}")
+        self._contraction = re.compile(contraction)
+        self._contraction_or_number = re.compile(f"{contraction}|({_any_of(table.digits)}+)")
+
+    def weigh(self, text: str, collation: Collation) -> list[str]:
+        """Return the levels of any text."""
+        text = "".join(piece.translate(self._decomposition) for piece in _pieces(text))
+        if collation.normalizes:
+            text = self._marks.sub(self._in_canonical_order, text)
+        parts: list[list[str]] = [[] for _ in range(collation.strength)]
+        for weights in self._parts(text, self._contraction_or_number if collation.is_numeric else self._contraction):
+            for level, some in zip(parts, weights, strict=False):
+                level.append(some)
+        return ["".join(level) for level in parts]
+
+    def _parts(self, text: str, special: re.Pattern[str]) -> Iterator[Iterable[str]]:
+        """Yield the levels of each contraction, each number, and the characters between them."""
+        start = 0
+        while found := special.search(text, start):
+            tick()
+            yield from self._plain(text[start : found.start()])
+            if found.lastindex:
+                yield from _numbers(found[0].translate(self._digits))
+                start = found.end()
+                continue
+            unit, skipped, start = self._longest_unit(text, found.start())
+            yield self._weights(unit).split(SEPARATOR)
+            if skipped:
+                yield from self._parts(skipped, special)
+        yield from self._plain(text[start:])
+
+    def _plain(self, text: str) -> Iterator[Iterable[str]]:
+        return (map(piece.translate, self.levels) for piece in _pieces(text))
+
+    def _longest_unit(self, text: str, start: int) -> tuple[str, str, int]:
+        """The contraction or character at `start`, the combining marks that it passes over, and the end of both.
+
+        A contraction also takes a later mark, unless the mark before that one has the same or a higher class.
+        """
+        end = start + 1
+        while end < len(text) and text[start : end + 1] in self._contractions:
+            end += 1
+        unit, classes = text[start:end], self._table.classes
+        marks = self._marks.match(text, end) if unit in self._prefixes else None
+        if marks is None:
+            return unit, "", end
+        if unit[0] in classes and len(marks[0]) > limits.TIBETAN_MARKS_MAX:  # each of them could search all others
+            what = f"a collation takes at most {limits.TIBETAN_MARKS_MAX} combining marks after the sign U+0F71"
+            raise DocumentError(what, Code.BadValue)
+        skipped: list[str] = []
+        for mark in (mark for piece in _pieces(marks[0]) for mark in piece):
+            if unit + mark in self._contractions and (not skipped or classes[skipped[-1]] < classes[mark]):
+                unit += mark
+            else:
+                skipped.append(mark)
+        return unit, "".join(skipped), marks.end()
+
+    def _in_canonical_order(self, marks: re.Match[str]) -> str:
+        return "".join(ordered(marks[0], self._table.classes.__getitem__))
+
+    def _weights(self, unit: str) -> str:
+        return self._own.get(unit) or self._table.weights_of(unit)
+
+    def _weight(self, level: int, character: str) -> str:
+        return self._weights(character).split(SEPARATOR)[level]
+
+    def _decomposed(self, character: str) -> str:
+        if ord(character) not in _SYLLABLES:
+            return self._table.decompositions.get(character, character)
+        rest, final = divmod(ord(character) - _SYLLABLES.start, _FINALS)
+        initial, vowel = divmod(rest, _VOWELS)
+        return chr(0x1100 + initial) + chr(0x1161 + vowel) + (chr(0x11A7 + final) if final else "")
 
 
-def _letters(text: str, *, is_numeric: bool) -> str:
-    if not text.isascii():
-        text = text.lower()
-    return _in_pieces(text, _with_numbers) if is_numeric else _translated(text, _LETTERS)
+_order: Final[Callable[[str], _Order]] = cache(_Order)
 
 
-def _translated(text: str, table: Mapping[int, str | None]) -> str:
-    if len(text) <= PIECE_CHARACTERS:
-        return text.translate(table)
-    return _in_pieces(text, lambda piece: piece.translate(table))
-
-
-def _in_pieces(text: str, change: Callable[[str], str]) -> str:
-    """Change a text in pieces, which divide no number."""
-    parts, start = [], 0
-    while len(text) - start > PIECE_CHARACTERS:
+def _pieces(text: str) -> Iterator[str]:
+    for start in range(0, len(text), PIECE_CHARACTERS):
         tick()
-        rest = _REST_OF_NUMBER.match(text, start + PIECE_CHARACTERS)
-        assert rest is not None
-        parts.append(change(text[start : rest.end()]))
-        start = rest.end()
-    return "".join(parts) + change(text[start:])
+        yield text[start : start + PIECE_CHARACTERS]
 
 
-def _with_numbers(text: str) -> str:
-    # The length of a number comes before its digits, so the longer one is greater.
-    parts = _NUMBER.split(text)
-    parts[1::2] = [chr(_DIGITS) + _length(number.lstrip("0")) + number.lstrip("0") for number in each(parts[1::2])]
-    return "".join(part if place % 2 else part.translate(_LETTERS) for place, part in enumerate(each(parts)))
+def _numbers(digits: str) -> Iterator[Iterable[str]]:
+    """Yield the levels of a number. Its length comes before its digits, so the longer one is greater."""
+    for found in re.finditer(f"0*([0-9]{{1,{_NUMBER_DIGITS}}})", digits):
+        tick()
+        yield _NUMBERS + chr(ord(COMMON) + len(found[1])) + found[1], COMMON, COMMON
 
 
-def _length(digits: str) -> str:
-    return chr(min(0x100 + len(digits), 0xD7FF))  # the next characters are surrogates
-
-
-def _cases(text: str) -> str:
-    if text.isascii():
-        return text.translate(_CASES).rstrip(_PLAIN)
-    return "".join(_UPPER if letter.isupper() else _PLAIN for letter in each(text)).rstrip(_PLAIN)
+def _any_of(characters: Iterable[str]) -> str:
+    """The pattern of one of these characters. Ranges keep it fast for those above U+FFFF."""
+    codes = set(map(ord, characters))
+    firsts = sorted(code for code in codes if code - 1 not in codes)
+    lasts = sorted(code for code in codes if code + 1 not in codes)
+    return "[" + "".join(f"\\U{first:08x}-\\U{last:08x}" for first, last in zip(firsts, lasts, strict=True)) + "]"

@@ -4,12 +4,10 @@ from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
 from zkv.documents.collation import icu
+from zkv.documents.collation.tailorings import ROOT, order_of
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.scalars.types import shown, type_name
 
-# Languages with the order of English, and Spanish with its letter \u00f1. They have built-in keys, also where ICU is
-# installed: so all gateways compute the same ones. That includes their variants, as in the indexes of release 0.2.0.
-LANGUAGES: Final = frozenset(("af", "ca", "de", "en", "es", "fr", "ga", "id", "it", "ms", "nl", "pt", "sw", "zu"))
 _TERTIARY: Final = 3
 _LEVELS: Final = 5
 _VERSION: Final = "57.1"  # drivers and tools know only that of MongoDB's ICU
@@ -39,17 +37,21 @@ _ONLY_IN_ICU: Final = ("caseLevel", "caseFirst", "alternate", "backwards")
 class Collation(NamedTuple):
     """Strength 1: letters without accents and case. 2: with accents. 3: with case. `is_numeric`: 2 is less than 10.
 
-    `of_icu`: all options, if the keys are those of ICU.
+    `order`: the built-in one. It applies also where ICU is installed, so that all gateways compute the same keys.
+    `normalizes`: the order of the accents on one letter does not count. `of_icu`: all options, if the keys are those of
+    ICU. `is_approximate`: the keys are those of `approximate_keys`. Only an index has such a collation, never a query.
     """
 
     strength: int = _TERTIARY
     is_numeric: bool = False
-    is_spanish: bool = False
+    order: str = ROOT
+    normalizes: bool = False
     of_icu: icu.Options = ()
+    is_approximate: bool = False
 
     def document(self, locale: str) -> dict[str, Any]:
         """All options, as `listIndexes` returns them."""
-        own = {"strength": self.strength, "numericOrdering": self.is_numeric}
+        own = {"strength": self.strength, "numericOrdering": self.is_numeric, "normalization": self.normalizes}
         return {"locale": locale, **_DEFAULTS, **own, **dict(self.of_icu), "version": _VERSION}
 
 
@@ -78,22 +80,31 @@ def parse_collation(given: object) -> Collation | None:
     if locale == "simple":
         return None
     options = {name: bool(given[name]) if name in _FLAGS else given[name] for name in _DEFAULTS if name in given}
-    is_known = locale.partition("_")[0] in LANGUAGES and locale != "fr_CA"
-    is_plain = all(options.get(name, _DEFAULTS[name]) == _DEFAULTS[name] for name in _ONLY_IN_ICU)
-    if is_known and is_plain and options.get("strength", _TERTIARY) <= _TERTIARY:
-        return stored_collation({**_DEFAULTS, **given}, is_of_icu=False)
-    complete = {"locale": locale, **_DEFAULTS, **icu.defaults(locale), **options}
-    _check_combination(options, complete)
-    return stored_collation(complete, is_of_icu=True)
+    complete = {"locale": locale, **_DEFAULTS, **options}
+    if _built_in_order(complete) is None:
+        complete |= icu.defaults(locale) | options
+        _check_combination(options, complete)
+    return stored_collation(complete)
 
 
-def stored_collation(document: Mapping[str, Any], *, is_of_icu: bool) -> Collation:
+def stored_collation(document: Mapping[str, Any]) -> Collation:
     """Return the collation of a result of `Collation.document`. That needs no ICU."""
     strength, is_numeric = int(document["strength"]), bool(document["numericOrdering"])
-    if not is_of_icu:
-        return Collation(strength, is_numeric, document["locale"].partition("_")[0] == "es")
+    if (order := _built_in_order(document)) is not None:
+        return Collation(strength, is_numeric, order, bool(document["normalization"]))
     options = {"locale": document["locale"], **{name: document[name] for name in _DEFAULTS}, "strength": strength}
     return Collation(strength, is_numeric, of_icu=tuple(options.items()))
+
+
+def approximate_collation(document: Mapping[str, Any]) -> Collation:
+    """Return how releases 0.2.0 and 0.3.0 made the keys of this stored collation without ICU."""
+    order = "es" if document["locale"].partition("_")[0] == "es" else ROOT
+    return Collation(int(document["strength"]), bool(document["numericOrdering"]), order, is_approximate=True)
+
+
+def _built_in_order(complete: Mapping[str, Any]) -> str | None:
+    is_plain = complete["strength"] <= _TERTIARY and all(complete[name] == _DEFAULTS[name] for name in _ONLY_IN_ICU)
+    return order_of(complete["locale"]) if is_plain else None
 
 
 def _check_fields(given: Mapping[str, Any]) -> None:

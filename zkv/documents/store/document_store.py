@@ -213,7 +213,7 @@ class DocumentStore:
             later = [{"$project": projection}] if projection else []
             return query_on(self._state, Query(filter, sort, skip, limit, hint), let, *later).on_view(view)
 
-        by_id = None if sort or projection or skip or hint or let else self.find_by_id(namespace, filter)
+        by_id = None if sort or projection or skip or hint or let else self.find_by_id(namespace, filter, limit)
         if by_id is not None:
             return CursorOrView(namespace, by_id, of_view)
         variables, collation = self._variables(let), self._state.collation
@@ -229,7 +229,7 @@ class DocumentStore:
         query = query._replace(variables=self._variables(query.variables), collation=self._state.collation)
         return (yield from open_tail(self._state, namespace, query, projection, awaits=awaits))
 
-    def find_by_id(self, namespace: Namespace, filter: Mapping[str, Any]) -> IdCursor | None:
+    def find_by_id(self, namespace: Namespace, filter: Mapping[str, Any], limit: int = 0) -> IdCursor | None:
         """The cursor of `find` with only this filter. None: the filter is more than one plain `_id`."""
         is_by_id = len(filter) == 1 and "_id" in filter and is_plain(filter) and self._state.collation is None
         encoded = single_id(filter) if is_by_id else None
@@ -237,7 +237,7 @@ class DocumentStore:
             return None
         if (reads := self._state.reads) is not None and not reads.plan:  # one command can ask twice
             reads.add_id(namespace)
-        return IdCursor(self._state, namespace, encoded, filter)
+        return IdCursor(self._state, namespace, encoded, Query(filter, limit=limit))
 
     def count(
         self,

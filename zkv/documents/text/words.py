@@ -4,13 +4,14 @@ Stored entries depend on all rules here. So they use Unicode 3.2, which each ver
 """
 
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from functools import cache, lru_cache
 from typing import Final, NamedTuple
 from unicodedata import ucd_3_2_0 as unicode
 
 from zkv.documents.meter import tick
 from zkv.documents.text.languages import stemmer, stop_words
+from zkv.documents.values.translations import Translation
 
 # Unicode's properties White_Space, Dash, Hyphen, Pattern_Syntax, Quotation_Mark and Terminal_Punctuation, without '
 _DELIMITERS: Final = (
@@ -30,7 +31,6 @@ _DIACRITICS: Final = (
 _TICK_WORDS: Final = 256
 _TICK_CHARACTERS: Final = 16 * 1024
 _CACHED_LENGTH: Final = 40  # of a word
-_CACHED_CHARACTERS: Final = 10_000
 _STEMMED_LENGTH: Final = 1_000  # a longer word is its own stem: a stemmer cannot pause
 
 
@@ -44,19 +44,6 @@ class Sensitivity(NamedTuple):
 INSENSITIVE: Final = Sensitivity()
 
 
-class _Table(dict[int, str]):
-    """For `str.translate`: computes a character when it is needed."""
-
-    def __init__(self, change: Callable[[str], str]) -> None:
-        self._change = change
-
-    def __missing__(self, code: int) -> str:
-        changed = self._change(chr(code))
-        if len(self) < _CACHED_CHARACTERS:
-            self[code] = changed
-        return changed
-
-
 def _lower_character(character: str) -> str:
     lower = next((one for one in (character.casefold(), character.lower()) if len(one) == 1), character)
     return character if "Cn" in (unicode.category(character), unicode.category(lower)) else lower
@@ -68,8 +55,8 @@ def _bare_character(character: str) -> str:
     return bare if len(bare) <= 1 and unicode.normalize("NFD", bare) != parts else character
 
 
-_LOWER: Final = _Table(_lower_character)
-_BARE: Final = _Table(_bare_character)
+_LOWER: Final = Translation(_lower_character)
+_BARE: Final = Translation(_bare_character)
 _TURKISH: Final = str.maketrans("I\u0130", "\u0131i")
 
 

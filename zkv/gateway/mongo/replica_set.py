@@ -21,7 +21,7 @@ from zkv.core.client.retry_policy import is_temporary
 from zkv.core.client.scan import VersionedRow
 from zkv.core.client.transactions.transaction import scan_range
 from zkv.core.client.transactions.waiting import wait_for_range
-from zkv.documents.store.layout.keys import TABLE
+from zkv.documents.store.layout.keys import GATEWAY_MARK, GATEWAY_MEMBERS, GATEWAY_ROUTERS, GATEWAYS, TABLE
 from zkv.documents.store.layout.requests import create_table
 from zkv.errors import ConditionFailed, TableExists, Timeout, ZkvError
 from zkv.gateway.background import keep_running
@@ -29,10 +29,7 @@ from zkv.gateway.presence import LEAVE_S, Presence, Renewal
 from zkv.net import machine
 
 NAME: Final = "rs0"
-_PREFIX: Final = b"gateways/"
-_PRIMARY: Final = _PREFIX + b"primary"
-_MEMBERS: Final = _PREFIX + b"member/"
-_ROUTERS: Final = _PREFIX + b"mongos/"
+_PRIMARY: Final = GATEWAYS + b"primary"
 _TTL_S: Final = 6.0  # of all rows
 _RENEWAL_S: Final = _TTL_S / 3
 _WATCH_S: Final = 60.0
@@ -62,9 +59,9 @@ def view_of(rows: Iterable[VersionedRow], own: Iterable[str]) -> View:
     for row in rows:
         if row.key == _PRIMARY:
             primary, election = row.value.decode(), row.version
-        elif row.key.startswith(_MEMBERS):
+        elif row.key.startswith(GATEWAY_MEMBERS):
             hosts.update(row.value.decode().split())
-        elif row.key.startswith(_ROUTERS):
+        elif row.key.startswith(GATEWAY_ROUTERS):
             routers += row.value.decode().split()
     return View(tuple(sorted(hosts)), primary, election, tuple(sorted(set(routers))))
 
@@ -78,8 +75,8 @@ class ReplicaSet:
         self.changes = 0  # of the view
         self._client = client
         self._addresses = addresses
-        name = machine.token_bytes(8).hex().encode()
-        rows = {_MEMBERS + name: addresses, _ROUTERS + name: routers}
+        name = GATEWAY_MARK + machine.token_bytes(8).hex().encode()
+        rows = {GATEWAY_MEMBERS + name: addresses, GATEWAY_ROUTERS + name: routers}
         values = {key: " ".join(some) for key, some in rows.items() if some}
         self._presence = Presence(client, lambda: values, Renewal(_TTL_S, _RENEWAL_S, _RENEWAL_S), TABLE)
         self._election = 0  # of this gateway's own row as the primary; 0: it has none
@@ -147,7 +144,7 @@ class ReplicaSet:
                 rows = await self._read()
                 await self._apply(rows)
                 is_failing = False
-                change = wait_for_range(TABLE, *scan_range(None, None, _PREFIX), rows)
+                change = wait_for_range(TABLE, *scan_range(None, None, GATEWAYS), rows)
                 await self._client.ask(change, timeout_s=_WATCH_S)
             except Timeout:
                 continue
@@ -158,7 +155,7 @@ class ReplicaSet:
                 await asyncio.sleep(_RETRY_S)
 
     async def _read(self) -> list[VersionedRow]:
-        return [row async for row in self._client.scan(prefix=_PREFIX, table=TABLE).with_versions()]
+        return [row async for row in self._client.scan(prefix=GATEWAYS, table=TABLE).with_versions()]
 
     async def _apply(self, rows: Sequence[VersionedRow]) -> None:
         view = view_of(rows, self._addresses)

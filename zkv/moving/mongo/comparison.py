@@ -55,8 +55,6 @@ def _meaning(options: Document) -> dict[str, Any]:
     meant |= {name: encode({name: meant[name]}) for name in _EXACT if name in meant}
     if "key" in meant:
         meant["key"] = list(meant["key"].items())
-    if "collation" in meant:
-        meant["collation"] = {name: value for name, value in meant["collation"].items() if name != "version"}
     return meant
 
 

@@ -85,14 +85,21 @@ class Source(Protocol):
 
 def definition_of(database: str, listed: Mapping[str, Any], indexes: Sequence[Document]) -> Definition:
     """The definition from the replies to `listCollections` and `listIndexes`."""
-    namespace, options = Namespace(database, listed["name"]), dict(listed.get("options", {}))
+    namespace, options = Namespace(database, listed["name"]), _in_any_version(listed.get("options", {}))
     kind, uuid = listed.get("type", "collection"), listed.get("info", {}).get("uuid")
     # Without a collation, a new index would get that of the collection.
     simple = {"collation": {"locale": "simple"}} if "collation" in options else {}
     specs = {
         index["name"]: simple | {name: value for name, value in index.items() if name not in ("v", "ns", "background")}
-        for index in indexes
+        for index in map(_in_any_version, indexes)
         if index["name"] != ID_INDEX and not index.get("clustered")
     }
     key = bytes(uuid) if uuid is not None and kind != VIEW else b"name " + str(namespace).encode()
     return Definition(key, namespace, kind, options, specs)
+
+
+def _in_any_version(options: Mapping[str, Any]) -> Document:
+    """The options without the version of ICU in their collation. It describes stored keys, which no import copies."""
+    if "collation" not in options:
+        return dict(options)
+    return {**options, "collation": {name: value for name, value in options["collation"].items() if name != "version"}}

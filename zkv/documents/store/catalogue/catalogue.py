@@ -172,11 +172,17 @@ class Catalogue:
         self._collections.pop(namespace, None)
 
     def create(
-        self, namespace: Namespace, options: Mapping[str, Any] | None = None, *, is_sharded: bool = False
+        self,
+        namespace: Namespace,
+        options: Mapping[str, Any] | None = None,
+        *,
+        is_sharded: bool = False,
+        is_approximate: bool = False,
     ) -> Steps[bool]:
-        """Create a collection. The result: whether there was none."""
+        """Create a collection. The result: whether there was none. `is_approximate`: so is its index of `_id`."""
         check_new_name(namespace)
-        return (yield from self._create(self._new(namespace, options or {}, (), is_sharded=is_sharded)))
+        indexes = id_index(options or {}, 1, is_approximate=is_approximate)
+        return (yield from self._create(self._new(namespace, options or {}, indexes, is_sharded=is_sharded)))
 
     def create_temporary(self, namespace: Namespace, like: Collection | None) -> Steps[None]:
         """Create a temporary collection with the options, the ready indexes and the shard key of another one."""
@@ -363,14 +369,15 @@ class Catalogue:
 
     def _new_like(self, namespace: Namespace, like: Collection) -> Collection:
         """A collection without rows. With a shard key it has all buckets."""
-        new = self._new(namespace, like.options, like.ready_indexes, is_sharded=like.shard_key is not None)
+        number = max((index.number for index in like.ready_indexes), default=0) + 1
+        of_id = id_index(like.options, number, is_approximate=any(index.is_approximate for index in like.indexes))
+        new = self._new(namespace, like.options, [*like.ready_indexes, *of_id], is_sharded=like.shard_key is not None)
         return new._replace(declared_key=like.declared_key, is_shard_key_unique=like.is_shard_key_unique)
 
     def _new(
         self, namespace: Namespace, options: Mapping[str, Any], indexes: Sequence[Index], *, is_sharded: bool
     ) -> Collection:
         """A collection that has no rows yet. It has heads if an index spans its buckets."""
-        indexes = [*indexes, *id_index(options, max((index.number for index in indexes), default=0) + 1)]
         uuid = random_bytes(self._environment(), 16)
         collection_id = uuid[:8].hex().encode()
         prefixes = bucket_prefixes(collection_id, is_sharded=is_sharded)

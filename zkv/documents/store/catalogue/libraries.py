@@ -1,12 +1,13 @@
-"""The entries of some indexes depend on the version of a library: Snowball for text, ICU for some collations.
+"""The entries of some indexes depend on a library: Snowball for text, and ICU or the built-in table for a collation.
 
 Such an index records the version. A gateway with another one neither reads nor changes its entries: see `renewal`.
+An approximate index records none. All gateways change its entries, also those of release 0.3.0.
 """
 
 from collections.abc import Mapping
 from typing import Any
 
-from zkv.documents.collation import icu, parse_collation
+from zkv.documents.collation import icu, parse_collation, table
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.layout.collection import ID_INDEX, Index
 from zkv.documents.text import languages
@@ -23,19 +24,29 @@ def own_library(index: Index) -> str:
     """
     if index.kind == "text":
         return f"Snowball {languages.stemmers_version()}"
-    given = index.options.get("collation")
-    if index.library or (given and (collation := parse_collation(given)) is not None and collation.of_icu):
-        return f"ICU {icu.version()}"
-    return ""
+    if (collation := index.declared_collation) is None:
+        return ""
+    return f"ICU {icu.version()}" if collation.of_icu else table.VERSION
 
 
-def id_index(options: Mapping[str, Any], number: int) -> list[Index]:
+def needs_table(index: Index) -> bool:
+    """Whether the entries depend on the built-in table, which gateways of release 0.3.0 lack."""
+    return index.library == table.VERSION
+
+
+def for_older_gateways(index: Index) -> Index:
+    """A new index in a form that gateways of release 0.3.0 can maintain."""
+    return index._replace(library="") if needs_table(index) else index
+
+
+def id_index(options: Mapping[str, Any], number: int, *, is_approximate: bool) -> list[Index]:
     """For a new collection with a default collation: the index that keeps `_id` unique in it. Raises DocumentError."""
     if parse_collation(options.get("collation")) is None:
         return []
     own = {"key": {"_id": 1}, "unique": True, "collation": options["collation"]}
     index = Index(number, ID_INDEX, (("_id", False),), own)
-    return [index._replace(library=own_library(index))]
+    index = index._replace(library=own_library(index))
+    return [for_older_gateways(index) if is_approximate else index]
 
 
 def is_readable(index: Index) -> bool:
@@ -46,7 +57,7 @@ def is_readable(index: Index) -> bool:
 def is_outdated(index: Index) -> bool:
     """Whether this process has a newer version of the library than the index, and than its failed renewal."""
     tried = index.failed_renewal[0] if index.failed_renewal else index.library
-    return bool(index.library) and _numbers(_installed(index)) > _numbers(tried)
+    return bool(index.library or index.is_approximate) and _numbers(_installed(index)) > _numbers(tried)
 
 
 def require_readable(index: Index) -> None:
@@ -56,16 +67,34 @@ def require_readable(index: Index) -> None:
         raise OtherLibrary(f"{what}; {_remedy(index)}", Code.IllegalOperation)
 
 
+def failure_of(library: str, error: str) -> str:
+    """What to tell about an index whose renewal has failed."""
+    return f"its rebuild with {library} failed: {error}"
+
+
+def warning_of(index: Index) -> str:
+    """What `validate` tells about an index that waits for its renewal; empty: it does not."""
+    if not (index.is_approximate or index.failed_renewal):
+        return ""
+    return f"the index {index.name} serves no comparison of strings; {_remedy(index)}"
+
+
 def _remedy(index: Index) -> str:
     if is_outdated(index):
-        return "repeat the write when it is rebuilt"
+        return (
+            "it is rebuilt when no gateway of zkv 0.3.0 runs"
+            if index.is_approximate
+            else "repeat the write when it is rebuilt"
+        )
     if not index.failed_renewal:
-        return "install that version"
-    library, error = index.failed_renewal
-    remedy = "drop the index, correct or delete these documents, and create it again"
-    if index.name == ID_INDEX:
+        return "install ICU" if index.is_approximate else "install that version"
+    if index.is_approximate:
+        remedy = "correct or delete these documents, then run collMod on the collection"
+    elif index.name == ID_INDEX:
         remedy = "copy the documents without the duplicates to a new collection"
-    return f"its rebuild with {library} failed: {error}; {remedy}"
+    else:
+        remedy = "drop the index, correct or delete these documents, and create it again"
+    return f"{failure_of(*index.failed_renewal)}; {remedy}"
 
 
 def _installed(index: Index) -> str:

@@ -58,7 +58,7 @@ class Backfill:
         self._state = state
         self._bucket = bucket
         self._index = index
-        self._is_renewal = any(ready.name == index.name for ready in collection.ready_indexes)
+        self._is_renewal = any(other.is_ready and other.name == index.name for other in collection.indexes)
         self._key = progress_key(collection.prefixes[bucket], index.build)
         self._version = 0  # of that row
         self._after: bytes | None = b""  # None: the bucket is at a later index of the build

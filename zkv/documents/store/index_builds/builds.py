@@ -17,7 +17,8 @@ from zkv.documents.meter import tick
 from zkv.documents.store.catalogue.catalogue import read_rows
 from zkv.documents.store.catalogue.garbage import delete_some
 from zkv.documents.store.catalogue.leases import Lease
-from zkv.documents.store.catalogue.libraries import OtherLibrary, is_readable
+from zkv.documents.store.catalogue.libraries import OtherLibrary, for_older_gateways, is_readable, needs_table
+from zkv.documents.store.catalogue.older_gateways import has_older_gateway
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.index_builds.backfill import Backfill, CannotBuild, progress_key
 from zkv.documents.store.indexes.specs import is_related, new_indexes
@@ -58,6 +59,8 @@ def create_indexes(state: StoreState, namespace: Namespace, specs: Sequence[Mapp
             yield from require_new_forms("a unique index of a sharded collection")
             yield from state.catalogue.add_heads(collection)  # each write will span buckets
             continue
+        if any(map(needs_table, added)) and (yield from has_older_gateway(state)):
+            added = list(map(for_older_gateways, added))
         if (yield from begin_build(state, collection, added)):
             break
     return reply | ({"createdCollectionAutomatically": True} if is_new else {})
@@ -177,11 +180,7 @@ class _Build:
             return failure.error if (yield from _remove(self._state, marked, unready)) else None
         names = {index.name for index in unready}
         renewed = [index for index in self._collection.indexes if index.is_ready and index.name in names]
-        indexes = [
-            index._replace(is_ready=True, build=0, has_progress_rows=False) if index in unready else index
-            for index in self._collection.indexes
-            if index not in renewed
-        ]
+        indexes = _with_ready(self._collection.indexes, unready)
         garbage = [CATALOGUE_GARBAGE + prefix + one.prefix for one in renewed for prefix in self._collection.prefixes]
         deletes = [*_progress_deletes(self._collection, [self._number]), *[Put(key, b"") for key in garbage]]
         yield from self._state.catalogue.change_indexes(self._collection, indexes, also=deletes)
@@ -198,6 +197,17 @@ class _Build:
             value = encode({**failure, "details": {}})
         if not self._state.is_in_transaction:
             yield requests.write([PutWithTtl(self._failure_key, value, limits.LEASE_MS)])
+
+
+def _with_ready(indexes: Sequence[Index], built: Sequence[Index]) -> list[Index]:
+    """The indexes after a build. One that replaces another gets its place, and its options, which can have changed."""
+    new = {index.name: index._replace(is_ready=True, build=0, has_progress_rows=False) for index in built}
+    replaced = {index.name for index in indexes if index.is_ready and index.name in new}
+    kept = [index for index in indexes if not (index in built and index.name in replaced)]
+    return [
+        new[index.name]._replace(options=index.options) if index in built or index.name in replaced else index
+        for index in kept
+    ]
 
 
 def _with_failed_renewal(collection: Collection, failed: Index, error: DocumentError) -> Collection:

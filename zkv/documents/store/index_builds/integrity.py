@@ -9,6 +9,7 @@ from zkv.core.client.transactions.snapshot_requests import CloseRequest, EntryPa
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import each, tick
+from zkv.documents.store.catalogue.libraries import warning_of
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.catalogue.validation import require_valid
 from zkv.documents.store.index_builds.differences import Differences, Entry
@@ -178,6 +179,8 @@ class _Check:
         missing = [{"indexName": names[one.number], "recordId": found} for one, found in differences.missing.items()]
         extra = [{"indexName": names[one.number], "key": one.key} for one in differences.extra]
         details = {name: {"valid": number not in problems} for number, name in names.items()}
+        warnings = [f"{self._refused} documents do not match the validator"] if self._refused else []
+        warnings += [warning_of(index) for index in self._collection.indexes if index.is_ready and warning_of(index)]
         return {
             "ns": str(self._collection.namespace),
             "uuid": self._collection.uuid_value,
@@ -189,7 +192,7 @@ class _Check:
             "indexDetails": {ID_INDEX: {"valid": not self._invalid}} | details,
             "valid": not errors,
             "repaired": False,
-            "warnings": [f"{self._refused} documents do not match the validator"] if self._refused else [],
+            "warnings": warnings,
             "errors": errors,
             "extraIndexEntries": extra[:_LISTED_MAX],
             "missingIndexEntries": missing[:_LISTED_MAX],

@@ -1,11 +1,14 @@
-"""Rebuilds the indexes whose entries come from an older version of Snowball or ICU.
+"""Rebuilds the indexes that are approximate, or whose entries come from an older version of a library.
 
-The new index is built beside the old one, and replaces it in one commit. No gateway has both versions, so none changes
-the entries of either meanwhile: a unique index stays unique. If the build fails, the old index stays and records
-the error. Only a still newer version tries again.
+The new index is built beside the old one, and replaces it in one commit. Writes maintain both if the old one is
+approximate. Otherwise no gateway has both versions, so none changes the entries of either meanwhile. In both cases a
+unique index stays unique. If the build fails, the old index stays and records the error. Only a still newer version
+tries again, or this one after a `collMod`.
 """
 
-from zkv.documents.store.catalogue.libraries import is_outdated, own_library
+from zkv.documents.errors import DocumentError
+from zkv.documents.store.catalogue.libraries import failure_of, is_outdated, own_library
+from zkv.documents.store.catalogue.older_gateways import has_older_gateway
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.index_builds.builds import begin_build
 from zkv.documents.store.layout import limits
@@ -19,12 +22,26 @@ def outdated(collection: Collection) -> list[Index]:
 
 
 def renew(state: StoreState, collection: Collection) -> Steps[None]:
-    """Renew the outdated indexes. Raises DocumentError if a unique one has duplicates in the new version."""
-    first = collection.next_index
-    fresh = [index._replace(failed_renewal=()) for index in outdated(collection)]
-    added = [
-        index._replace(number=number, build=first, is_ready=False, is_multikey=False, library=own_library(index))
-        for number, index in enumerate(fresh, first)
-    ]
-    if added and added[-1].number <= limits.COLLECTION_INDEXES_MAX:
-        yield from begin_build(state, collection, added)
+    """Renew the outdated indexes, each in a build of its own. Raises DocumentError if a unique one has duplicates.
+
+    An approximate index stays while a gateway runs that could not maintain the new one.
+    """
+    for number in [index.number for index in outdated(collection)]:
+        current = yield from state.catalogue.follow(collection)
+        old = current.index_numbered(number) if current is not None else None
+        if current is None or old is None or old not in outdated(current):
+            continue
+        if not (old.is_approximate and (yield from has_older_gateway(state))):
+            yield from _replace(state, current, old)
+
+
+def _replace(state: StoreState, collection: Collection, old: Index) -> Steps[None]:
+    number, library = collection.next_index, own_library(old)
+    if number > limits.COLLECTION_INDEXES_MAX:
+        return
+    new = old._replace(number=number, build=number, is_ready=False, is_multikey=False, library=library)
+    try:
+        yield from begin_build(state, collection, [new._replace(failed_renewal=())])
+    except DocumentError as error:
+        what = f"the index {old.name} of {collection.namespace} stays as it is: {failure_of(library, error.what)}"
+        raise DocumentError(what, error.code, details=error.details) from error

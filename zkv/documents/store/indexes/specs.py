@@ -11,7 +11,7 @@ from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import each, tick
 from zkv.documents.query import compile_filter
 from zkv.documents.query.conditions import is_operators
-from zkv.documents.store.catalogue.libraries import own_library
+from zkv.documents.store.catalogue.libraries import needs_table, own_library
 from zkv.documents.store.indexes.kind import Definition, ordered_field
 from zkv.documents.store.indexes.kinds import kind_of_key
 from zkv.documents.store.layout import limits
@@ -45,7 +45,7 @@ def new_indexes(collection: Collection, specs: Sequence[Mapping[str, Any]]) -> l
 
 def _check_id_collation(collection: Collection, index: Index) -> None:
     """Release 0.2.0 has accepted a built-in collation, and had no collections with a default one."""
-    if collection.collation is None and not index.library:
+    if collection.collation is None and (not index.library or needs_table(index)):
         return
     if index.kind or index.options.get("collation") == collection.options.get("collation"):
         return
@@ -143,7 +143,7 @@ def _unsupported(spec: Mapping[str, Any]) -> Iterator[str]:
 
 def _identity(index: Index) -> tuple[object, ...]:
     """What two indexes of a collection cannot have in common."""
-    filter, collation = index.partial_filter and _conditions(index.partial_filter), index.collation
+    filter, collation = index.partial_filter and _conditions(index.partial_filter), index.declared_collation
     if index.kind == "text":
         return (index.kind,)  # a collection has at most one
     key = *index.key_pattern.items(), index.options.get("wildcardProjection")

@@ -6,7 +6,7 @@ from typing import Any, NamedTuple
 from bson.binary import UUID_SUBTYPE, Binary
 
 from zkv.documents.collation import Collation
-from zkv.documents.collation.options import stored_collation
+from zkv.documents.collation.options import approximate_collation, stored_collation
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.bson_codec import Document, decode, encode
 from zkv.documents.store.layout.keys import HEAD, INDEXES, bucket_of, bucket_prefixes, index_prefix
@@ -34,7 +34,7 @@ class Index(NamedTuple):
     documents have their entries. `is_multikey`: a document may have several entries. `build`: equal in the unready
     indexes of one command, which become ready or are dropped together. `has_progress_rows`: the build has had its row
     in each bucket from its start, unlike one of release 0.2.0. `kind`: a name of `KINDS`; empty: an ordinary index.
-    `library`: the version of Snowball or ICU that the entries depend on, if any.
+    `library`: the version of Snowball, ICU or the collation table that the entries depend on, if any.
     `array_places`: the places in `fields` at which the entries of one document can differ; None: any. A gateway of
     release 0.2.0 would not maintain them, so an index has them only if `allows_new_forms` held at its creation.
     `failed_renewal`: the newer library with which it could not be rebuilt, and the error; empty: there was none.
@@ -81,9 +81,19 @@ class Index(NamedTuple):
 
     @property
     def collation(self) -> Collation | None:
-        """How the index compares strings; None: by their bytes."""
+        """How the entries compare strings; None: by their bytes. If they are approximate, no query has it."""
+        return approximate_collation(self.options["collation"]) if self.is_approximate else self.declared_collation
+
+    @property
+    def declared_collation(self) -> Collation | None:
+        """The collation that the index was created with."""
         given = self.options.get("collation")
-        return stored_collation(given, is_of_icu=bool(self.library)) if given else None
+        return stored_collation(given) if given else None
+
+    @property
+    def is_approximate(self) -> bool:
+        """Whether the entries have the collation keys of releases 0.2.0 and 0.3.0, which recorded no library."""
+        return not self.library and bool(self.options.get("collation"))
 
     @property
     def prefix(self) -> bytes:
@@ -158,7 +168,7 @@ class Collection(NamedTuple):
         """How commands and indexes without a collation compare strings; None: by their bytes."""
         if "collation" not in self.options:
             return None
-        return next((index.collation for index in self.indexes if index.name == ID_INDEX), None)
+        return next((index.declared_collation for index in self.indexes if index.name == ID_INDEX), None)
 
     def folds_id(self, encoded_id: bytes) -> bool:
         """Whether an `_id` with another encoding can equal this one in the default collation."""

@@ -31,6 +31,7 @@ are in one shard, and an atomic batch on them costs one log entry:
     catalogue/ p DATABASE NUL COLLECTION NUL s SESSION    a session while the name had no collection, or a forgotten one
     catalogue/ w ID BUCKET / o NAME        since when these pieces have no TTL and wait for their commit
     catalogue/ x NONCE DATABASE            the collections that a drop of the database must still drop
+    gateways/ KIND / NAME                  the addresses of a running MongoDB gateway; it expires
 
 Before a bucket is cut into several shards, it gets a head: the group `ID ! [BUCKET] /`, which is never cut. The rows
 c, e, n, r and s are then written there. `!` sorts before all buckets, so the shard of a head commits, without locks.
@@ -53,6 +54,11 @@ CATALOGUE_LEASES: Final = b"catalogue/l"
 CATALOGUE_FORMER: Final = b"catalogue/p"
 CATALOGUE_PIECES: Final = b"catalogue/w"
 CATALOGUE_DATABASE_DROPS: Final = b"catalogue/x"
+
+GATEWAYS: Final = b"gateways/"
+GATEWAY_MEMBERS: Final = b"gateways/member/"
+GATEWAY_ROUTERS: Final = b"gateways/mongos/"
+GATEWAY_MARK: Final = b"5-"  # begins the name of a gateway of protocol 5 or later; older ones have only hex digits
 
 INDEXES: Final = b"c"
 DOCUMENT: Final = b"d"

@@ -7,6 +7,7 @@ from zkv.documents.collation import parse_collation
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.capped.options import cap_changes, refuse_in_transaction, with_checked_cap
 from zkv.documents.store.catalogue.garbage import delete_some
+from zkv.documents.store.catalogue.older_gateways import has_older_gateway
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.catalogue.validation import IMAGES, OPTIONS, check_options
 from zkv.documents.store.catalogue.view import View
@@ -40,7 +41,9 @@ def create_collection(
             raise DocumentError("can't shard a capped collection", Code.InvalidOptions)
         refuse_in_transaction(state)
         yield from require_new_forms("a capped collection")
-    if not (yield from state.catalogue.create(namespace, options, is_sharded=is_sharded)):
+    is_approximate = collation is not None and (yield from has_older_gateway(state))
+    creation = state.catalogue.create(namespace, options, is_sharded=is_sharded, is_approximate=is_approximate)
+    if not (yield from creation):
         raise DocumentError(f"Collection {namespace} already exists.", Code.NamespaceExists)
 
 
@@ -61,6 +64,7 @@ def modify_collection(state: StoreState, namespace: Namespace, command: Mapping[
         indexes, reply = (
             modified_indexes(collection, command["index"]) if "index" in command else (collection.indexes, {})
         )
+        indexes = [index._replace(failed_renewal=()) for index in indexes]  # housekeeping then tries again
         if (yield from state.catalogue.change_options(collection, changes | cap_changes(collection, command), indexes)):
             break
     return reply

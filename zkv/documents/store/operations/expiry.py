@@ -54,4 +54,5 @@ def _expired(index: Index, now_ms: int) -> Query:
     given: dict[str, Any] = dict(index.partial_filter or {})
     if path in given:
         given["$and"] = [{path: given.pop(path)}, *given.get("$and", ())]
-    return Query({path: {"$lte": DatetimeMS(limit_ms)}, **given}, hint=index, collation=index.collation or SIMPLE)
+    collation = index.declared_collation or SIMPLE
+    return Query({path: {"$lte": DatetimeMS(limit_ms)}, **given}, hint=index, collation=collation)

@@ -148,7 +148,7 @@ def _drop(state: StoreState, namespace: Namespace) -> Steps[None]:
 def _require_unique(paths: Sequence[str], collation: Collation | None, collection: Collection | None) -> None:
     """Values that are unique in a collation are also unique as bytes."""
     indexes = collection.ready_indexes if collection is not None else []
-    indexes = [index for index in indexes if collation in (None, index.collation)]
+    indexes = [index for index in indexes if collation in (None, index.declared_collation)]
     if not any(index.is_unique and {path for path, _ in index.fields} == set(paths) for index in indexes):
         raise DocumentError("Cannot find index to verify that join fields will be unique", _NO_UNIQUE_INDEX)
 

@@ -3,8 +3,11 @@
 from collections.abc import Mapping
 from typing import Any
 
-from zkv.documents.collation import Collation, fold_filter, without_strings
+from zkv.documents.collation import Collation, fold, fold_filter, without_strings
+from zkv.documents.collation.folding import has_string
+from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.layout.collection import Index
+from zkv.documents.store.planning.bounds import Bounds
 from zkv.documents.store.planning.index_ranges import IndexUse, use_index
 
 
@@ -26,3 +29,12 @@ def collated_use(
         seen = index._replace(options={**index.options, "partialFilterExpression": partial.folded})
     found = use_index(seen, folded, sort, **options)
     return found._replace(by=index, is_exact=found.is_exact and not is_weaker) if found is not None else None
+
+
+def collated_bounds(index: Index, collation: Collation, bounds: Bounds) -> Bounds:
+    """`min` and `max` as the entries of an index in this collation have them. Raises DocumentError."""
+    low, high = dict(bounds.low), dict(bounds.high)
+    if collation.is_approximate and has_string([low, high]):
+        what = f"min and max cannot have strings until the index {index.name} is rebuilt; validate says when that is"
+        raise DocumentError(what, Code.IllegalOperation)
+    return Bounds(bounds.hint, fold(low, collation), fold(high, collation))

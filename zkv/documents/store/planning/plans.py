@@ -3,7 +3,7 @@
 from collections.abc import Container, Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
-from zkv.documents.collation import Collation, fold, without_strings
+from zkv.documents.collation import Collation, without_strings
 from zkv.documents.errors import DocumentError
 from zkv.documents.meter import each
 from zkv.documents.query import Interval, intervals
@@ -12,7 +12,7 @@ from zkv.documents.store.catalogue.libraries import is_readable
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import ID_INDEX, Collection, Index
 from zkv.documents.store.planning.bounds import Bounds, Hint, key_range
-from zkv.documents.store.planning.collated_use import collated_use
+from zkv.documents.store.planning.collated_use import collated_bounds, collated_use
 from zkv.documents.store.planning.index_ranges import IndexUse, Merge, conjuncts, joined, order_of
 from zkv.documents.store.planning.kinds import OFFERS, OWN_PLANS, Spec
 from zkv.documents.store.planning.natural_order import NATURAL, NaturalOrder, natural_direction
@@ -199,8 +199,7 @@ def _within_bounds(collection: Collection, spec: Spec, sort: Spec, bounds: Bound
         raise DocumentError("The index chosen is not compatible with min/max", 51174)
     fields = index.fields if index is not None else (("_id", False),)
     if index is not None and index.collation is not None:
-        low, high = (fold(dict(values), index.collation) for values in (bounds.low, bounds.high))
-        bounds = Bounds(bounds.hint, low, high)
+        bounds = collated_bounds(index, index.collation, bounds)
     ranges = (key_range(fields, bounds),)
     if collation != (index.collation if index is not None else None):
         sort = {}  # the keys have another order

@@ -1,7 +1,7 @@
 """Finds the document with an `_id`. That is the most frequent query, so it has as few steps as possible."""
 
 from collections.abc import Mapping
-from typing import Any
+from functools import partial
 
 from zkv.core.shard.key_layout import Row
 from zkv.documents.store.catalogue.catalogue import is_current
@@ -19,22 +19,26 @@ from zkv.documents.store.sources.open_collection import OpenCollection, read_che
 
 
 class IdCursor:
-    """See Cursor. It returns one document at most."""
+    """See Cursor. It returns one document at most, unless the index of `_id` is approximate."""
 
-    def __init__(self, state: StoreState, namespace: Namespace, encoded_id: bytes, filter: Mapping[str, Any]) -> None:
-        self._filter = filter
+    def __init__(self, state: StoreState, namespace: Namespace, encoded_id: bytes, query: Query) -> None:
+        self._query = query
         self.is_exhausted = False
         self._state = state
         self._namespace = namespace
         self._encoded_id = encoded_id
+        self._rest: FindCursor | None = None  # of the documents that match, if there can be several
 
     def next_batch(self, count: int, byte_limit: int = BATCH_BYTES_MAX) -> Steps[list[bytes]]:
         """See Cursor."""
         if not count or self.is_exhausted:
             return []
-        nothing: list[bytes] = []
-        found = yield from read_checked(self._state.catalogue, self._namespace, self._read, nothing)
-        self.is_exhausted = True
+        if self._rest is not None:
+            found = yield from self._rest.next_batch(count, byte_limit)
+        else:
+            read, nothing = partial(self._read, count, byte_limit), list[bytes]()
+            found = yield from read_checked(self._state.catalogue, self._namespace, read, nothing)
+        self.is_exhausted = self._rest is None or self._rest.is_exhausted
         return found
 
     def only_read(self) -> "IdRead | None":
@@ -46,11 +50,15 @@ class IdCursor:
             else IdRead(self._state, collection, self._encoded_id)
         )
 
-    def _read(self, opened: OpenCollection) -> Steps[list[bytes]]:
+    def _read(self, count: int, byte_limit: int, opened: OpenCollection) -> Steps[list[bytes]]:
         """The document, if there is one."""
+        self._rest = None
         if opened.collection.folds_id(self._encoded_id):
-            matches = Matches(self._state, self._namespace, Query(self._filter, limit=1))
-            return (yield from FindCursor(matches, None).next_batch(1))
+            is_unique = not any(index.is_approximate for index in opened.collection.indexes)
+            query = self._query._replace(limit=1) if is_unique else self._query
+            cursor = FindCursor(Matches(self._state, self._namespace, query), None)
+            self._rest = None if is_unique else cursor
+            return (yield from cursor.next_batch(count, byte_limit))
         read = IdRead(self._state, opened.collection, self._encoded_id)
         rows = yield read.request
         yield from opened.confirm(read.bucket, rows[read.index_key])

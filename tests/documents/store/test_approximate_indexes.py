@@ -1,0 +1,183 @@
+"""Collated indexes of release 0.3.0 give right results, and are rebuilt when no gateway of that release runs.
+
+The file of rows is what commit 31edf707 has stored in a MemoryStore. `users` has a unique, a compound and a wildcard
+index with collations. `words` and `twins` have a default collation, and `visits` has a partial TTL index.
+"""
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.documents.store.shop import USERS, Shop
+from tests.documents.store.stepping import (
+    Running,
+    all_of,
+    at_each_step,
+    checked_content,
+    expire_leases,
+    keep_house,
+    restore,
+)
+from zkv.documents.errors import Code, DocumentError
+from zkv.documents.store.catalogue.libraries import _numbers
+from zkv.documents.store.layout.collection import Index, Namespace
+from zkv.documents.store.layout.keys import GATEWAY_MARK, GATEWAY_MEMBERS, GATEWAY_ROUTERS
+from zkv.documents.store.planning.bounds import Bounds
+
+ROWS = Path(__file__).parents[2] / "released" / "collated-31edf707.json"
+WORDS, TWINS, VISITS = (Namespace("shop", name) for name in ("words", "twins", "visits"))
+CASELESS = {"locale": "en", "strength": 2}
+STORED, OTHER = "Th\u1ee7y", "Th\u1ee5y"  # their approximate keys are equal
+HIRAGANA, KATAKANA = "\u304b", "\u30ab"  # only their approximate keys differ
+
+
+def upgraded(*kept: Namespace) -> Shop:
+    shop = Shop()
+    shop.memory.has_table = True
+    shop.random.seed(2)  # new collections get other ids than the stored ones
+    restore(shop, {bytes.fromhex(key): (0, bytes.fromhex(row)) for key, row in json.loads(ROWS.read_text()).items()})
+    for namespace in (USERS, WORDS, TWINS, VISITS):
+        if namespace not in kept:
+            shop.run(shop.client.drop_collection(namespace))
+    shop.run(shop.client.collect_garbage())
+    return shop
+
+
+def indexes(shop: Shop, namespace: Namespace) -> tuple[Index, ...]:
+    return shop.run(shop.client._state.catalogue.current(namespace)).indexes
+
+
+def approximate(shop: Shop, namespace: Namespace) -> list[str]:
+    return [index.name for index in indexes(shop, namespace) if index.is_approximate]
+
+
+def ids(shop: Shop, namespace: Namespace, filter: dict[str, Any], **options: Any) -> list[Any]:
+    client = shop.client.with_collation(options.pop("collation", CASELESS if namespace == USERS else {}))
+    return [one["_id"] for one in shop.run(all_of(client.find(namespace, filter=filter, **options)))]
+
+
+def codes(shop: Shop, namespace: Namespace, *documents: dict[str, Any]) -> list[int]:
+    return [error["code"] for error in shop.run(shop.client.insert(namespace, documents)).get("writeErrors", ())]
+
+
+def expect_right_results(shop: Shop) -> None:
+    for hint in (None, "name_1"):
+        assert ids(shop, USERS, {"name": STORED.upper()}, hint=hint) == [0]
+        assert ids(shop, USERS, {"name": OTHER}, hint=hint) == []
+        assert ids(shop, USERS, {"name": "\u3070\u3059"}, hint=hint) == [1]
+        assert ids(shop, USERS, {}, sort={"name": 1}, hint=hint) == [4, 2, 3, 0, 1]
+    assert ids(shop, USERS, {"tags": "A\u00f1o 012"}, collation={"locale": "es", "numericOrdering": True}) == [2]
+    phonebook = {"locale": "de_AT@collation=phonebook", "strength": 1}
+    assert [ids(shop, USERS, {"city.name": name}, collation=phonebook) for name in ("stra\xdfe", "strasse")] == [
+        [3],
+        [],
+    ]
+    assert [ids(shop, WORDS, {"_id": name}) for name in (STORED.upper(), OTHER)] == [[STORED], []]
+    assert shop.run(shop.client.update(WORDS, [{"q": {"_id": OTHER}, "u": {"$set": {"a": 1}}}]))["n"] == 0
+    assert codes(shop, USERS, {"_id": 9, "name": "ADA"}) == codes(shop, WORDS, {"_id": "ADA"}) == [Code.DuplicateKey]
+    checked_content(shop)
+
+
+def test_indexes_give_right_results_before_and_after_their_rebuild() -> None:
+    shop = upgraded(USERS, WORDS)
+    listed = shop.run(shop.client.list_indexes(USERS))
+    assert (len(approximate(shop, USERS)), approximate(shop, WORDS)) == (3, ["_id_"])
+    expect_right_results(shop)
+    keep_house(shop)
+    assert approximate(shop, USERS) == approximate(shop, WORDS) == []
+    assert shop.run(shop.client.list_indexes(USERS)) == listed
+    expect_right_results(shop)
+    assert codes(shop, USERS, {"_id": 9, "name": OTHER}) == codes(shop, WORDS, {"_id": OTHER}) == []
+
+
+def test_application_can_create_its_index_again() -> None:
+    shop = upgraded(USERS)
+    spec = {"key": {"name": 1}, "unique": True, "collation": CASELESS}
+    assert shop.run(shop.client.create_indexes(USERS, [spec]))["note"] == "all indexes already exist"
+
+
+def test_expiry_deletes_only_what_the_filter_matches() -> None:
+    shop = upgraded(VISITS)
+    assert shop.run(shop.client.expire()) == 1
+    assert ids(shop, VISITS, {}) == [1]
+
+
+def test_bounds_with_strings_are_refused_until_the_rebuild() -> None:
+    shop = upgraded(USERS)
+    bounds = Bounds("name_1", {"name": STORED}, {"name": OTHER})
+    with pytest.raises(DocumentError, match="rebuilt"):
+        ids(shop, USERS, {}, hint=bounds)
+    keep_house(shop)
+    assert ids(shop, USERS, {}, hint=bounds) == [0]
+
+
+@pytest.mark.parametrize("kind", [GATEWAY_MEMBERS, GATEWAY_ROUTERS])
+def test_indexes_stay_approximate_beside_an_older_gateway(kind: bytes) -> None:
+    shop, older, current = upgraded(USERS), kind + b"5f00", kind + GATEWAY_MARK + b"5f00"
+    for key in (older, current):
+        shop.memory.store(key, (1, b"127.0.0.1:1"))
+    shop.run(shop.client.create_collection(WORDS, {"collation": CASELESS}))
+    shop.run(shop.client.create_indexes(WORDS, [{"key": {"a": 1}}]))
+    keep_house(shop)
+    assert (len(approximate(shop, USERS)), approximate(shop, WORDS)) == (3, ["_id_", "a_1"])
+    assert "no gateway of zkv 0.3.0" in shop.run(shop.client.validate(WORDS))["warnings"][0]
+    shop.memory.store(older, None)
+    keep_house(shop)
+    assert approximate(shop, USERS) == approximate(shop, WORDS) == []
+
+
+def test_older_gateway_with_icu_takes_a_rebuilt_index_for_a_newer_one() -> None:
+    """Otherwise it would rebuild the index with ICU. It compares the versions as this release does."""
+    shop = upgraded(WORDS)
+    keep_house(shop)
+    assert _numbers(indexes(shop, WORDS)[0].library) > _numbers("ICU 999.1")
+
+
+def test_rebuild_reports_duplicates_and_keeps_them() -> None:
+    shop = upgraded(TWINS, WORDS)
+    with pytest.raises(DocumentError, match=f"_id_ of shop.twins stays.*duplicate key.*{KATAKANA}"):
+        keep_house(shop)
+    keep_house(shop)  # does not try again
+    assert (approximate(shop, TWINS), approximate(shop, WORDS)) == (["_id_"], [])
+    [warning] = shop.run(shop.client.validate(TWINS))["warnings"]
+    assert KATAKANA in warning
+    assert ids(shop, TWINS, {"_id": HIRAGANA}) == [HIRAGANA, KATAKANA]
+    assert ids(shop, TWINS, {"_id": HIRAGANA}, limit=1) == [HIRAGANA]
+    assert codes(shop, TWINS, {"_id": "a"}, {"_id": "A"}) == [Code.DuplicateKey]
+    shop.run(shop.client.delete(TWINS, [{"q": {"_id": KATAKANA}, "limit": 1, "collation": {"locale": "simple"}}]))
+    shop.run(shop.client.modify_collection(TWINS, {}))
+    keep_house(shop)
+    assert approximate(shop, TWINS) == shop.run(shop.client.validate(TWINS))["warnings"] == []
+    assert checked_content(shop)["twins"] == (["_id_"], [{"_id": "a"}, {"_id": HIRAGANA}])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_killed", [False, True])
+def test_writes_continue_at_each_step_of_a_rebuild(is_killed: bool) -> None:
+    def write(shop: Shop) -> None:
+        assert codes(shop, WORDS, {"_id": "bob"}, {"_id": "ADA"}) == [Code.DuplicateKey]
+        assert shop.run(shop.client.delete(WORDS, [{"q": {"_id": "stra\xdfe"}, "limit": 1}])) == {"n": 1}
+        assert [ids(shop, WORDS, {"_id": name}) for name in ("BOB", OTHER)] == [["bob"], []]
+
+    for shop, running in at_each_step(lambda: upgraded(WORDS), lambda shop: shop.new_client().finish_builds()):
+        write(shop)
+        if is_killed:
+            expire_leases(shop)
+        else:
+            running.finish()
+        keep_house(shop)
+        assert approximate(shop, WORDS) == []
+        assert len(checked_content(shop)["words"][1]) == 5
+
+
+def test_change_of_options_during_a_rebuild_is_kept() -> None:
+    shop = upgraded(VISITS)
+    running = Running(shop, shop.new_client().finish_builds())
+    while len(indexes(shop, VISITS)) == 1:
+        running.advance(1)
+    shop.run(shop.client.modify_collection(VISITS, {"index": {"name": "at_1", "expireAfterSeconds": 10**9}}))
+    running.finish()
+    [index] = indexes(shop, VISITS)
+    assert (index.is_approximate, index.options["expireAfterSeconds"]) == (False, 10**9)

@@ -69,6 +69,15 @@ def test_a_known_key_is_not_loaded_before_a_write(redis, rows):
     assert rows.loads == loads + 1
 
 
+def test_a_string_that_was_loaded_without_its_content_is_loaded_again_for_a_write(redis, remote):
+    remote("SET", "a", "old")
+    for command in ("MULTI", "EXISTS a", "DEL b"):
+        redis(*command.split())
+    assert redis("EXEC") == [1, 0]
+    assert redis("APPEND", "a", "er") == 5
+    assert remote("GET", "a") == b"older"
+
+
 def test_keys_of_new_jobs_are_not_loaded_by_a_script_that_often_creates_some(redis, rows):
     script = "return redis.call('HSET', 'job:' .. redis.call('INCR', KEYS[1]), 'state', 'new')"
     for _ in range(4):

@@ -67,6 +67,14 @@ def test_transactions_that_share_commits_equal_single_ones(loop, monkeypatch, se
         assert repr(queued(shared, loop, moved)("EXEC")) == repr(queued(single, loop, moved)("EXEC"))
 
 
+def test_a_transaction_gets_the_content_of_a_string_in_a_commit_with_others_that_need_none(server, remote, loop):
+    remote("SET", "a", "old")
+    clients = [queued(server, loop, ["DEL b", step]) for step in ("EXISTS a", "EXISTS a", "APPEND a er")]
+    tasks = [loop.create_task(client.ask("EXEC")) for client in clients]
+    assert loop.run_until_complete(asyncio.gather(*tasks)) == [[0, 1], [0, 1], [0, 5]]
+    assert remote("GET", "a") == b"older"
+
+
 @pytest.mark.parametrize("seed", range(10))
 def test_cancelled_clients_leave_no_key_locked_and_no_half_of_a_transaction(server, redis, loop, seed):
     random = Random(seed)

@@ -4,6 +4,7 @@ import pytest
 
 from tests.core.node.requests import write
 from tests.core.node.three_nodes import SHARD, Trio
+from zkv import limits
 from zkv.core.shard.commands import Page, Put, Values
 from zkv.core.shard.key_layout import unpack_row
 from zkv.core.shard.key_reads import ReadKeys, ScanKeys
@@ -65,3 +66,10 @@ def test_a_read_of_keys_cuts_only_strings_and_only_if_the_leader_knows_that(trio
     (reply,) = trio.answer(trio.others(leader)[0], ReadKeys(9, SHARD, 1, 500, False, (b"0001/ha", b"0001/hx", *others)))
     assert isinstance(reply, Values)
     assert [row and unpack_row(row).value for row in reply.rows] == [value, None, *others.values()]
+
+
+def test_strings_that_are_not_sent_count_only_as_read_in_a_turn(trio: Trio, monkeypatch):
+    monkeypatch.setattr(limits, "REPLY_BYTES_PER_TURN_MAX", 4_500)
+    monkeypatch.setattr(limits, "READ_BYTES_PER_TURN", 12_000)
+    reads = [ReadKeys(number, SHARD, 1, 500, False, (b"0001/ha",)) for number in range(10, 15)]
+    assert [isinstance(one, Values) for one in trio.answer(trio.leader(), *reads)] == [True] * 3 + [False] * 2

@@ -68,7 +68,7 @@ class ReadService:
         self._pending = pending
         self._reply = pending.answer
         self._sent_bytes: dict[ReplyRoute, int] = {}  # of rows, in this turn
-        self._extra_bytes: dict[ReplyRoute, int] = {}  # of the rows that were read beyond the limit of the turn
+        self._extra_bytes: dict[ReplyRoute, int] = {}  # of the rows that were read beyond the limit, or not sent
         self._large = LargeRows()
 
     def begin(self) -> None:
@@ -258,9 +258,12 @@ class ReadService:
             self._reply(route, in_pieces(group.id))
             return
         self.served += group.count
-        self._sent_bytes[route] = sent + size
-        if type(group) is ReadKeys:  # the strings were read, so they have counted for the limits above
+        if type(group) is ReadKeys:  # the content of the strings counts as read, and not as sent
             rows = list(map(without_string, group.keys, rows))
+            unsent = size - sum(map(len, filter(None, rows)))
+            self._extra_bytes[route] = self._extra_bytes.get(route, 0) + unsent
+            size -= unsent
+        self._sent_bytes[route] = sent + size
         self._reply_rows(hosted, group, route, Values(group.id, tuple(rows), stale_ms))
 
     def _show_unexpired(
@@ -280,10 +283,13 @@ class ReadService:
         return view.next_ms
 
     def _refuses_size(self, group: ReadGroup, route: ReplyRoute, sent: int, size: int) -> bool:
-        """Refuse the read if rows of this size fit into no reply, or not into this turn."""
+        """Refuse the read if rows of this size fit into no reply, or not into this turn.
+
+        The reply to ReadKeys is usually much smaller than its rows, so any room in the turn is enough for it.
+        """
         if size > limits.BATCH_BYTES_MAX:
             self._refuse(group, route, Reason.TOO_LARGE, "the rows are too large for one reply")
-        elif sent and sent + size > limits.REPLY_BYTES_PER_TURN_MAX:
+        elif sent and sent + (0 if type(group) is ReadKeys else size) > limits.REPLY_BYTES_PER_TURN_MAX:
             self._refuse_reply_limit(group, route)
         else:
             return False

@@ -45,6 +45,7 @@ nav:
       - guides/documents.md
       - guides/redis.md
       - guides/mongodb.md
+      - guides/change-streams.md
       - guides/http.md
       - guides/testing-programs.md
   - Operate:

@@ -2,6 +2,7 @@
 
 python -m tests.differential.run redis --count 100000
 python -m tests.differential.run lua --count 20000 --in-memory
+python -m tests.differential.run events --count 5000 --in-memory
 python -m tests.differential.run mongodb --count 30000 --first-seed 500 --in-memory
 python -m tests.differential.run collations --count 20000 --in-memory
 
@@ -9,6 +10,7 @@ Redis programs use all types of keys, alone and in pipelines, transactions and s
 Lua programs call the functions of the libraries with arguments of each type; all errors count as equal.
 MongoDB programs have indexes, finds, updates and pipelines, some on a sharded collection; all errors count as equal.
 The subject `collations` compares pairs of words in many scripts, each in the strengths 1 to 3.
+Programs of events have updates, transactions and changes of collections; their change streams are compared.
 `bin/test` runs a few seeds in memory against recorded checksums, and with `-m release` more on real processes.
 """
 
@@ -22,6 +24,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack
 
 from tests.differential import (
+    event_tester,
     lua_tester,
     mongo_programs,
     mongo_servers,
@@ -61,6 +64,8 @@ def differences(
                 size, found = lua_tester.CALLS, lua_tester.difference(real, own, seed)
             elif protocol == "collations":
                 size, found = word_pairs.PAIRS, word_pairs.difference(real, own, seed)
+            elif protocol == "events":
+                size, found = event_tester.WRITES, event_tester.difference(real, own, seed, counts)
             elif is_redis:
                 size, found = redis_tester.size(seed), redis_tester.difference(real, own, seed, shrink_s)
             else:
@@ -74,7 +79,7 @@ def differences(
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("protocol", choices=("redis", "lua", "mongodb", "collations"))
+    parser.add_argument("protocol", choices=("redis", "lua", "events", "mongodb", "collations"))
     parser.add_argument("--count", type=int, default=5_000, help="commands, calls or operations")
     parser.add_argument("--first-seed", type=int, default=0)
     parser.add_argument("--in-memory", action="store_true", help="with tiny pages and caches, and without a cluster")

@@ -18,6 +18,7 @@ pytestmark = [pytest.mark.release, pytest.mark.cluster]
     [
         ("redis", "redis-server", 5_000),
         ("lua", "redis-server", 5_000),
+        ("events", "mongod", 600),
         ("mongodb", "mongod", 1_500),
         ("collations", "mongod", 20_000),
     ],

@@ -145,6 +145,24 @@ FAULTS = (
         tests=("tests/documents/store/test_spreading.py",),
     ),
     Mutant(
+        "journal describes a second change before the state of the first",
+        "65",
+        "the events of a transaction have the wrong order and documents",
+        (Edit(_STORE + "changes/journal.py", "not run.key or run.key in self._keys or", "not run.key or"),),
+        seeds=0,
+        why="a test of one transaction shows it at once",
+        tests=("tests/documents/store/test_change_events.py",),
+    ),
+    Mutant(
+        "stream begins at a time beside a write without one",
+        "65",
+        "a change stream has events from before its time",
+        (Edit(_STORE + "change_streams/checkpoints.py", "self._untimed.add(group)", "pass"),),
+        seeds=0,
+        why="no load begins a stream at a time",
+        tests=("tests/documents/store/test_change_events.py",),
+    ),
+    Mutant(
         "Redis reply from a cached row",
         "40",
         "a command misses a write through another gateway",
@@ -305,8 +323,8 @@ FAULTS = (
         (
             Edit(
                 _STORE + "operations/administration.py",
-                "for index in collection.ready_indexes:",
-                "for index in collection.indexes:",
+                "for index in collection.ready_indexes]",
+                "for index in collection.indexes]",
             ),
         ),
         include=("mongo indexes", "kill gateway"),

@@ -17,6 +17,8 @@ from zkv.documents.store.layout.keys import (
     CATALOGUE_FAILURES,
     CATALOGUE_FORMER,
     CATALOGUE_LEASES,
+    CATALOGUE_UUIDS,
+    NOTES,
     RENAMED,
     kind_of,
     name_key,
@@ -130,16 +132,17 @@ def checked_content(shop: Shop) -> dict[str, tuple[list[str], list[dict[str, Any
                 for index in collection.indexes
                 for values in entries_of(index, document).values
             }
-    of_catalogue = (CATALOGUE_DROPPED, CATALOGUE_FAILURES, CATALOGUE_FORMER)
-    expiring = {key for key in shop.memory.ttls if key.startswith(of_catalogue) or kind_of(key) == RENAMED}
+    of_catalogue = (CATALOGUE_DROPPED, CATALOGUE_FAILURES, CATALOGUE_FORMER, CATALOGUE_UUIDS)
+    expiring = {key for key in shop.memory.ttls if key.startswith(of_catalogue) or kind_of(key) in (NOTES, RENAMED)}
     assert set(shop.memory.keys) - expiring == expected
     return content
 
 
 def restore(shop: Shop, rows: dict[bytes, tuple[int, bytes]]) -> None:
-    """Replace all rows by these, with new versions."""
+    """Replace all rows by these, with new versions. A restore leaves out the notes for change streams."""
     for key in list(shop.memory.keys):
         shop.memory.store(key, None)
     for key, (_, value) in sorted(rows.items()):
-        shop.memory.version += 1
-        shop.memory.store(key, (shop.memory.version, value))
+        if kind_of(key) != NOTES:
+            shop.memory.version += 1
+            shop.memory.store(key, (shop.memory.version, value))

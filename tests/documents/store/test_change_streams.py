@@ -5,13 +5,10 @@ from typing import Any
 
 import bson
 import pytest
-from hypothesis import given, settings
-from hypothesis import strategies as st
 
 from tests.documents.store.change_streams import all_events, events, kinds, watch
 from tests.documents.store.shop import USERS, Shop
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store.changes.differences import differences
 from zkv.documents.store.layout.collection import Namespace
 
 ORDERS = Namespace("shop", "orders")
@@ -73,26 +70,6 @@ def test_a_stream_continues_at_each_event(shop: Shop, is_sharded: bool) -> None:
         rest = all_events(shop, watch(shop, resumeAfter=first[-1]["_id"])) if first else []
         assert by_document([*first, *rest]) == by_document(found[place + 1 :]), place
     assert all_events(shop, watch(shop, resumeAfter=stream.resume_token.encode())) == []
-
-
-def test_a_transaction_shows_what_has_become_of_each_document(shop: Shop) -> None:
-    shop.insert({"_id": 1}, {"_id": 2}, {"_id": 3})
-    stream = watch(shop)
-    transaction = shop.client.begin_transaction()
-    own = transaction.store
-    shop.run(transaction.within(own.insert(USERS, [{"_id": 4}, {"_id": 5}])))
-    for statement in ({"q": {"_id": 4}, "u": {"$set": {"a": 1}}}, {"q": {"_id": 1}, "u": {"$set": {"a": 1}}}):
-        shop.run(transaction.within(own.update(USERS, [statement])))
-    for number in (2, 5, 3):
-        shop.run(transaction.within(own.delete(USERS, [{"q": {"_id": number}, "limit": 1}])))
-    shop.run(transaction.within(own.insert(USERS, [{"_id": 3, "is_new": True}])))
-    assert events(shop, stream) == []
-    shop.run(transaction.commit())
-    shop.insert({"_id": 5})
-    found = kinds(events(shop, stream))
-    assert sorted(found[:-1]) == [("delete", 2), ("delete", 3), ("insert", 3), ("insert", 4), ("update", 1)]
-    assert found.index(("delete", 3)) < found.index(("insert", 3))
-    assert found[-1] == ("insert", 5)
 
 
 def test_events_of_large_documents_name_them_also_after_their_end(shop: Shop) -> None:
@@ -167,8 +144,7 @@ def test_events_can_have_the_document_before_the_change(shop: Shop) -> None:
     [
         ({"$group": {"_id": 1}}, {}, Code.IllegalOperation),
         ({"$match": {}}, {"resumeAfter": {"_data": "00"}}, Code.InvalidResumeToken),
-        ({"$match": {}}, {"showExpandedEvents": True}, Code.NotImplemented),
-        ({"$match": {}}, {"startAtOperationTime": bson.Timestamp(1, 1)}, Code.NotImplemented),
+        ({"$match": {}}, {"startAtOperationTime": bson.Timestamp(1, 1)}, Code.ChangeStreamHistoryLost),
         ({"$match": {}}, {"fullDocuments": "default"}, 40415),
     ],
 )
@@ -178,41 +154,3 @@ def test_what_a_stream_cannot_give_is_refused(
     with pytest.raises(DocumentError) as refused:
         watch(shop, stage, **options)
     assert refused.value.code == code
-
-
-VALUES = st.recursive(
-    st.sampled_from([0, 1, 1.0, "a", None]),
-    lambda inner: st.lists(inner, max_size=3) | st.dictionaries(st.sampled_from("abc"), inner, max_size=3),
-    max_leaves=8,
-)
-
-
-@pytest.mark.slow
-@settings(max_examples=200, deadline=None)
-@given(st.dictionaries(st.sampled_from("abc"), VALUES), st.dictionaries(st.sampled_from("abc"), VALUES))
-def test_the_differences_turn_one_document_into_the_other(before: dict[str, Any], after: dict[str, Any]) -> None:
-    found = differences(before, after)
-    copy: Any = bson.decode(bson.encode(before))
-    for path in found.removed:
-        parent, last = _parent(copy, path)
-        del parent[last]
-    for path, value in found.updated.items():
-        parent, last = _parent(copy, path)
-        if isinstance(parent, list) and last == len(parent):
-            parent.append(value)
-        else:
-            parent[last] = value
-    assert repr(_sorted(copy)) == repr(_sorted(after))
-
-
-def _parent(document: Any, path: str) -> tuple[Any, Any]:
-    *parts, last = path.split(".")
-    for part in parts:
-        document = document[int(part) if isinstance(document, list) else part]
-    return document, int(last) if isinstance(document, list) else last
-
-
-def _sorted(value: Any) -> Any:
-    if isinstance(value, dict):
-        return {name: _sorted(value[name]) for name in sorted(value)}
-    return [_sorted(item) for item in value] if isinstance(value, list) else value

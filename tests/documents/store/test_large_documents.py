@@ -103,6 +103,7 @@ def test_pieces_of_an_interrupted_write_expire() -> None:
         if pieces(shop):
             raise Unavailable("the connection was lost")
 
+    shop.memory.ttls.clear()
     shop.memory.before = interrupt
     with pytest.raises(Unavailable):
         shop.insert({"_id": 2, "photo": CONTENT})

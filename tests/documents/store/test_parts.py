@@ -38,7 +38,7 @@ def test_several_documents_share_no_commit_above_one_batch() -> None:
 
 
 def test_descriptions_of_a_transaction_continue_in_further_rows(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("zkv.documents.store.transactions.overlay.DESCRIPTION_BYTES_MAX", 100)
+    monkeypatch.setattr("zkv.documents.store.changes.journal._ROW_BYTES_MAX", 180)
     shop = Shop()
     shop.insert(*({"_id": number} for number in range(20)))
     stream, transaction = watch(shop), shop.client.begin_transaction()
@@ -47,5 +47,5 @@ def test_descriptions_of_a_transaction_continue_in_further_rows(monkeypatch: pyt
         steps = methods.update({"_id": number}, {"$set": {"a": 1}}, multi=False, upsert=False, array_filters=())
         shop.run(transaction.within(steps))
     shop.run(transaction.commit())
-    assert kinds(all_events(shop, stream)) == [("replace", number) for number in range(20)]
-    assert max(len(one.value) for one in shop.memory.writes[-1] if hasattr(one, "value")) <= 100
+    assert kinds(all_events(shop, stream)) == [("update", number) for number in range(20)]
+    assert max(len(one.value) for one in shop.memory.writes[-1] if hasattr(one, "value")) <= 200

@@ -26,6 +26,7 @@ from zkv.documents.errors import Code
 from zkv.documents.methods import CollectionMethods
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.layout.keys import NOTES, kind_of
 from zkv.documents.store.layout.requests import Steps
 from zkv.errors import Timeout
 
@@ -319,7 +320,7 @@ def test_a_restored_build_waits_for_all_rows_of_its_collection(specs: list[dict[
         users = shop.run(shop.client._state.catalogue.current(USERS))
         if users.ready_indexes == list(users.indexes):
             continue
-        keys = sorted(key for key in backup if key.startswith(users.id))
+        keys = sorted(key for key in backup if key.startswith(users.id) and kind_of(key) != NOTES)
         for place in range(len(keys)):
             restore(shop, {key: row for key, row in backup.items() if key not in keys[place:]})
             Running(shop, shop.new_client().finish_builds()).finish()

@@ -23,8 +23,11 @@ from zkv.documents.store.catalogue.segments import RecentSegments
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.catalogue.usage import Reads
 from zkv.documents.store.catalogue.view import IsView, View
+from zkv.documents.store.change_streams.checkpoints import learn_of_streams
 from zkv.documents.store.change_streams.options import parse_options
 from zkv.documents.store.change_streams.stream import ChangeStream, open_stream
+from zkv.documents.store.changes.clock import Clock
+from zkv.documents.store.changes.journal import Journal
 from zkv.documents.store.document_snapshot import DocumentSnapshot
 from zkv.documents.store.index_builds import builds, integrity
 from zkv.documents.store.layout.bson_codec import Document
@@ -96,8 +99,9 @@ class DocumentStore:
         if retry is not None:
             self._state.sessions.begin(retry)
         store = DocumentStore(self._state.environment)
-        store._state = store._state._replace(catalogue=self._state.catalogue.copy(), is_in_transaction=True)
-        return DocumentTransaction(store, self._state.sessions, lambda: self._state.environment().random())
+        state = store._state._replace(catalogue=self._state.catalogue.copy(), is_in_transaction=True, journal=Journal())
+        store._state = state
+        return DocumentTransaction(store, state, self._state.sessions)
 
     def begin_snapshot(self, disk: Disk | None = None) -> DocumentSnapshot:
         """Begin reads that all show one moment. `disk` gets the copy of their rows; default: the store's."""
@@ -268,6 +272,15 @@ class DocumentStore:
         """Begin a change stream. The first stage is `$changeStream`. `collection` is empty for all of the database."""
         options = parse_options(database, collection, pipeline, self._variables())
         return (yield from open_stream(self._state, options))
+
+    def learn_of_streams(self) -> Steps[None]:
+        """Read whether change streams have run lately. If so, writes record their time for `startAtOperationTime`."""
+        yield from learn_of_streams(self._state)
+
+    @property
+    def clock(self) -> Clock:
+        """The times of the writes of this client."""
+        return self._state.catalogue.clock
 
     def distinct(
         self, namespace: Namespace, key: str, filter: Mapping[str, Any] = _EMPTY, *, hint: Any = None

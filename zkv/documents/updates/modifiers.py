@@ -43,3 +43,5 @@ class Modifier(NamedTuple):
     change: Callable[[Any, Situation, str], Any]  # the last argument is the path, for messages
     obstacle: Obstacle = Obstacle.CREATES
     applies: Callable[[Situation], bool] = lambda situation: True  # if not, no obstacle counts
+    rewrites: bool = False  # the value counts as changed even if it stays the same
+    appends: Callable[[Any, Any], bool] = lambda old, new: False  # whether only the new last elements count as changed

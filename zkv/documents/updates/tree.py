@@ -103,8 +103,11 @@ def _apply_to_array(branch: Branch, values: list[Any], situation: Situation, pat
             continue
         is_element = index < len(result)
         value = _apply(node, result[index] if is_element else MISSING, situation, f"{path}.{name}")
-        if is_element:
-            result[index] = None if value is MISSING else value
+        if is_element and value is MISSING:
+            result[index] = None
+            situation.rewritten.append(path)
+        elif is_element:
+            result[index] = value
         elif value is not MISSING:
             _pad(result, index)
             result.append(value)

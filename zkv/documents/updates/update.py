@@ -1,6 +1,6 @@
 """The three forms of an update: operators, a replacement document, and a pipeline."""
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any, Final, NamedTuple, Protocol
 
 from bson import Regex, Timestamp, encode
@@ -19,7 +19,7 @@ from zkv.documents.scalars.types import shown, type_name
 from zkv.documents.updates.array_filters import ArrayFilters, check_names, compile_array_filters, resolve
 from zkv.documents.updates.modifiers import Modifier, Rewritten, Situation
 from zkv.documents.updates.operators import arrays, fields, numbers
-from zkv.documents.updates.paths import Path, is_dynamic, parse_path
+from zkv.documents.updates.paths import Path, is_array_filter, is_dynamic, parse_path
 from zkv.documents.updates.tree import Branch, apply_tree, build_tree
 from zkv.documents.values import sort_key
 
@@ -44,6 +44,16 @@ _STATIC_CONFLICT = "Updating the path '{path}' would create a conflict at '{plac
 _DYNAMIC_CONFLICT = "Update created a conflict at '{path}'"
 
 
+class Targets(NamedTuple):
+    """Where the operators of an update apply in one document.
+
+    `selections`: the arrays of which `$[]` or a filter selects several elements.
+    """
+
+    tree: Branch
+    selections: Collection[Path] = ()
+
+
 class Update(Protocol):
     """A compiled update."""
 
@@ -64,6 +74,9 @@ class Update(Protocol):
         `position` is the place in an array that the filter matched, for `$`. `is_insert` is whether an upsert inserts
         the result. The result then lacks an `_id` if neither the filter nor the update has one.
         """
+
+    def targets(self, document: dict[str, Any], position: int | None) -> Targets | None:
+        """Return where `apply` has changed the document. None: the update has no operators."""
 
 
 def compile_update(
@@ -110,6 +123,9 @@ class _Pipeline(NamedTuple):
             result = {"_id": document["_id"], **result}
         return _checked(document, result)
 
+    def targets(self, document: dict[str, Any], position: int | None) -> None:
+        return None
+
 
 class _Replacement(NamedTuple):
     replacement: Mapping[str, Any]
@@ -129,6 +145,9 @@ class _Replacement(NamedTuple):
         result = {**kept, **fields}
         _check_names({}, result)
         return _checked(document, result)
+
+    def targets(self, document: dict[str, Any], position: int | None) -> None:
+        return None
 
 
 class _Operators(NamedTuple):
@@ -163,6 +182,24 @@ class _Operators(NamedTuple):
             _check_names(document, result)
         result = _checked(document, result)
         return Rewritten(result) if situation.rewritten and not is_insert else result
+
+    def targets(self, document: dict[str, Any], position: int | None) -> Targets:
+        if self.tree is not None:
+            return Targets(self.tree)
+        meter = CURRENT.get()
+        used = meter.used
+        try:
+            return Targets(self._resolved(document, position), self._selections(document, position))
+        finally:
+            meter.shrink_to(used)
+
+    def _selections(self, document: dict[str, Any], position: int | None) -> set[Path]:
+        starts = [path[:end] for path, _ in each(self.modifiers) for end in range(2, len(path) + 1)]
+        selected: dict[Path, set[str]] = {}
+        for start in dict.fromkeys(one for one in starts if is_array_filter(one[-1])):
+            for place in resolve(start, document, position, self.filters):
+                selected.setdefault(place[:-1], set()).add(place[-1])
+        return {array for array, elements in selected.items() if len(elements) > 1}
 
     def _resolved(self, document: dict[str, Any], position: int | None) -> Branch:
         resolved = [

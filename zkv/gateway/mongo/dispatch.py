@@ -9,6 +9,7 @@ import bson
 from bson import Int64, Timestamp
 
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.store.changes.clock import timestamp_of
 from zkv.documents.store.layout.exact_bson import Inexact, with_exact_literals
 from zkv.documents.store.layout.parallel import at_once
 from zkv.errors import ZkvError
@@ -61,14 +62,14 @@ async def reply_to(gateway: Gateway, peer: Peer, request: Request) -> Reply:
         if "writeConcernError" in failure:
             reply["writeConcernError"] = failure["writeConcernError"]
             reply |= {"errorLabels": failure["errorLabels"]} if "errorLabels" in failure else {}
-    reply.update(_times(int(machine.wall_s())))
+    reply.update(_times(int(machine.wall_s()), gateway.clock.last))
     return reply
 
 
 @lru_cache(maxsize=1)
-def _times(now_s: int) -> Mapping[str, Any]:
-    """The fields with the time, which each reply has."""
-    now = Timestamp(now_s, 1)
+def _times(now_s: int, stamp: int) -> Mapping[str, Any]:
+    """The fields with the time, which each reply has. `stamp`: that of the gateway's last write."""
+    now = max(Timestamp(now_s, 1), timestamp_of(stamp))
     cluster_time = {"clusterTime": now, "signature": _SIGNATURE}
     return {"$clusterTime": RawDocument(bson.encode(cluster_time)), "operationTime": now}
 

@@ -102,6 +102,7 @@ async def keep_tidy(gateway: Gateway) -> None:
         _repeat(gateway, store.finish_builds, "finish an index build"),
         _repeat(gateway, store.cut_oversized, "cut a large collection"),
         _repeat(gateway, store.collect_garbage, "delete what was dropped"),
+        _repeat(gateway, store.learn_of_streams, "read whether change streams run", is_own=True),
     )
 
 
@@ -116,10 +117,11 @@ async def _end_idle(gateway: Gateway) -> None:
             await run_steps(gateway.client, expired.documents.close(), Allowance())
 
 
-async def _repeat(gateway: Gateway, work: Callable[[], Steps[object]], what: str) -> None:
+async def _repeat(gateway: Gateway, work: Callable[[], Steps[object]], what: str, *, is_own: bool = False) -> None:
+    """`is_own`: each gateway does this work for itself."""
     while True:
         await asyncio.sleep(mongo_limits.HOUSEKEEPING_S)
-        if not gateway.replica_set.is_primary:
+        if not (is_own or gateway.replica_set.is_primary):
             continue
         (outcome,) = await asyncio.gather(run_steps(gateway.client, work(), Allowance()), return_exceptions=True)
         if isinstance(outcome, ZkvError):

@@ -19,7 +19,7 @@ from zkv.gateway.mongo.owners import Owner, Shares
 from zkv.gateway.mongo.temporary_files import TemporaryFiles
 from zkv.net import machine
 
-_FIRST_INCREMENT: Final = 2  # the `operationTime` of replies has 1
+_FIRST_INCREMENT: Final = 2  # the `operationTime` of replies has 1, or far more
 _INCREMENTS: Final = 2**31 - _FIRST_INCREMENT  # one is chosen at random, so that the times of two gateways differ
 
 

@@ -29,7 +29,9 @@ from zkv.documents.store.catalogue.forgotten_collections import outdate_forgotte
 from zkv.documents.store.catalogue.libraries import id_index
 from zkv.documents.store.catalogue.validation import validation_of
 from zkv.documents.store.catalogue.view import VIEW_ON, IsView, View
-from zkv.documents.store.changes.records import describe_rename, describe_sharding
+from zkv.documents.store.changes import notes
+from zkv.documents.store.changes.clock import Clock
+from zkv.documents.store.changes.records import DROP, describe_rename, describe_sharding
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.collection import (
     Collection,
@@ -46,10 +48,12 @@ from zkv.documents.store.layout.keys import (
     CATALOGUE_DROPPED,
     CATALOGUE_GARBAGE,
     CATALOGUE_NAMES,
+    CATALOGUE_UUIDS,
     COUNT,
     DESCRIPTION,
     HAS_HEAD,
     INDEXES,
+    KEEP_CHANGES_S,
     RENAMED,
     SESSION_TTL_MS,
     bucket_prefixes,
@@ -81,29 +85,32 @@ class NameSpan(NamedTuple):
 class Catalogue:
     """The collections as one client knows them. Its methods raise AccessDeniedError if `authority` lacks the right."""
 
-    __slots__ = ("_collections", "_environment", "_requirements", "authority")
+    __slots__ = ("_collections", "_environment", "_requirements", "authority", "clock")
 
-    def __init__(self, environment: Callable[[], Environment], authority: Authority) -> None:
+    def __init__(
+        self, environment: Callable[[], Environment], authority: Authority, clock: Clock | None = None
+    ) -> None:
         self.authority = authority
+        self.clock = clock or Clock()
         self._environment = environment
         self._collections: dict[Namespace, Collection] = {}
         self._requirements: dict[Namespace, Requirement] = {}
 
     def acting_for(self, authority: Authority) -> "Catalogue":
         """The same catalogue, with the same cache, for an operation with these rights."""
-        catalogue = Catalogue(self._environment, authority)
+        catalogue = Catalogue(self._environment, authority, self.clock)
         catalogue._collections, catalogue._requirements = self._collections, self._requirements
         return catalogue
 
     def copy(self) -> "Catalogue":
         """A catalogue for a transaction or a snapshot, whose collections can differ from those that others see."""
-        copy = Catalogue(self._environment, self.authority)
+        copy = Catalogue(self._environment, self.authority, self.clock)
         copy._collections = dict(self._collections) if len(self._collections) <= _COPIED_MAX else {}
         return copy
 
     def requiring(self, namespace: Namespace, requirement: Requirement) -> "Catalogue":
         """A catalogue for one command. It checks each state of the collection, so no write uses an unsuitable one."""
-        catalogue = Catalogue(self._environment, self.authority)
+        catalogue = Catalogue(self._environment, self.authority, self.clock)
         catalogue._requirements = {**self._requirements, namespace: requirement}
         return catalogue
 
@@ -167,6 +174,10 @@ class Catalogue:
                 return found
             yield from self.create(namespace)
 
+    def stamp(self) -> int:
+        """The time of a write that begins now."""
+        return self.clock.stamp(self._environment().now_ms)
+
     def forget(self, namespace: Namespace) -> None:
         """Read the collection again at its next use: its index rows have changed."""
         self._collections.pop(namespace, None)
@@ -205,8 +216,9 @@ class Catalogue:
             PutIf(name_key(*collection.namespace), encode_name_row(sharded), collection.name_versions[-1]),
             empty,
             Put(collection.heads[0] + DESCRIPTION, describe_sharding()),
-            *_removal(collection),
+            *self._removal(collection),
             *_head_marks(sharded),
+            *self._noted(sharded, [notes.sharding_note(sharded)]),
             *index_rows(sharded),
         ]
         return (yield from self._change(collection, operations, losers=[collection]))
@@ -218,12 +230,14 @@ class Catalogue:
         """
         new = collection.with_heads()
         put = PutIf(name_key(*collection.namespace), encode_name_row(new), collection.name_versions[-1])
+        note = self._noted(new, [notes.sharding_note(new)] if collection.declared_key is not None else [])
         if collection.has_heads:
-            return (yield from self.change_indexes(collection, collection.indexes, also=[put]))
+            return (yield from self.change_indexes(collection, collection.indexes, also=[put, *note]))
         operations: list[AtomicOperation] = [
             put,
             *_loss_of_name(collection),
             *_head_marks(new),  # before the other changes of the buckets, which change streams must leave out
+            *note,
             *map(Delete, index_row_keys(collection.prefixes), collection.versions),
             *index_rows(new._replace(versions=(0,) * len(new.heads))),
             *[Put(prefix + COUNT, b"0") for prefix in new.heads],
@@ -240,7 +254,7 @@ class Catalogue:
     def remove(self, collection: Collection, *, also: Sequence[AtomicOperation] = ()) -> Steps[bool]:
         """Drop the collection as it was read. See `change_indexes`."""
         # The versions of the index rows show that the collection still has this name.
-        operations = [Delete(name_key(*collection.namespace)), *_removal(collection), *also]
+        operations = [Delete(name_key(*collection.namespace)), *self._removal(collection), *also]
         return (yield from self._change(collection, operations, losers=[collection]))
 
     def rename(self, source: Namespace, target: Namespace, *, replaces: bool) -> Steps[Collection | None]:
@@ -265,10 +279,11 @@ class Catalogue:
                 Delete(name_key(*source), collection.name_versions[-1]),
                 PutIf(name_key(*target), value, other.name_versions[-1] if other is not None else 0),
                 *_loss_of_name(collection),
+                *self._noted(collection, [notes.rename_note(target, other)]),
                 # The new versions show other clients that the collection has another name.
                 *index_rows(collection),
                 Put(collection.heads[0] + DESCRIPTION, describe_rename(source._asdict(), target._asdict())),
-                *(_removal(other) if other is not None else ()),
+                *(self._removal(other) if other is not None else ()),
             ]
             losers = [collection] if other is None else [collection, other]
             if (yield from self._change(collection, operations, renames=True, losers=losers)):
@@ -285,16 +300,17 @@ class Catalogue:
     ) -> Steps[bool]:
         """Store other indexes. The result is False if they were changed meanwhile: read the collection again."""
         changed = collection._replace(indexes=tuple(indexes), next_index=next_index or collection.next_index)
-        return (yield from self._change(collection, [*index_rows(changed), *also]))
+        note = self._noted(collection, notes.index_notes(collection, indexes))
+        return (yield from self._change(collection, [*note, *index_rows(changed), *also]))
 
     def change_options(
-        self, collection: Collection, changes: Mapping[str, Any], indexes: Sequence[Index]
+        self, collection: Collection, changes: Mapping[str, Any], indexes: Sequence[Index], note: notes.Note
     ) -> Steps[bool]:
         """Change options of a collection together with its indexes. `None` removes one. See `change_indexes`."""
         options = {name: value for name, value in {**collection.options, **changes}.items() if value is not None}
         changed = collection._replace(options=options, validation=validation_of(options))
         put = PutIf(name_key(*collection.namespace), encode_name_row(changed), collection.name_versions[-1])
-        return (yield from self.change_indexes(changed, indexes, also=[put]))
+        return (yield from self.change_indexes(changed, indexes, also=[put, *self._noted(changed, [note])]))
 
     def all_names(self, database: str | None = None) -> Steps[list[Collection]]:
         """The readable collections, or those of a database, by name and without their indexes."""
@@ -331,7 +347,15 @@ class Catalogue:
         self.authority.require(Right.WRITE, collection.namespace)
         self.forget(collection.namespace)
         put = PutIf(name_key(*collection.namespace), encode_name_row(collection), 0)
-        return (yield from self.write([put, *_head_marks(collection), *index_rows(collection)]))
+        note = self._noted(collection, [notes.creation_note(collection)])
+        return (yield from self.write([put, *_head_marks(collection), *note, *index_rows(collection)]))
+
+    def _noted(self, collection: Collection, some: Sequence[notes.Note]) -> list[AtomicOperation]:
+        return [notes.collection_notes(collection, some, self.stamp())] if some else []
+
+    def _removal(self, collection: Collection) -> list[AtomicOperation]:
+        uuid = PutWithTtl(CATALOGUE_UUIDS + collection.id, collection.uuid, round(KEEP_CHANGES_S * 1_000))
+        return [*self._noted(collection, [notes.Note(DROP)]), *_removal(collection), uuid]
 
     def _change(
         self,

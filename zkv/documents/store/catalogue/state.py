@@ -11,6 +11,7 @@ from zkv.documents.store.catalogue.catalogue import Catalogue
 from zkv.documents.store.catalogue.recent_documents import LargeReads, RecentDocuments, RecentEntries
 from zkv.documents.store.catalogue.segments import RecentSegments
 from zkv.documents.store.catalogue.usage import Reads
+from zkv.documents.store.changes.journal import Journal
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.parallel import RunAll
@@ -37,6 +38,7 @@ class StoreState(NamedTuple):
     collation: Collation | None = None
     is_in_transaction: bool = False
     is_on_snapshot: bool = False
+    journal: Journal | None = None  # that of the transaction
     reads: Reads | None = None  # gets what the queries of the command read
     given_disk: Disk | None = None  # in place of that of the environment
     allows_disk: bool = True

@@ -3,19 +3,24 @@
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
+from bson import Timestamp
+
 from zkv.documents.aggregation.pipeline import compile_event_stages
 from zkv.documents.aggregation.stage import Stages, parse_stage
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.catalogue.authority import ALL, ALL_DOCUMENTS
 from zkv.documents.store.catalogue.catalogue import check_database
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken, other_collection, parse_token
+from zkv.documents.store.changes.clock import stamp_of
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.keys import COLLECTION_ID_BYTES
 
+FINAL: Final = {"errorLabels": ["NonResumableChangeStreamError"]}
+REQUIRED: Final = "required"
 _UNKNOWN_FIELD: Final = 40415
 _TWO_STARTS: Final = 50674
-_FULL_DOCUMENT: Final = ("default", "updateLookup", "whenAvailable", "required")
-_BEFORE_CHANGE: Final = ("off", "whenAvailable", "required")
+_FULL_DOCUMENT: Final = ("default", "updateLookup", "whenAvailable", REQUIRED)
+_BEFORE_CHANGE: Final = ("off", "whenAvailable", REQUIRED)
 _STARTS: Final = ("resumeAfter", "startAfter", "startAtOperationTime")
 _FIELDS: Final = {*_STARTS, "fullDocument", "fullDocumentBeforeChange", "allChangesForCluster", "showExpandedEvents"}
 _STAGES: Final = ("$addFields", "$match", "$project", "$redact", "$replaceRoot", "$replaceWith", "$set", "$unset")
@@ -41,16 +46,23 @@ class Scope(NamedTuple):
 
 
 class StreamOptions(NamedTuple):
-    """`has_full_document`: also events of updates have it. `before`: the option `fullDocumentBeforeChange`.
+    """`start`: a token, or the stamp of `startAtOperationTime`. `stages`: what to do with each event.
 
-    `stages`: what to do with each event.
+    `after`, `before`, `is_expanded`: the options `fullDocument`, `fullDocumentBeforeChange` and `showExpandedEvents`.
     """
 
     scope: Scope
-    start: ResumeToken | None
-    has_full_document: bool
+    start: ResumeToken | int | None
+    after: str
     before: str
+    is_expanded: bool
     stages: Stages
+
+
+def history_lost(reason: str) -> DocumentError:
+    """The error for a stream that cannot have all of its events."""
+    what = f"Resume of change stream was not possible, as {reason}"
+    return DocumentError(what, Code.ChangeStreamHistoryLost, details=FINAL)
 
 
 def is_change_stream(pipeline: Sequence[Any]) -> bool:
@@ -73,15 +85,13 @@ def parse_options(
             raise DocumentError(f"BSON field '$changeStream.{name}' is an unknown field.", _UNKNOWN_FIELD)
     full = _choice(spec, "fullDocument", _FULL_DOCUMENT)
     before = _choice(spec, "fullDocumentBeforeChange", _BEFORE_CHANGE)
-    if spec.get("showExpandedEvents"):
-        raise DocumentError("showExpandedEvents is not supported", Code.NotImplemented)
     scope = _scope(database, collection, is_cluster=bool(spec.get("allChangesForCluster")))
     for stage in pipeline[1:]:
         name, _ = parse_stage(stage)
         if name not in _STAGES:
             raise DocumentError(f"{name} is not permitted in a $changeStream pipeline", Code.IllegalOperation)
     stages = compile_event_stages(list(pipeline[1:]), names)
-    return StreamOptions(scope, _start(spec, scope), full != "default", before, stages)
+    return StreamOptions(scope, _start(spec, scope), full, before, bool(spec.get("showExpandedEvents")), stages)
 
 
 def _choice(spec: Mapping[str, Any], name: str, allowed: Sequence[str]) -> str:
@@ -102,15 +112,16 @@ def _scope(database: str, collection: str, *, is_cluster: bool) -> Scope:
     return Scope("", "")
 
 
-def _start(spec: Mapping[str, Any], scope: Scope) -> ResumeToken | None:
+def _start(spec: Mapping[str, Any], scope: Scope) -> ResumeToken | int | None:
     given = [name for name in _STARTS if spec.get(name) is not None]
     if len(given) > 1:
         raise DocumentError(f"Only one of {', '.join(_STARTS)} can be specified in a $changeStream", _TWO_STARTS)
     if not given:
         return None
     if given == ["startAtOperationTime"]:
-        what = "changes are not found by time: use resumeAfter or startAfter"
-        raise DocumentError(f"startAtOperationTime is not supported; {what}", Code.NotImplemented)
+        if not isinstance(spec[given[0]], Timestamp):
+            raise DocumentError("the field '$changeStream.startAtOperationTime' must be a timestamp", Code.TypeMismatch)
+        return stamp_of(spec[given[0]])
     if not isinstance(spec[given[0]], Mapping):
         raise DocumentError(f"the field '$changeStream.{given[0]}' must be an object", Code.TypeMismatch)
     token = parse_token(spec[given[0]])

@@ -4,46 +4,46 @@ from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
 from zkv.documents.store.changes.copies import copies_in
-from zkv.documents.store.changes.records import (
-    DELETE,
-    DROP_DATABASE,
-    INSERT,
-    RENAME,
-    SHARD,
-    UPDATE,
-    descriptions,
-)
+from zkv.documents.store.changes.journal import undone
+from zkv.documents.store.changes.records import DELETE, DROP, DROP_DATABASE, INSERT, RENAME, SHARD, descriptions
 from zkv.documents.store.layout.bson_codec import Document
-from zkv.documents.store.layout.exact_bson import exact_document, exact_form
-from zkv.documents.store.layout.headers import is_header
+from zkv.documents.store.layout.exact_bson import exact_form
 from zkv.documents.store.layout.keys import (
     BUCKETS,
+    CATALOGUE_NOTES,
     COLLECTION_ID_BYTES,
     COPIES,
     DESCRIPTION,
     DOCUMENT,
     HEAD,
     INDEXES,
+    NOTES,
     SLASH,
     bucket_prefix_of,
 )
 from zkv.documents.store.layout.stored_documents import encoded_id
 
-DROP: Final = "drop"
-_BEFORE: Final = "fullDocumentBeforeChange"
+_OF_COMMIT: Final = ("at", "lsid", "txn", "user")
 
 
 class Event(NamedTuple):
-    """What has happened. `fields`: those of the change event that depend on its type.
+    """What has happened. `record`: its description and note; see `records` and `notes`.
 
     `key` and `value`: the row of the document after the change. `value` None: it was deleted.
+    `is_note`: the event is only a note. That of a view has no `collection`.
     """
 
     type: str
     collection: bytes
-    fields: Mapping[str, Any] = {}
+    record: Mapping[str, Any] = {}
     key: bytes = b""
     value: bytes | None = None
+    is_note: bool = False
+
+    @property
+    def stamp(self) -> int:
+        """The time of the write; 0: it has none."""
+        return int(self.record.get("at", 0))
 
 
 class RowEvents:
@@ -51,6 +51,7 @@ class RowEvents:
 
     def __init__(self) -> None:
         self._described: dict[bytes, list[Document]] = {}  # by the key of the document
+        self._noted: dict[bytes, Document] = {}  # by collection, for its drop or rename
         self._dropped: dict[bytes, set[bytes]] = {}  # the buckets of sharded collections that are being dropped
         self._databases: dict[str, set[bytes]] = {}  # the dropped collections of databases that are being dropped
         self._moved: set[bytes] = set()
@@ -58,14 +59,14 @@ class RowEvents:
     @property
     def is_settled(self) -> bool:
         """Whether the next rows can be understood without those before."""
-        return not (self._described or self._dropped or self._databases or self._moved)
+        return not (self._described or self._noted or self._dropped or self._databases or self._moved)
 
     def add(self, key: bytes, value: bytes | None) -> list[Event]:
         """The events that follow from a changed row, mostly none."""
         group, _, rest = key.partition(SLASH)
         kind = rest[:1]
         if len(group) < COLLECTION_ID_BYTES:
-            return []
+            return self._notes(b"", value or b"") if key == CATALOGUE_NOTES else []
         if kind == COPIES:
             copies = copies_in(key, value or b"")
             return [event for copy in copies for event in self._document_changed(group[:COLLECTION_ID_BYTES], *copy)]
@@ -73,23 +74,36 @@ class RowEvents:
             return self._document_changed(group[:COLLECTION_ID_BYTES], key, value)
         if kind == DESCRIPTION and value is not None:
             return self._describe(group, value)
+        if kind == NOTES:
+            return self._notes(group[:COLLECTION_ID_BYTES], value or b"")
         if kind == INDEXES and value is None:
             return self._bucket_dropped(group)
         return []
 
+    def _notes(self, collection: bytes, value: bytes) -> list[Event]:
+        events: list[Event] = []
+        for note, _ in descriptions(value):
+            if collection and note["type"] in (DROP, RENAME):
+                self._noted[collection] = note
+            else:
+                events.append(Event(note["type"], collection, note, is_note=True))
+        return events
+
     def _describe(self, group: bytes, value: bytes) -> list[Event]:
         events: list[Event] = []
         collection = group[:COLLECTION_ID_BYTES]
+        shared: Document = {}
         for one, content in descriptions(value):
+            shared = shared or {name: one[name] for name in _OF_COMMIT if name in one}
             if one["type"] == RENAME:
-                events.append(Event(RENAME, collection, {"ns": one["ns"], "to": one["to"]}))
+                events.append(Event(RENAME, collection, self._noted.pop(collection, {}) | one))
             elif one["type"] == DROP_DATABASE:
                 events += self._database_dropped(collection, one)
             elif one["type"] == SHARD:
                 self._moved.add(collection)
             else:
                 key = bucket_prefix_of(group + SLASH) + DOCUMENT + encoded_id(one["_id"])
-                self._described.setdefault(key, []).append(exact_form(one, content))
+                self._described.setdefault(key, []).append(exact_form(one, content) | shared)
         return events
 
     def _database_dropped(self, collection: bytes, description: Document) -> list[Event]:
@@ -100,40 +114,31 @@ class RowEvents:
         if len(seen) < len(description["collections"]):
             return []
         del self._databases[name]
-        return [Event(DROP_DATABASE, collection, {"database": name})]
+        return [Event(DROP_DATABASE, collection, description)]
 
     def _document_changed(self, collection: bytes, key: bytes, value: bytes | None) -> list[Event]:
         described = self._described.pop(key, [])
-        events = [Event(one["type"], collection, _fields(one), key, value) for one in described]
+        events: list[Event] = []
+        state = value
+        for one in reversed(described):
+            events.append(Event(one["type"], collection, one, key, state))
+            if "undo" in one and state is not None:
+                state = undone(state, one["undo"])
+        events.reverse()
         if value is None or (described and described[-1]["type"] != DELETE):
             return events  # without a description, a deleted row is one of a dropped collection
-        identity = {} if is_header(value) else {"documentKey": {"_id": exact_document(value)["_id"]}}
-        return [*events, Event(INSERT, collection, identity, key, value)]
+        return [*events, Event(INSERT, collection, {}, key, value)]
 
     def _bucket_dropped(self, group: bytes) -> list[Event]:
         """The rows of the indexes are deleted last. A sharded collection has one in each bucket."""
         collection = group[:COLLECTION_ID_BYTES]
         if collection in self._moved:
             self._moved.discard(collection)
-            return [Event(SHARD, collection)]
+            return [Event(SHARD, collection, self._noted.pop(collection, {}))]
         if group.removesuffix(HEAD) != collection:
             buckets = self._dropped.setdefault(collection, set())
             buckets.add(group)
             if len(buckets) < BUCKETS:
                 return []
             del self._dropped[collection]
-        return [Event(DROP, collection)]
-
-
-def _fields(description: Document) -> Document:
-    fields: Document = {"documentKey": {"_id": description["_id"]}}
-    if description["type"] == INSERT:
-        return fields
-    fields[_BEFORE] = description.get("before")
-    if description["type"] == UPDATE:
-        fields["updateDescription"] = {
-            "updatedFields": description["updated"],
-            "removedFields": description["removed"],
-            "truncatedArrays": [],
-        }
-    return fields
+        return [Event(DROP, collection, self._noted.pop(collection, {}))]

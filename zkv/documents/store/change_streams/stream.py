@@ -2,40 +2,40 @@
 
 from collections import deque
 from collections.abc import Iterable, Mapping
-from contextlib import suppress
 from typing import Any, Final, cast
 
-from bson import Timestamp
+from bson.binary import UUID_SUBTYPE, Binary
 from bson.datetime_ms import DatetimeMS
 
 from zkv.core.access.rules import Right
-from zkv.core.client.changefeeds.changefeed import Change, ChangeBatch, Changefeed
+from zkv.core.client.changefeeds.changefeed import Change
 from zkv.documents.aggregation.stage import Chain, Context
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions import variables_of
 from zkv.documents.meter import tick
 from zkv.documents.store.catalogue.authority import ALL_DOCUMENTS
+from zkv.documents.store.catalogue.catalogue import read_rows
 from zkv.documents.store.catalogue.state import StoreState
+from zkv.documents.store.change_streams.checkpoints import present_cursor, start_at, store_checkpoint
+from zkv.documents.store.change_streams.contents import collection_fields, document_fields, transaction_fields
 from zkv.documents.store.change_streams.names import ProvenNames
-from zkv.documents.store.change_streams.options import Scope, StreamOptions
+from zkv.documents.store.change_streams.options import FINAL, Scope, StreamOptions, history_lost
 from zkv.documents.store.change_streams.progress import Progress
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken, other_collection
-from zkv.documents.store.change_streams.row_events import DROP, Event, RowEvents
+from zkv.documents.store.change_streams.row_events import Event, RowEvents
+from zkv.documents.store.changes.clock import reading_time, timestamp_of, wall_ms
 from zkv.documents.store.changes.feed import RowFeed
-from zkv.documents.store.changes.records import DROP_DATABASE, RENAME, SHARD, UPDATE
-from zkv.documents.store.layout import limits, requests
+from zkv.documents.store.changes.records import DROP, DROP_DATABASE, RENAME, SHARD
+from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.bson_codec import Document, encode_result
 from zkv.documents.store.layout.collection import Collection, Namespace
-from zkv.documents.store.layout.exact_bson import exact_document
 from zkv.documents.store.layout.headers import as_bytes
-from zkv.documents.store.layout.keys import KEEP_CHANGES_S, TABLE
+from zkv.documents.store.layout.keys import CATALOGUE_UUIDS
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.operations.foreign import Foreign
 from zkv.documents.store.reading.cursors import BATCH_BYTES_MAX
-from zkv.documents.store.sources.large_documents import complete_content
-from zkv.errors import AccessDeniedError, HistoryGone, NoSuchTable, TableExists
+from zkv.errors import AccessDeniedError, HistoryGone
 
-_FINAL: Final = {"errorLabels": ["NonResumableChangeStreamError"]}
 _INVALIDATE: Final = "invalidate"
 
 
@@ -59,11 +59,13 @@ class ChangeStream:
         self._rows = RowEvents()
         self._progress = Progress(start)
         self._changes: deque[Change] = deque()
-        self._behind = ""  # the cursor behind them
+        self._events: deque[Event] = deque()  # of the first change, if it has been begun
+        self._event_count = 0  # all of that change
+        self._behind = ""  # the cursor behind the changes
         self._ready: deque[tuple[bytes, ResumeToken]] = deque()
         self._ready_bytes = 0
         self._is_ended = False
-        self._events = 0
+        self._uuids: dict[bytes, bytes | None] = {}  # by the id of the collection
         self._readable: dict[bytes, Collection | None] = {}  # as they were read after the last changes arrived
         self._proven = ProvenNames()
         self._run: Chain = options.stages(Context(Foreign(state, ""), variables_of(state.environment()), None, {}))
@@ -75,6 +77,8 @@ class ChangeStream:
 
     def next_batch(self, count: int, byte_limit: int = BATCH_BYTES_MAX, *, wait_ms: int = 0) -> Steps[list[bytes]]:
         """See Cursor. If there are no events, wait for one."""
+        if not self._is_ended:
+            yield from store_checkpoint(self._state, self._options.scope, self._prefix)
         until_ms = self._state.environment().now_ms + wait_ms
         while not self._is_ended and len(self._ready) < count and self._ready_bytes < byte_limit:
             left_ms = until_ms - self._state.environment().now_ms
@@ -83,7 +87,7 @@ class ChangeStream:
             try:
                 yield from self._read(left_ms / 1_000)
             except HistoryGone as error:
-                raise _history_lost(f"the resume point may no longer be kept: {error.what}") from error
+                raise history_lost(f"the resume point may no longer be kept: {error.what}") from error
         batch: list[bytes] = []
         size = 0
         while self._ready and len(batch) < count:
@@ -104,7 +108,7 @@ class ChangeStream:
             self._readable.clear()
             self._proven.begin_batch()
         for _ in range(min(limits.CHANGES_AT_ONCE, len(self._changes))):
-            yield from self._add_change(self._changes.popleft())
+            yield from self._add_next()
         if self._changes:
             tick()
             return
@@ -112,37 +116,53 @@ class ChangeStream:
         if not self._ready and not self._is_ended:
             self.resume_token = self._shown(self._progress.token)
 
-    def _add_change(self, change: Change) -> Steps[None]:
-        events = self._rows.add(change.key, None if change.stored is None else as_bytes(change.stored))
+    def _add_next(self) -> Steps[None]:
+        """Add the next event of the first change. One row of a transaction can make thousands."""
+        change = self._changes[0]
+        if not self._events:
+            events = self._rows.add(change.key, None if change.stored is None else as_bytes(change.stored))
+            self._events.extend(self._progress.new_events(change, events))
+            self._event_count = len(events)
         is_settled = self._rows.is_settled
-        new = self._progress.new_events(change, events)
-        for left, event in zip(range(len(new) - 1, -1, -1), new, strict=True):
+        if self._events:
+            event, left = self._events[0], len(self._events) - 1
             if not self._is_ended and (yield from self._concerns(event)) and (yield from self._permits(event, change)):
-                token = self._progress.after_event(change, left, len(events) - left, is_settled=is_settled)
+                token = self._progress.after_event(change, left, self._event_count - left, is_settled=is_settled)
                 yield from self._add(event, token)
-        self._progress.advance(change, is_settled=is_settled)
+            self._events.popleft()
+        if not self._events:
+            self._progress.advance(self._changes.popleft(), is_settled=is_settled)
 
     def _concerns(self, event: Event) -> Steps[bool]:
         """Whether the event is of a collection that the stream has."""
+        if event.is_note:
+            namespace = Namespace(**event.record["ns"])
+            is_shown = self._options.is_expanded and self._options.scope.has(namespace)
+            return is_shown and self._state.catalogue.authority.may(Right.READ, namespace)
         namespace = yield from self._name(event.collection)
         if event.type == SHARD and self._prefix:
             what = f"{namespace} was sharded while it was empty: open the change stream again"
-            raise DocumentError(what, Code.QueryPlanKilled, details=_FINAL)
+            raise DocumentError(what, Code.QueryPlanKilled, details=FINAL)
         if event.type == RENAME:
-            self._names[event.collection] = Namespace(**event.fields["to"])
-            namespace = Namespace(**event.fields["ns"])
+            self._names[event.collection] = Namespace(**event.record["to"])
+            namespace = Namespace(**event.record["ns"])
         return event.type != SHARD and self._options.scope.has(namespace)
 
     def _add(self, event: Event, token: ResumeToken) -> Steps[None]:
-        namespace = Namespace(**event.fields["ns"]) if event.type == RENAME else self._names[event.collection]
-        content = yield from self._content(event, namespace)
-        self._emit(event.type, content, self._shown(token))
+        is_named = event.is_note or event.type == RENAME
+        namespace = Namespace(**event.record["ns"]) if is_named else self._names[event.collection]
+        if event.key:
+            kind, fields = yield from document_fields(event, namespace, self._options)
+        else:
+            kind, fields = event.type, collection_fields(event, namespace, self._options)
+        if self._options.is_expanded and event.collection and event.type != DROP_DATABASE:
+            uuid = event.record.get("uuid") or (yield from self._uuid(event.collection))
+            fields = {"collectionUUID": Binary(uuid, UUID_SUBTYPE), **fields} if uuid else fields
+        self._emit(event, kind, fields, self._shown(token))
         scope = self._options.scope
         if (event.type in (DROP, RENAME) and scope.collection) or (event.type == DROP_DATABASE and scope.database):
-            start = yield from _begin(
-                self._state, Changefeed(TABLE, prefix=None, keep_s=KEEP_CHANGES_S, after=None, headers=True)
-            )
-            self._emit(_INVALIDATE, {}, ResumeToken(start, b"", token.scope, is_end=True))
+            start = yield from present_cursor(self._state, b"")
+            self._emit(event, _INVALIDATE, {}, ResumeToken(start, b"", token.scope, is_end=True))
             self._is_ended = True
 
     @property
@@ -169,7 +189,7 @@ class ChangeStream:
             self._readable[event.collection] = present
         name = yield from self._proven.at(change, self._readable[event.collection])
         if name is None:
-            raise _history_lost(f"it is not known which name {namespace} had at a change: open a new change stream")
+            raise history_lost(f"it is not known which name {namespace} had at a change: open a new change stream")
         return self._state.catalogue.authority.may(Right.READ, name)
 
     def _name(self, collection: bytes) -> Steps[Namespace]:
@@ -178,48 +198,34 @@ class ChangeStream:
         found = self._names.get(collection)
         if found is None:
             what = "a collection of the change stream was dropped too long ago"
-            raise DocumentError(what, Code.ChangeStreamHistoryLost, details=_FINAL)
+            raise DocumentError(what, Code.ChangeStreamHistoryLost, details=FINAL)
         return found
 
-    def _content(self, event: Event, namespace: Namespace) -> Steps[Document]:
-        """The fields behind the time of the event."""
-        if event.type == DROP_DATABASE:
-            return {"ns": {"db": event.fields["database"]}}
-        fields: Document = {"ns": {"db": namespace.database, "coll": namespace.collection}}
-        if event.type == RENAME:
-            fields["to"] = {"db": event.fields["to"]["database"], "coll": event.fields["to"]["collection"]}
-        if not event.key:
-            return fields
-        fields |= event.fields
-        if self._options.before == "off":
-            fields.pop("fullDocumentBeforeChange", None)
-        elif self._options.before == "required" and fields.get("fullDocumentBeforeChange", event) is None:
-            what = "Change stream was configured to require a pre-image, but it was not found for an event of"
-            raise DocumentError(f"{what} {namespace}", Code.NoMatchingDocument, details=_FINAL)
-        if event.type == "delete" or (event.type == UPDATE and not self._options.has_full_document):
-            return fields
-        content = yield from complete_content(event.key, event.value)
-        document = exact_document(content) if content is not None else None
-        if "documentKey" not in fields:
-            fields["documentKey"] = {"_id": document["_id"]} if document is not None else {}
-        return {"fullDocument": document, **fields} if event.type != UPDATE else {**fields, "fullDocument": document}
+    def _uuid(self, collection: bytes) -> Steps[bytes | None]:
+        """None: release 0.3.0 has dropped the collection, or the user may not read its present name."""
+        if collection not in self._uuids:
+            self._uuids |= {one.id: one.uuid for one in (yield from self._state.catalogue.all_names())}
+        if collection not in self._uuids:
+            row = (yield from read_rows([CATALOGUE_UUIDS + collection]))[CATALOGUE_UUIDS + collection]
+            self._uuids[collection] = row.value if row is not None else None
+        return self._uuids[collection]
 
-    def _emit(self, kind: str, fields: Mapping[str, Any], token: ResumeToken) -> None:
+    def _emit(self, source: Event, kind: str, fields: Mapping[str, Any], token: ResumeToken) -> None:
         """Send the event through the pipeline."""
-        now_ms = self._state.environment().now_ms
-        self._events += 1
+        now_ms, stamp = self._state.environment().now_ms, source.stamp
         identity = token.encode()
         event: Document = {
             "_id": identity,
+            **transaction_fields(source),
             "operationType": kind,
-            "clusterTime": Timestamp(now_ms // 1_000, self._events),
-            "wallTime": DatetimeMS(now_ms),
+            "clusterTime": timestamp_of(stamp or reading_time(now_ms)),
+            "wallTime": DatetimeMS(wall_ms(stamp) if stamp else now_ms),
             **fields,
         }
         for result in cast(Iterable[Document], self._run.feed([event])):  # these stages never wait
             if result.get("_id") != identity:
                 what = "Encountered an event whose _id field, which contains the resume token, was modified by"
-                raise DocumentError(f"{what} the pipeline", Code.ChangeStreamFatalError, details=_FINAL)
+                raise DocumentError(f"{what} the pipeline", Code.ChangeStreamFatalError, details=FINAL)
             content = encode_result(result)
             self._ready.append((content, token))
             self._ready_bytes += len(content)
@@ -232,20 +238,18 @@ def open_stream(state: StoreState, options: StreamOptions) -> Steps[ChangeStream
     names: dict[bytes, Namespace] = {}
     if start is None:
         prefix = yield from _prefix(state, scope)
-        feed = Changefeed(TABLE, prefix=prefix, keep_s=KEEP_CHANGES_S, after=None, headers=True)
-        start = ResumeToken((yield from _begin(state, feed)), prefix, str(scope))
+        start = ResumeToken((yield from present_cursor(state, prefix)), prefix, str(scope))
+        yield from store_checkpoint(state, scope, prefix, start.cursor)
     else:
+        if isinstance(start, int):
+            yield from _prefix(state, scope)  # it refuses a view
+            start, names = yield from start_at(state, scope, start)
         is_limited = start.prefix and not state.catalogue.authority.may(Right.READ, ALL_DOCUMENTS)
         if is_limited and not (yield from _present(state, start.prefix, scope.namespace))[0]:
             raise other_collection()
     if start.prefix:
         names[start.prefix] = Namespace(*scope)
     return ChangeStream(state, options, RowFeed(start.prefix, start.cursor), start, names)
-
-
-def _history_lost(reason: str) -> DocumentError:
-    what = f"Resume of change stream was not possible, as {reason}"
-    return DocumentError(what, Code.ChangeStreamHistoryLost, details=_FINAL)
 
 
 def _present(state: StoreState, collection: bytes, likely: Namespace) -> Steps[tuple[bool, Collection | None]]:
@@ -265,14 +269,3 @@ def _prefix(state: StoreState, scope: Scope) -> Steps[bytes]:
         return b""
     collection = yield from state.catalogue.current(Namespace(*scope))
     return collection.id if collection is not None else b""
-
-
-def _begin(state: StoreState, feed: Changefeed) -> Steps[str]:
-    """Begin a changefeed, and return its cursor. Without the table, it is created."""
-    while True:
-        try:
-            batch: ChangeBatch = yield feed.start_request()
-            return batch.cursor
-        except NoSuchTable:
-            with suppress(TableExists):
-                yield requests.create_table(state.environment().random)

@@ -5,7 +5,8 @@ Earlier ones precede all changes of the head. They were made in one shard, but a
 has not read them yet merges them by their versions.
 """
 
-from collections.abc import Sequence
+from bisect import bisect_right
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 from zkv.core.client.changefeeds.changefeed import (
@@ -15,11 +16,13 @@ from zkv.core.client.changefeeds.changefeed import (
     ChangePage,
     ChangeWindow,
     FeedRange,
+    needed_keys,
     page_request,
 )
 from zkv.core.client.changefeeds.cursor import RangePosition, decode_cursor, encode_cursor
 from zkv.core.client.steps import TimeLimited
 from zkv.core.shard.changefeed.records import position_of
+from zkv.core.shardmap.messages import Partitioner
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.keys import (
@@ -47,12 +50,37 @@ class RowFeed:
         self._cursor = cursor
         self._feed = _feed_after(prefix, cursor)
         self._heads_from: dict[bytes, int | None] = {}  # the version, by bucket; None: it has no head
+        self._ended: list[FeedRange] = []  # for `batch_before`: the ranges without further changes
         self._lagging: list[bytes] = []  # buckets with unread changes from before that version
 
     def next_batch(self, timeout_s: float) -> Steps[ChangeBatch]:
         """The next changes. If there are none, wait for one; the result can be empty before the timeout."""
+        batch: ChangeBatch | None = None
         if not self._lagging:
-            batch: ChangeBatch = yield TimeLimited(self._feed.next_request(), timeout_s)
+            batch = yield TimeLimited(self._feed.next_request(), timeout_s)
+        return (yield from self._in_order(batch))
+
+    def batch_before(self, end: str) -> Steps[ChangeBatch | None]:
+        """The next changes, without waiting. None: all before this cursor were returned."""
+        if self._lagging:
+            return (yield from self._in_order(None))
+        feed, goals = self._feed, decode_cursor(end)[1]
+        for place, one in enumerate(feed.ranges):
+            window = ChangeWindow(one.start, one.end, feed.prefix, one.position, feed.keep_ms, feed.table_id, True)
+            low, high = needed_keys(window, Partitioner.RANGE)
+            inside = [goal for goal in goals if (not high or goal.start < high) and (not goal.end or low < goal.end)]
+            if (not high or low < high) and one not in self._ended and any(one.position < g.position for g in inside):
+                request = page_request(TABLE, window)
+                request.keeps_headers = True
+                page: ChangePage = yield request
+                self._ended += [one] if page.position == one.position else []  # its shard has older versions
+                feed.add_page(place, page)
+                return (yield from self._in_order(feed.take_batch()))
+        return None
+
+    def _in_order(self, batch: ChangeBatch | None) -> Steps[ChangeBatch]:
+        """The needed changes of this batch of the feed, or those that must come before it."""
+        if batch is not None:
             try:
                 buckets = yield from self._buckets_with_heads(batch.changes, self._feed.ranges)
             except ZkvError:
@@ -128,14 +156,31 @@ def _feed_after(prefix: bytes, cursor: str) -> Changefeed:
     return Changefeed(TABLE, prefix=prefix, keep_s=KEEP_CHANGES_S, after=cursor, headers=True)
 
 
+def advanced(cursor: str, positions: Mapping[bytes, bytes]) -> Sequence[RangePosition]:
+    """The ranges of the cursor, with these later positions for the keys with these prefixes."""
+    ranges = [FeedRange(*one) for one in decode_cursor(cursor)[1]]
+    for bucket, position in positions.items():
+        first = _cut(ranges, bucket)
+        for one in ranges[first : _cut(ranges, after_prefix(bucket))]:
+            one.position = max(one.position, position)
+    return [RangePosition(one.start, one.end, one.position) for one in ranges]
+
+
 def _ranges(cursor: str, bucket: bytes) -> list[FeedRange]:
     """The ranges of the cursor, also cut where the bucket begins and ends."""
     ranges = [FeedRange(*one) for one in decode_cursor(cursor)[1]]
     for border in (bucket, after_prefix(bucket)):
-        place = max(place for place, one in enumerate(ranges) if one.start <= border)
-        if ranges[place].start != border:
-            ranges.insert(place + 1, ranges[place].cut(border))
+        _cut(ranges, border)
     return ranges
+
+
+def _cut(ranges: list[FeedRange], border: bytes) -> int:
+    """Make a range begin at this key, and return its place."""
+    place = bisect_right(ranges, border, key=lambda one: one.start)
+    if ranges[place - 1].start == border:
+        return place - 1
+    ranges.insert(place, ranges[place - 1].cut(border))
+    return place
 
 
 def _reached(ranges: Sequence[FeedRange], bucket: bytes, position: bytes) -> tuple[RangePosition, ...]:

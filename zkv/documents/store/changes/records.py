@@ -1,43 +1,84 @@
-"""The row of a bucket that describes its last changes, for change streams.
+"""Descriptions: what an operation has done, beside the state of the document after it.
 
-A changefeed has the new value of each document. This row adds what the value does not say: which fields an update has
-changed, and the `_id` of a deleted document. It is written in the same atomic batch, before the documents. A document
-without a description was inserted. Only the changefeed keeps earlier descriptions.
+A description is a BSON document, and a row has several. Only the changefeed keeps earlier ones. Their fields:
+
+    type, _id            the operation and its document
+    updated, removed     the changed fields of an update, by their dotted paths
+    truncated            the arrays that it has shortened
+    places               in place of `updated`, if the values are large: where the state after the update has them
+    ambiguous            the parts of those paths that a dot or a number makes ambiguous
+    before               the document before the operation, if the collection keeps images; null: it is too large
+    undo                 turns the state after the operation into that before it: see `journal`
+    at, lsid, txn, user  the stamp and the transaction; the first description has them for all of its row
+
+Release 0.3.0 knows neither `truncated` nor `places`. Such an update has the type `replace`, which is also true.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from typing import Any, Final, NamedTuple
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, Final
 
-from zkv.documents.store.changes.differences import differences
+from bson import Int64
+
+from zkv.documents.meter import each
+from zkv.documents.store.changes.differences import Differences, Place
 from zkv.documents.store.layout import limits
-from zkv.documents.store.layout.bson_codec import Document, decode, encode
-from zkv.documents.store.layout.exact_bson import exact_form
+from zkv.documents.store.layout.bson_codec import OBJECT_TYPE, Document, decode, element, enclosed, encode
+from zkv.documents.store.layout.sessions import RetryId
 
-INSERT: Final = "insert"  # only of documents in pieces, whose row does not show the `_id`
+INSERT: Final = "insert"
 UPDATE: Final = "update"
 REPLACE: Final = "replace"
 DELETE: Final = "delete"
 RENAME: Final = "rename"
 SHARD: Final = "shard"
+DROP: Final = "drop"
 DROP_DATABASE: Final = "dropDatabase"
+_FEW: Final = 64  # paths; more need ticks
 
 
-class DocumentChange(NamedTuple):
-    """A change of an existing document. `after` None: it was deleted."""
-
-    before: Document
-    after: Document | None
-    is_replacement: bool
+def describe(kind: str, identity: Any) -> bytes:
+    """Describe an insert, a replacement or a deletion."""
+    return encode({"type": kind, "_id": identity})
 
 
-def describe(changes: Iterable[DocumentChange], *, keeps_before: bool) -> bytes:
-    """The value of the row for these changes, in their order. `keeps_before`: with the documents before the change."""
-    return b"".join(_describe(one, _before(one.before) if keeps_before else {}) for one in changes)
+def describe_update(identity: Any, found: Differences) -> bytes:
+    """Describe an update. If even its paths are too many, it counts as a replacement."""
+    ambiguous: dict[str, Place] = {}
+    pairs = found.updated if len(found.updated) < _FEW else each(found.updated)
+    updated = {_path(place, ambiguous): value for place, value in pairs}
+    removed = [_path(place, ambiguous) for place in each(found.removed)] if found.removed else []
+    fields: Document = {"type": UPDATE, "_id": identity, "updated": updated, "removed": removed}
+    if found.truncated:
+        truncated = [{"field": _path(place, ambiguous), "newSize": size} for place, size in each(found.truncated)]
+        fields |= {"type": REPLACE, "truncated": truncated}
+    if ambiguous:
+        fields["ambiguous"] = ambiguous
+    content = encode(fields)
+    if len(content) > limits.EVENT_FIELDS_BYTES_MAX:
+        del fields["updated"]
+        content = encode(fields | {"type": REPLACE, "places": [place for place, _ in found.updated]})
+    is_complete = len(content) <= limits.EVENT_FIELDS_BYTES_MAX and len(updated) == len(found.updated)
+    return content if is_complete else describe(REPLACE, identity)
 
 
-def describe_inserts(identities: Iterable[Any]) -> bytes:
-    """Describe new documents whose rows do not have their content."""
-    return b"".join(encode({"type": INSERT, "_id": identity}) for identity in identities)
+def with_image(description: bytes, before: bytes) -> bytes:
+    """The description with the document as it was before the operation."""
+    is_kept = len(before) <= limits.EVENT_BEFORE_BYTES_MAX
+    return with_fields(description, b"%cbefore\0%b" % (OBJECT_TYPE, before) if is_kept else element("before", None))
+
+
+def with_fields(description: bytes, fields: bytes) -> bytes:
+    """The description with further encoded fields."""
+    return enclosed(description[4:-1] + fields)
+
+
+def commit_fields(stamp: int, transaction: RetryId | None = None) -> bytes:
+    """The encoded fields that all operations of a commit share. `stamp` 0: it has none."""
+    fields: Document = {"at": Int64(stamp)} if stamp else {}
+    if transaction is not None:
+        fields |= {"lsid": transaction.session, "txn": transaction.number}
+        fields |= {"user": transaction.owner} if transaction.owner else {}
+    return encode(fields)[4:-1]
 
 
 def describe_rename(source: Mapping[str, str], target: Mapping[str, str]) -> bytes:
@@ -45,9 +86,9 @@ def describe_rename(source: Mapping[str, str], target: Mapping[str, str]) -> byt
     return encode({"type": RENAME, "ns": source, "to": target})
 
 
-def describe_database_drop(database: str, collections: Sequence[bytes]) -> bytes:
+def describe_database_drop(database: str, collections: Sequence[bytes], stamp: int) -> bytes:
     """Describe that the database was dropped. Each of its collections gets this, after its own end."""
-    return encode({"type": DROP_DATABASE, "database": database, "collections": list(collections)})
+    return encode({"type": DROP_DATABASE, "database": database, "collections": list(collections), "at": Int64(stamp)})
 
 
 def describe_sharding() -> bytes:
@@ -65,32 +106,18 @@ def descriptions(value: bytes) -> Iterator[tuple[Document, bytes]]:
         start = end
 
 
-def only_of(value: bytes, is_wanted: Callable[[Any], bool]) -> bytes:
-    """The descriptions of the documents whose `_id` is wanted."""
-    return b"".join(part for one, part in descriptions(value) if "_id" not in one or is_wanted(one["_id"]))
+def dotted(place: Sequence[str | int]) -> str:
+    """The path as events have it."""
+    return ".".join(map(str, place))
 
 
-def shortened(value: bytes) -> bytes:
-    """The same changes in as few bytes as possible."""
-    return b"".join(
-        encode({"type": DELETE if one["type"] == DELETE else REPLACE, "_id": exact_form(one, part)["_id"]})
-        for one, part in descriptions(value)
-    )
+def _path(place: Place, ambiguous: dict[str, Place]) -> str:
+    """The dotted path. If its text does not show its parts, `ambiguous` gets them."""
+    path = dotted(place)
+    if path.count(".") >= len(place) or (len(place) > 1 and any(map(_looks_like_position, place[1:]))):
+        ambiguous[path] = place
+    return path
 
 
-def _describe(change: DocumentChange, before: Document) -> bytes:
-    identity = change.before["_id"]
-    if change.after is None:
-        return encode({"type": DELETE, "_id": identity, **before})
-    if not change.is_replacement:
-        updated, removed = differences(change.before, change.after)
-        fields = {"type": UPDATE, "_id": identity, "updated": updated, "removed": removed}
-        content = encode({**fields, **before})
-        if len(content) <= limits.EVENT_FIELDS_BYTES_MAX or len(encode(fields)) <= limits.EVENT_FIELDS_BYTES_MAX:
-            return content
-    # The whole document says the same as many changed fields, and the changefeed has it already.
-    return encode({"type": REPLACE, "_id": identity, **before})
-
-
-def _before(document: Document) -> Document:
-    return {"before": document} if len(encode(document)) <= limits.EVENT_BEFORE_BYTES_MAX else {}
+def _looks_like_position(part: str | int) -> bool:
+    return isinstance(part, str) and part.isascii() and part.isdigit() and (part == "0" or part[0] != "0")

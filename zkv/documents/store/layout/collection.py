@@ -106,6 +106,12 @@ class Index(NamedTuple):
         given = self.options.get("key")
         return dict(given) if given else {path: -1 if descending else 1 for path, descending in self.fields}
 
+    @property
+    def listed(self) -> Document:
+        """The index as `listIndexes` returns it."""
+        options = {name: value for name, value in self.options.items() if name != "key"}
+        return {"v": 2, "key": self.key_pattern, "name": self.name, **options}
+
 
 class Collection(NamedTuple):
     """A collection as of the versions of its index rows: one row for each of `heads`.
@@ -162,6 +168,12 @@ class Collection(NamedTuple):
     def ready_indexes(self) -> list[Index]:
         """The indexes that clients see beside that of `_id`, which has entries only if there is a default collation."""
         return [index for index in self.indexes if index.is_ready and index.name != ID_INDEX]
+
+    @property
+    def listed_id_index(self) -> Document:
+        """The index of `_id` as `listIndexes` returns it."""
+        given = self.options.get("collation") or {}
+        return {"v": 2, "key": {"_id": 1}, "name": ID_INDEX, **({"collation": given} if "strength" in given else {})}
 
     @property
     def collation(self) -> Collation | None:

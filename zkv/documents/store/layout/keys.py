@@ -7,7 +7,9 @@ are in one shard, and an atomic batch on them costs one log entry:
     ID [BUCKET] / c                        the indexes and the validator, equal in all buckets
     ID [BUCKET] / d ENCODED_ID             a document as BSON
     ID [BUCKET] / e [NUMBER]               what the last changes of documents were, for change streams
+    ID [BUCKET] / f NUMBER                 copies of documents that the same commit has changed again; they expire
     ID [BUCKET] / i INDEX VALUES ENCODED_ID    an entry of an index; the value is the length of VALUES
+    ID [BUCKET] / j                        what was last done to the collection, for change streams; it expires
     ID / k                                 the totals of a capped collection
     ID / l NUMBER                          the size and the encoded `_id` of the document that was inserted as this one
     ID / m ENCODED_ID                      the number of a document in a capped collection
@@ -26,15 +28,20 @@ are in one shard, and an atomic batch on them costs one log entry:
     catalogue/ d ID                        the name of a dropped collection, while change streams can need it
     catalogue/ f ID BUILD                  why another client has rolled a build back; it expires
     catalogue/ g ID                        a dropped collection or index with rows that must still be deleted
+    catalogue/ j                           what was last done to a view, for change streams; it expires
     catalogue/ l NAME                      the lease on a build or on a temporary collection; it expires
     catalogue/ p DATABASE NUL COLLECTION   the collections that had this name before; it expires
     catalogue/ p DATABASE NUL COLLECTION NUL s SESSION    a session while the name had no collection, or a forgotten one
+    catalogue/ t                           change streams have run lately; it expires
+    catalogue/ t SCOPE NUL STAMP           the position of a change stream at that time; it expires
+    catalogue/ u ID                        the UUID of a dropped collection, for change streams; it expires
     catalogue/ w ID BUCKET / o NAME        since when these pieces have no TTL and wait for their commit
     catalogue/ x NONCE DATABASE            the collections that a drop of the database must still drop
     gateways/ KIND / NAME                  the addresses of a running MongoDB gateway; it expires
 
 Before a bucket is cut into several shards, it gets a head: the group `ID ! [BUCKET] /`, which is never cut. The rows
-c, e, n, r and s are then written there. `!` sorts before all buckets, so the shard of a head commits, without locks.
+c, e, j, n, r and s are then written there. `!` sorts before all buckets, so the shard of a head commits, without
+locks.
 """
 
 from typing import Final
@@ -52,6 +59,9 @@ CATALOGUE_GARBAGE: Final = b"catalogue/g"
 CATALOGUE_FAILURES: Final = b"catalogue/f"
 CATALOGUE_LEASES: Final = b"catalogue/l"
 CATALOGUE_FORMER: Final = b"catalogue/p"
+CATALOGUE_NOTES: Final = b"catalogue/j"
+CATALOGUE_CHECKPOINTS: Final = b"catalogue/t"
+CATALOGUE_UUIDS: Final = b"catalogue/u"
 CATALOGUE_PIECES: Final = b"catalogue/w"
 CATALOGUE_DATABASE_DROPS: Final = b"catalogue/x"
 
@@ -66,6 +76,7 @@ DESCRIPTION: Final = b"e"
 COPIES: Final = b"f"
 HAS_HEAD: Final = b"h"
 ENTRY: Final = b"i"
+NOTES: Final = b"j"
 TOTALS: Final = b"k"
 ORDER: Final = b"l"
 NUMBER: Final = b"m"

@@ -22,7 +22,7 @@ SHARDED_INDEXES_MAX = 60
 # The indexes in the life of a collection, with dropped ones. Above it, error 67.
 COLLECTION_INDEXES_MAX = 2**16 - 1
 INDEX_TTL_S_MAX = 2**31 - 1  # the `expireAfterSeconds` of an index; above it, error 67
-# The changed fields in the event of an update. Above it, a change stream gets the event of a replacement.
+# The paths of the changed fields in the event of an update. Above it, a change stream gets the event of a replacement.
 EVENT_FIELDS_BYTES_MAX = 256 * 1024
 # A document as it was before a change. Above it, the event has no `fullDocumentBeforeChange`.
 EVENT_BEFORE_BYTES_MAX = 512 * 1024
@@ -64,6 +64,8 @@ SNAPSHOT_BYTES_MAX = 100 * 1024 * 1024
 SNAPSHOT_BLOCK_BYTES = 16 * 1024  # of the rows that `readConcern: snapshot` reads from its temporary file at once
 VALIDATION_SLOTS = 65_536  # of the sums by which `validate` compares indexes with documents
 VALIDATION_ENTRIES = 10_000  # that it keeps in memory to name the differences
+RUN_BYTES = 16 * 1024 * 1024  # of the states of a document that a change stream computes from one stored state
+CHECKPOINT_MS = 60_000  # between two positions that a change stream stores for `startAtOperationTime`
 CHANGES_AT_ONCE = 25  # of a change stream; between these, other operations of the process go on
 
 # Writing. A log entry also has conditions, counts and the rows of sessions.

@@ -11,9 +11,10 @@ from zkv.documents.store.catalogue.older_gateways import has_older_gateway
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.catalogue.validation import IMAGES, OPTIONS, check_options
 from zkv.documents.store.catalogue.view import View
+from zkv.documents.store.changes.notes import modification_note
 from zkv.documents.store.indexes.options import modified_indexes
 from zkv.documents.store.layout.bson_codec import Document
-from zkv.documents.store.layout.collection import ID_INDEX, Collection, Namespace
+from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.gate import require_new_forms
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.views import definitions as views
@@ -64,8 +65,10 @@ def modify_collection(state: StoreState, namespace: Namespace, command: Mapping[
         indexes, reply = (
             modified_indexes(collection, command["index"]) if "index" in command else (collection.indexes, {})
         )
+        note = modification_note(collection, command, indexes)
         indexes = [index._replace(failed_renewal=()) for index in indexes]  # housekeeping then tries again
-        if (yield from state.catalogue.change_options(collection, changes | cap_changes(collection, command), indexes)):
+        all_changes = changes | cap_changes(collection, command)
+        if (yield from state.catalogue.change_options(collection, all_changes, indexes, note)):
             break
     return reply
 
@@ -93,16 +96,11 @@ def list_collections(state: StoreState, database: str) -> Steps[list[Document]]:
             "type": "collection",
             "options": dict(one.options),
             "info": {"readOnly": False, "uuid": one.uuid_value},
-            "idIndex": _id_index(one),
+            "idIndex": one.listed_id_index,
         }
         for one in (yield from state.catalogue.all_names(database))
     ]
     return [*collections, *map(views.described, (yield from state.catalogue.all_views(database)))]
-
-
-def _id_index(collection: Collection) -> Document:
-    given = collection.options.get("collation") or {}
-    return {"v": 2, "key": {"_id": 1}, "name": ID_INDEX, **({"collation": given} if "strength" in given else {})}
 
 
 def list_databases(state: StoreState) -> Steps[list[str]]:
@@ -119,8 +117,4 @@ def list_indexes(state: StoreState, namespace: Namespace) -> Steps[list[Document
     collection = yield from state.catalogue.current(namespace)
     if collection is None:
         raise DocumentError(f"ns does not exist: {namespace}", Code.NamespaceNotFound)
-    listed: list[Document] = [_id_index(collection)]
-    for index in collection.ready_indexes:
-        options = {name: value for name, value in index.options.items() if name != "key"}
-        listed.append({"v": 2, "key": index.key_pattern, "name": index.name, **options})
-    return listed
+    return [collection.listed_id_index, *[index.listed for index in collection.ready_indexes]]

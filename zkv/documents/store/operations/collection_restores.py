@@ -23,7 +23,17 @@ from zkv.documents.store.layout.requests import Steps
 from zkv.errors import InvalidRequest
 
 # The new collection has its own index rows and marks, and no history. Only ready indexes keep their entries.
-_LEFT_OUT: Final = (k.INDEXES, k.HAS_HEAD, k.DESCRIPTION, k.COPIES, k.RENAMED, k.BUILD, k.ENTRY, k.UNIQUE_ENTRY)
+_LEFT_OUT: Final = (
+    k.INDEXES,
+    k.HAS_HEAD,
+    k.DESCRIPTION,
+    k.COPIES,
+    k.NOTES,
+    k.RENAMED,
+    k.BUILD,
+    k.ENTRY,
+    k.UNIQUE_ENTRY,
+)
 _NAMES_SHOWN: Final = 20
 
 

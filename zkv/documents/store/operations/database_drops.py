@@ -60,16 +60,16 @@ def _finish(state: StoreState, key: bytes) -> Steps[None]:
                 # The condition keeps a client that was paused from dropping what a restore has brought back.
                 yield from state.catalogue.remove(collection, also=[CheckVersion(key, row.version)])
         if not left:
-            marks = yield from _marks(database, prefixes[:_MARKED_MAX])
+            marks = yield from _marks(database, prefixes[:_MARKED_MAX], state.catalogue.stamp())
             yield requests.write([Delete(key, row.version), *marks])
 
 
-def _marks(database: str, prefixes: Sequence[bytes]) -> Steps[list[AtomicOperation]]:
+def _marks(database: str, prefixes: Sequence[bytes], stamp: int) -> Steps[list[AtomicOperation]]:
     """Tell change streams which collections were dropped with their database. One that was moved away was not."""
     ids = {prefix[:COLLECTION_ID_BYTES]: prefix for prefix in prefixes}
     rows = yield from read_rows([CATALOGUE_DROPPED + one for one in ids])
     dropped = [one for one in ids if rows[CATALOGUE_DROPPED + one] is not None]
-    value = describe_database_drop(database, dropped)
+    value = describe_database_drop(database, dropped, stamp)
     # A mark may come after the other rows were deleted: it is garbage, too.
     return [
         *[Put(ids[one] + DESCRIPTION, value) for one in dropped],

@@ -183,6 +183,9 @@ class _MergedResult(NamedTuple):
             raise DocumentError(what, Code.ImmutableField)
         return merged
 
+    def targets(self, document: Document, position: int | None) -> None:
+        """See Updating."""
+
 
 def _changed(effect: Effect) -> Answer:
     return {"n": int(effect.is_changed)}

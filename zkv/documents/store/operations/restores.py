@@ -15,10 +15,13 @@ from zkv.documents.store.catalogue.catalogue import Catalogue
 from zkv.documents.store.changes.feed import RESTORED
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.keys import (
+    CATALOGUE_CHECKPOINTS,
     CATALOGUE_NAMES,
+    CATALOGUE_NOTES,
     COLLECTION_ID_BYTES,
     COPIES,
     HAS_HEAD,
+    NOTES,
     SLASH,
     TABLE,
     group_of,
@@ -27,6 +30,7 @@ from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.views.definitions import drop_name
 
 _CATALOGUE: Final = group_of(CATALOGUE_NAMES) + SLASH
+_OF_STREAMS: Final = (CATALOGUE_NOTES, CATALOGUE_CHECKPOINTS)
 
 
 class SavedRow(NamedTuple):
@@ -39,7 +43,7 @@ class SavedRow(NamedTuple):
 
 def is_restored_last(table: str, key: bytes) -> bool:
     """Whether the row is for `restore_catalogue`."""
-    return table == TABLE and (key.startswith(_CATALOGUE) or _kind(key) in (COPIES, HAS_HEAD))
+    return table == TABLE and (key.startswith(_CATALOGUE) or _kind(key) in (COPIES, HAS_HEAD, NOTES))
 
 
 def restore_catalogue(rows: Iterable[SavedRow], environment: Callable[[], Environment]) -> Steps[None]:
@@ -49,7 +53,7 @@ def restore_catalogue(rows: Iterable[SavedRow], environment: Callable[[], Enviro
         if key.startswith(CATALOGUE_NAMES):
             while not (yield from catalogue.write([PutIf(key, value, 0)])):
                 yield from drop_name(catalogue, Namespace(*key.removeprefix(CATALOGUE_NAMES).decode().split("\0")))
-        elif _kind(key) != COPIES:  # those would repeat the last events
+        elif _kind(key) not in (COPIES, NOTES) and not key.startswith(_OF_STREAMS):  # they concern the old changefeed
             stored = RESTORED if _kind(key) == HAS_HEAD else value
             yield from catalogue.write([PutWithTtl(key, stored, ttl_ms) if ttl_ms else Put(key, stored)])
 

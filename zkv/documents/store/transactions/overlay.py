@@ -23,16 +23,12 @@ from zkv.core.shard.key_layout import Row
 from zkv.documents.errors import Code, DocumentError, DocumentTooLarge
 from zkv.documents.meter import each, ordered
 from zkv.documents.store.changes.copies import copy_rows
-from zkv.documents.store.changes.records import only_of, shortened
-from zkv.documents.store.layout.keys import DESCRIPTION, DOCUMENT, INDEXES, bucket_prefix_of, kind_of
-from zkv.documents.store.layout.stored_documents import encoded_id
-from zkv.documents.store.writing.changes import DESCRIPTION_BYTES_MAX
+from zkv.documents.store.changes.journal import Journal
+from zkv.documents.store.layout.keys import DESCRIPTION, DOCUMENT, INDEXES, NOTES, SLASH, group_of, kind_of
 from zkv.errors import TooLarge
 
 _OWN_VERSIONS: Final = 2**62  # the versions of rows that only this transaction sees
 ROW_OVERHEAD_BYTES: Final = 400  # of the Python objects for a row or a range that a transaction keeps
-_DESCRIPTION_OVERHEAD_BYTES: Final = 48
-_FURTHER_ROWS_MS: Final = 1_000
 _INSERTED_KEYS_MAX: Final = 100  # more new keys are sorted first
 _NOT_APPLIED: Final = Failed(ConditionError.NOT_APPLIED, 0)
 
@@ -46,27 +42,31 @@ class _Step:
         self.rows: Rows = {}
         self.ttls: dict[bytes, int] = {}
         self.increments: list[tuple[bytes, int]] = []
-        self.descriptions: list[tuple[bytes, bytes]] = []
+        self.records: list[Put | PutWithTtl] = []  # what was done to collections
 
 
 class Overlay:
-    """What a transaction sees and writes. `commit_operations` has the conditions and the writes."""
+    """What a transaction sees and writes. `commit_operations` has the conditions and the writes.
 
-    def __init__(self) -> None:
+    `journal` gets the operations on documents from their writers, after each `write` that succeeds.
+    """
+
+    def __init__(self, journal: Journal) -> None:
+        self._journal = journal
         self._read: Rows = {}  # as the store has them
         self._written: Rows = {}
         self._increments: dict[bytes, int] = {}
         self._ttls: dict[bytes, int] = {}  # of the written rows that expire
-        self._descriptions: dict[bytes, list[bytes]] = {}  # by the key of their row, in order
+        self._notes: dict[bytes, PutWithTtl] = {}  # each row has all notes of its collection
         self._sorted: list[bytes] = []  # these two have the keys of `_written`
         self._unsorted: list[bytes] = []
         self._version = _OWN_VERSIONS
-        self._read_bytes = self._written_bytes = self._described_bytes = 0
+        self._read_bytes = self._written_bytes = 0
 
     @property
     def size(self) -> int:
         """The bytes of memory that the rows need."""
-        return self._read_bytes + self._written_bytes + self._described_bytes
+        return self._read_bytes + self._written_bytes + self._journal.memory
 
     @property
     def has_writes(self) -> bool:
@@ -122,67 +122,54 @@ class Overlay:
         replaced = {key: self._written[key] for key in step.rows if key in self._written}
         count = len(self._written) + len(step.rows) - len(replaced)
         size = self._written_bytes + _size(step.rows) - _size(replaced)
-        require_size(count, size - (ROW_OVERHEAD_BYTES - OPERATION_BYTES) * count)
+        sent = size - (ROW_OVERHEAD_BYTES - OPERATION_BYTES) * count
+        require_size(count + self._journal.count, sent + self._journal.size)
         self._unsorted += [key for key in step.rows if key not in replaced]
         self._written |= step.rows
         self._written_bytes = size
         self._ttls |= step.ttls
         for key, by in step.increments:
             self._increments[key] = self._increments.get(key, 0) + by
-        for key, value in step.descriptions:
-            self._descriptions.setdefault(key, []).append(value)
-            self._described_bytes += len(value) + _DESCRIPTION_OVERHEAD_BYTES
+        for one in step.records:
+            if isinstance(one, Put):
+                self._journal.add(group_of(one.key) + SLASH, b"", one.value, None)
+            else:
+                earlier = self._notes[one.key].value if one.key in self._notes else b""
+                self._notes[one.key] = PutWithTtl(one.key, earlier + one.value, one.ttl_ms)
         return results
 
-    def commit_operations(self, ranges: Iterable[CheckRange]) -> list[AtomicOperation]:
+    def commit_operations(self, ranges: Iterable[CheckRange], shared: bytes) -> list[AtomicOperation]:
         """The conditions on all that was read, and the writes. Without writes, the check of the reads was enough.
 
-        A shard applies the parts of a large transaction in this order. Change streams need the descriptions before
-        their documents. The rows of the indexes come last, so that their locks delay a rename until all are applied.
+        A shard applies the parts of a large transaction in this order. The rows of the indexes come last, so that their
+        locks delay a rename until all are applied. So do the keys of documents that have only existed within the
+        transaction: no other write may come among their events. `shared`: see `commit_fields`.
         """
         if not self._written:
             return []
         checks: list[AtomicOperation] = list(ranges)
-        operations: list[AtomicOperation] = []
-        for key, described in self._descriptions.items():
-            operations += self._description_rows(key, described)
-        operations += [Increment(key, by) for key, by in self._increments.items() if by]
+        writes: dict[bytes, AtomicOperation] = {}
         last: list[AtomicOperation] = []
         for key, read in each(self._read.items()):
             version = read.version if read is not None else 0
             written = self._written.get(key)
-            found = last if kind_of(key) == INDEXES else operations
             if key not in self._written or (written is None and read is None):
-                (last if found is last else checks).append(CheckVersion(key, version))
+                is_last = kind_of(key) == INDEXES or (key in self._written and kind_of(key) == DOCUMENT)
+                (last if is_last else checks).append(CheckVersion(key, version))
             elif written is not None and key in self._ttls:
-                found.append(PutWithTtl(key, written.value, self._ttls[key], version))
+                writes[key] = PutWithTtl(key, written.value, self._ttls[key], version)
+            elif kind_of(key) == INDEXES:
+                last.append(Delete(key, version) if written is None else PutIf(key, written.value, version))
             else:
-                found.append(Delete(key, version) if written is None else PutIf(key, written.value, version))
+                writes[key] = Delete(key, version) if written is None else PutIf(key, written.value, version)
         for key, written in each(self._written.items()):
             if key not in self._read:
-                operations.append(Delete(key) if written is None else Put(key, written.value))
+                writes[key] = Delete(key) if written is None else Put(key, written.value)
+        operations: list[AtomicOperation] = [*self._notes.values()]
+        operations += [Increment(key, by) for key, by in self._increments.items() if by]
+        operations += self._journal.rows(writes, shared)
+        operations += [one for key, one in each(writes.items()) if key not in self._journal]
         return checks + operations + copy_rows(operations + last) + last
-
-    def _description_rows(self, key: bytes, described: Sequence[bytes]) -> list[AtomicOperation]:
-        """What change streams get. A document that is new with the transaction has no history.
-
-        What one row cannot hold continues in further ones. Only the changefeed needs those, so they expire.
-        """
-        prefix = bucket_prefix_of(key) + DOCUMENT
-
-        def existed(identity: object) -> bool:
-            return self._read.get(prefix + encoded_id(identity)) is not None
-
-        values = [only_of(value, existed) for value in each(described)]
-        if sum(map(len, values)) > DESCRIPTION_BYTES_MAX:
-            values = [shortened(value) for value in each(values)]
-        rows = [bytearray()]
-        for value in values:
-            if rows[-1] and len(rows[-1]) + len(value) > DESCRIPTION_BYTES_MAX:
-                rows.append(bytearray())
-            rows[-1] += value
-        further = [PutWithTtl(b"%b%d" % (key, n), bytes(row), _FURTHER_ROWS_MS) for n, row in enumerate(rows[1:])]
-        return [Put(key, bytes(rows[0])), *further]
 
     def _written_keys(self, low: bytes, high: bytes) -> list[bytes]:
         """The keys of [low, high) that the transaction has written."""
@@ -216,8 +203,8 @@ class Overlay:
         if isinstance(operation, Delete):
             step.rows[key] = None
             return Deleted(True, self._version)
-        if isinstance(operation, Put) and kind_of(key) == DESCRIPTION:
-            step.descriptions.append((key, operation.value))
+        if isinstance(operation, Put | PutWithTtl) and kind_of(key) in (DESCRIPTION, NOTES):
+            step.records.append(operation)
         else:
             step.rows[key] = Row(self._version, operation.value)
         return self._version

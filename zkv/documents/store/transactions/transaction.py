@@ -17,7 +17,8 @@ from zkv.core.shard.key_layout import Row
 from zkv.documents.errors import Code, DocumentError, DocumentTooLarge
 from zkv.documents.meter import each
 from zkv.documents.query import Filter
-from zkv.documents.store.catalogue.state import attempts
+from zkv.documents.store.catalogue.state import StoreState, attempts
+from zkv.documents.store.changes.records import commit_fields
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.sessions import RetryId, Sessions
@@ -42,14 +43,16 @@ class DocumentTransaction:
     `reserve` is told the bytes of the rows in memory after each request. It ends the operation by a DocumentError.
     """
 
-    def __init__(self, store: "DocumentStore", sessions: Sessions, random: Callable[[], float]) -> None:
+    def __init__(self, store: "DocumentStore", state: StoreState, sessions: Sessions) -> None:
+        assert state.journal is not None
         self.store = store
         self.reserve: Callable[[int], object] = int
         self._has_conflict = False  # then all further operations raise WriteConflict
         self._too_large = ""  # an operation has stopped halfway for this reason, so the commit is refused
         self._sessions = sessions
-        self._overlay = Overlay()
-        self._reads = Reads(random)
+        self._state = state
+        self._overlay = Overlay(state.journal)
+        self._reads = Reads(lambda: state.environment().random())
 
     def within(self, steps: Steps[T]) -> Steps[T]:
         """Run an operation. It sees the writes of the transaction, and adds its own."""
@@ -96,8 +99,13 @@ class DocumentTransaction:
             if self.has_writes:
                 raise _write_conflict() from error
 
-    def _commit_with(self, further: Sequence[AtomicOperation]) -> Steps[None]:
-        return self._reads.commit(lambda: [[*self._overlay.commit_operations(self._reads.ranges), *further]])
+    def _commit_with(self, further: Sequence[AtomicOperation], retry: RetryId | None = None) -> Steps[None]:
+        def batches() -> list[list[AtomicOperation]]:
+            catalogue = self._state.catalogue
+            shared = commit_fields(catalogue.stamp() if catalogue.clock.is_wanted else 0, retry)
+            return [[*self._overlay.commit_operations(self._reads.ranges, shared), *further]]
+
+        return self._reads.commit(batches)
 
     def _commit_once(self, retry: RetryId) -> Steps[None]:
         for _ in attempts():
@@ -110,7 +118,7 @@ class DocumentTransaction:
                 return
             raise DocumentError(f"Transaction {retry.number} has been aborted", Code.NoSuchTransaction)
         self._sessions.require_newest(retry)
-        yield from self._commit_with(stored.operations(COMMITTED))
+        yield from self._commit_with(stored.operations(COMMITTED), retry)
 
     def _run(self, steps: Steps[T]) -> Steps[T]:
         answer: Any = None

@@ -12,6 +12,8 @@ from zkv.documents.store.catalogue.authority import ALL_RIGHTS
 from zkv.documents.store.catalogue.catalogue import Catalogue, check_name, check_new_name, random_bytes, read_rows
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.catalogue.view import VIEW_ON, IsView, View
+from zkv.documents.store.changes import notes
+from zkv.documents.store.changes.records import DROP
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Collection, Namespace, encode_name_row
 from zkv.documents.store.layout.gate import require_new_forms
@@ -76,7 +78,8 @@ def _drop(catalogue: Catalogue, view: View) -> Steps[bool]:
     key = former_key(*view.namespace)
     _, former = (yield from read_rows([key]))[key] or (0, b"")
     removal = Delete(name_key(*view.namespace), view.version)
-    return (yield from catalogue.write([removal, PutWithTtl(key, former, SESSION_TTL_MS)]))
+    note = notes.view_note(view.namespace, notes.Note(DROP), catalogue.stamp())
+    return (yield from catalogue.write([removal, PutWithTtl(key, former, SESSION_TTL_MS), note]))
 
 
 def drop_views(catalogue: Catalogue, database: str) -> Steps[bool]:
@@ -110,7 +113,10 @@ def _store(state: StoreState, view: View) -> Steps[bool]:
     unused_id = uuid[:8].hex().encode()
     row = Collection(view.namespace, unused_id, uuid, view.options, bucket_prefixes(unused_id, is_sharded=False))
     state.catalogue.forget(view.namespace)
-    return state.catalogue.write([PutIf(name_key(*view.namespace), encode_name_row(row), view.version)])
+    created = notes.described(notes.CREATE, view.options, nsType="view")
+    done = notes.described(notes.MODIFY, view.options) if view.version else created
+    note = notes.view_note(view.namespace, done, state.catalogue.stamp())
+    return state.catalogue.write([PutIf(name_key(*view.namespace), encode_name_row(row), view.version), note])
 
 
 def _check(state: StoreState, view: View) -> Steps[None]:

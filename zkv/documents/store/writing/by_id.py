@@ -260,12 +260,11 @@ class _Runner:
         """What the first jobs do to these documents, one after the other. Raises NewMultikey."""
         outcomes: list[Outcome] = []
         changes: list[Change] = []
-        # The event of an insert or a replacement has the document of the log entry, so no change may follow in it.
-        final: set[bytes] = set()
+        inserted: set[bytes] = set()  # no change of these follows, so that each document has a row to write or delete
         meter, size = CURRENT.get(), 0
         for job in jobs:
             encoded = job.encoded_id
-            if encoded in final or size > limits.WRITE_BYTES:
+            if encoded in inserted or size > limits.WRITE_BYTES:
                 break
             meter.is_brief = self._is_shared
             try:
@@ -283,14 +282,20 @@ class _Runner:
                 break  # until it is the first
             finally:
                 meter.is_brief = False
+            after = change.after if change is not None else None
+            # A journal cannot copy a document in pieces, so such a one is written alone.
+            is_large = after is not None and len(after.content) > limits.ROW_BYTES
+            if is_large and changes:
+                break
             outcomes.append(answer)
             if change is not None:
                 changes.append(change)
-                after = change.after
                 size += len(after.content) if after is not None else 0
                 documents[encoded] = Stored(bucket, encoded, Row(0, after.content)) if after is not None else None
-                if change.before is None or change.is_replacement:
-                    final.add(encoded)
+                if change.before is None:
+                    inserted.add(encoded)
+            if is_large:
+                break
         return outcomes, changes
 
 

@@ -1,7 +1,7 @@
 """The operations with which documents and their index entries change together, and what a failed one means."""
 
 from collections.abc import Mapping, Sequence
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion
 from zkv.core.shard.commands import Delete, Increment, Put, PutIf
@@ -9,7 +9,8 @@ from zkv.core.shard.key_layout import Row
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.catalogue.libraries import OtherLibrary
 from zkv.documents.store.catalogue.validation import keeps_before, require_valid
-from zkv.documents.store.changes.records import DocumentChange, describe, describe_inserts
+from zkv.documents.store.changes.journal import Journal
+from zkv.documents.store.changes.records import DELETE, describe, with_image
 from zkv.documents.store.indexes.entries import NO_ENTRIES, entries_of, has_same_entries, key_value, sorted_entries
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.bson_codec import Document
@@ -18,10 +19,7 @@ from zkv.documents.store.layout.keys import COUNT, DESCRIPTION, DOCUMENT, SLASH,
 from zkv.documents.store.layout.large_values import piece_keys
 from zkv.documents.store.layout.stored_documents import NewDocument, Stored, document_key
 from zkv.documents.store.writing.effects import Effect
-from zkv.errors import TooLarge
 from zkv.limits import VALUE_BYTES_MAX
-
-DESCRIPTION_BYTES_MAX: Final = VALUE_BYTES_MAX - 64 * 1024
 
 EntryOperation = Put | PutIf | Delete
 
@@ -37,7 +35,7 @@ class NewMultikey(Exception):
 class Change(NamedTuple):
     """A change of the document with this key. `before` None: it is new. `after` None: it is deleted.
 
-    `entries`: the operations on its index entries.
+    `description`: for change streams; b"" for an insert. `entries`: the operations on its index entries.
     """
 
     bucket: int
@@ -45,7 +43,7 @@ class Change(NamedTuple):
     key: bytes
     before: Stored | None
     after: NewDocument | None
-    is_replacement: bool
+    description: bytes
     entries: Sequence[EntryOperation]
 
     @property
@@ -57,7 +55,7 @@ class Change(NamedTuple):
 
 def change_of(collection: Collection, effect: Effect, *, validates: bool) -> Change | None:
     """What the effect writes; None: nothing. Raises NewMultikey, or DocumentError if the collection refuses it."""
-    old, new, is_changed, is_replacement = effect
+    old, new, is_changed, description = effect
     document = old or new
     if not is_changed or document is None:
         return None
@@ -81,7 +79,11 @@ def change_of(collection: Collection, effect: Effect, *, validates: bool) -> Cha
     if len(entries) > limits.CHANGED_ENTRIES_MAX:
         what = f"the write changes {len(entries)} index entries; the maximum is {limits.CHANGED_ENTRIES_MAX}"
         raise DocumentError(what, Code.CannotCreateIndex)
-    return Change(bucket, encoded, document_key(collection, bucket, encoded), old, new, is_replacement, entries)
+    if old is not None:
+        description = description or describe(DELETE, old.exact["_id"])
+        if collection.validation and keeps_before(collection.validation):
+            description = with_image(description, old.row.value)
+    return Change(bucket, encoded, document_key(collection, bucket, encoded), old, new, description, entries)
 
 
 def shared_entries(collection: Collection, changes: Sequence[Change]) -> list[bytes]:
@@ -94,33 +96,51 @@ def shared_entries(collection: Collection, changes: Sequence[Change]) -> list[by
 
 
 def operations_of(
-    collection: Collection, changes: Sequence[Change], owners: Mapping[bytes, Row | None]
+    collection: Collection, changes: Sequence[Change], owners: Mapping[bytes, Row | None], shared: bytes | None
 ) -> list[AtomicOperation]:
     """The operations for changes in their order. A document can have several. `owners`: the rows of `shared_entries`.
 
+    `shared`: see `commit_fields`; None: the changes are those of a transaction, which has its own journal.
     The documents come before the entries, so that a duplicate is only reported for documents that are current.
-    Raises TooLarge.
     """
     first: dict[bytes, Stored | None] = {}
     last: dict[bytes, Change] = {}
     for change in changes:
         first.setdefault(change.key, change.before)
         last[change.key] = change
-    operations = _descriptions(collection, changes)
+    writes: dict[bytes, AtomicOperation] = {}
+    pieces: list[AtomicOperation] = []
     counts: dict[int, int] = {}
+    has_repetitions = len(first) < len(changes)
+    needs_journal, is_described = has_repetitions or bool(shared), False
     for key, before in first.items():
-        bucket, after = last[key].bucket, last[key].after
+        bucket, _, _, _, after, _, _ = last[key]
         version = before.row.version if before is not None else 0
-        operations.append(PutIf(key, after.content, version) if after is not None else Delete(key, version))
-        if before is not None and before.header:
-            operations += [Delete(piece) for piece in piece_keys(key, before.header)]
+        writes[key] = PutIf(key, after.content, version) if after is not None else Delete(key, version)
+        if before is not None:
+            is_described = True
+            if before.header:
+                pieces += [Delete(piece) for piece in piece_keys(key, before.header)]
+        elif after is not None and len(after.content) > limits.ROW_BYTES:
+            needs_journal = True
         if before is None or after is None:
             counts[bucket] = counts.get(bucket, 0) + (after is not None) - (before is not None)
-    if owners or len(first) < len(changes):
+    if shared is not None and (needs_journal or is_described):
+        operations = _with_descriptions(collection, changes, writes, shared, needs_journal=needs_journal) + pieces
+    else:
+        operations = [*writes.values(), *pieces]
+    if owners or has_repetitions:
         operations += _merged_entries(changes, owners)
     else:
         operations += [entry for change in changes for entry in change.entries]
     return operations + [Increment(collection.heads[bucket] + COUNT, by) for bucket, by in counts.items()]
+
+
+def record(journal: Journal, collection: Collection, changes: Sequence[Change]) -> None:
+    """Add the changes to the journal of their commit."""
+    heads = collection.heads
+    for bucket, _, key, _, after, description, _ in changes:
+        journal.add(heads[bucket], key, description, after.content if after is not None else None)
 
 
 def entry_key(collection: Collection, bucket: int, index: Index, values: bytes, encoded: bytes) -> bytes:
@@ -158,22 +178,22 @@ def _stored_entries(index: Index, document: Document) -> frozenset[bytes]:
         return frozenset()
 
 
-def _descriptions(collection: Collection, changes: Sequence[Change]) -> list[AtomicOperation]:
-    """Tell change streams what the rows of the documents do not show. Raises TooLarge."""
-    parts: dict[int, list[bytes]] = {}
-    for bucket, _, _, before, after, is_replacement, _ in changes:
-        if before is not None:
-            one = DocumentChange(before.exact, after.exact if after is not None else None, is_replacement)
-            parts.setdefault(bucket, []).append(describe([one], keeps_before=keeps_before(collection.validation)))
-        elif after is not None and len(after.content) > limits.ROW_BYTES:
-            parts.setdefault(bucket, []).append(describe_inserts([after.exact["_id"]]))
-    operations: list[AtomicOperation] = []
-    for bucket, described in parts.items():
-        value = b"".join(described)
-        if len(value) > DESCRIPTION_BYTES_MAX:
-            raise TooLarge(f"the description of {len(described)} changes has {len(value)} bytes")
-        operations.append(Put(collection.heads[bucket] + DESCRIPTION, value))
-    return operations
+def _with_descriptions(
+    collection: Collection,
+    changes: Sequence[Change],
+    writes: Mapping[bytes, AtomicOperation],
+    shared: bytes,
+    *,
+    needs_journal: bool,
+) -> list[AtomicOperation]:
+    """The writes of the documents among the rows for change streams. Mostly, these are one row before them."""
+    if not needs_journal and len({change.bucket for change in changes}) == 1:
+        value = b"".join([change.description for change in changes])
+        if len(value) <= VALUE_BYTES_MAX:
+            return [Put(collection.heads[changes[0].bucket] + DESCRIPTION, value), *writes.values()]
+    journal = Journal()
+    record(journal, collection, changes)
+    return journal.rows(writes, shared)
 
 
 def _merged_entries(changes: Sequence[Change], owners: Mapping[bytes, Row | None]) -> list[AtomicOperation]:

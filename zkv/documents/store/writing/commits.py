@@ -17,6 +17,7 @@ from zkv.documents.store.capped.options import Cap, cap_of, refuse_in_transactio
 from zkv.documents.store.catalogue.catalogue import check, is_current
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.changes.copies import copy_rows
+from zkv.documents.store.changes.records import commit_fields
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.keys import DOCUMENT, INDEXES, PIECE, SESSION, SLASH, group_of, kind_of
@@ -25,7 +26,7 @@ from zkv.documents.store.layout.requests import LOCKED, Steps
 from zkv.documents.store.layout.sessions import Answer, Outcome, RetryableWrite, read_sessions, store_placeholders
 from zkv.documents.store.sources.open_collection import ChangedCollection
 from zkv.documents.store.writing.capped_writes import capped_write, in_queue
-from zkv.documents.store.writing.changes import Change, NewMultikey, duplicate, operations_of, shared_entries
+from zkv.documents.store.writing.changes import Change, NewMultikey, duplicate, operations_of, record, shared_entries
 from zkv.documents.store.writing.former_collections import read_former, without_collection
 from zkv.documents.store.writing.pending_pieces import discard_pieces, keep_pieces
 from zkv.errors import NoSuchTable, TooLarge, Unavailable
@@ -171,14 +172,19 @@ def _commit_all(
     buckets = sorted({change.bucket for change in changes}) or [collection.heads.index(_prefix(recorded[0].key))]
     shared = shared_entries(collection, changes)
     owners = yield from requests.read_many_rows(shared, limits.READ_ROWS)
+    journal = state.journal
+    is_stamped = state.catalogue.clock.is_wanted and changes and journal is None
+    fields = commit_fields(state.catalogue.stamp()) if is_stamped else b""
     try:
-        operations = [*conditions, *operations_of(collection, changes, owners)]
+        operations = [*conditions, *operations_of(collection, changes, owners, fields if journal is None else None)]
         failed = yield from commit(state, collection, buckets, operations, recorded, in_parts=in_parts)
     except TooLarge as error:
         if isinstance(error, DocumentError) and error.code == Code.TransactionTooLarge:
             raise  # smaller batches do not help
         raise Refused(DocumentTooLarge(error.what, Code.BSONObjectTooLarge)) from error
     if failed is None:
+        if journal is not None:
+            record(journal, collection, changes)
         return
     for change in changes:
         if change.after is not None and failed in change.new_keys:
@@ -330,7 +336,7 @@ def _in_pieces(
     kept: list[list[bytes]] = []
     for operation in batch:
         is_large = isinstance(operation, _WITH_VALUE) and len(operation.value) > limits.ROW_BYTES
-        if is_large and isinstance(operation, PutWithTtl):
+        if is_large and isinstance(operation, PutWithTtl) and kind_of(operation.key) == SESSION:
             header = yield from write_pieces(operation.key, operation.value, random)
             changed.append(PutWithTtl(operation.key, header, operation.ttl_ms, operation.version))
         elif is_large and isinstance(operation, PutIf) and kind_of(operation.key) == DOCUMENT:

@@ -6,12 +6,15 @@ from typing import Any, NamedTuple, Protocol
 from zkv.documents.environment import Environment
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.query import Filter, equalities
+from zkv.documents.store.changes.differences import differences
+from zkv.documents.store.changes.records import REPLACE, describe, describe_update
 from zkv.documents.store.layout.bson_codec import Document, encode, require_size
 from zkv.documents.store.layout.exact_bson import decode_exactly, exact_result
 from zkv.documents.store.layout.sessions import Answer
 from zkv.documents.store.layout.stored_documents import NewDocument, Stored, changed_document, new_document
 from zkv.documents.store.reading.matches import Query
 from zkv.documents.updates.modifiers import Rewritten
+from zkv.documents.updates.update import Targets
 
 
 class Updating(Protocol):
@@ -26,6 +29,10 @@ class Updating(Protocol):
         self, document: Document, environment: Environment, *, position: int | None = None, is_insert: bool = False
     ) -> Document:
         """The changed document."""
+        ...
+
+    def targets(self, document: Document, position: int | None) -> Targets | None:
+        """Where `apply` has changed the document."""
         ...
 
 
@@ -46,6 +53,10 @@ class InexactUpdate(NamedTuple):
         """See Updating."""
         return self.decoded.apply(document, environment, position=position, is_insert=is_insert)
 
+    def targets(self, document: Document, position: int | None) -> Targets | None:
+        """See Updating."""
+        return self.decoded.targets(document, position)
+
 
 class ComparingUpdate(NamedTuple):
     """An update that can compare strings. `current` gives it compiled for the collation in which it is applied."""
@@ -63,14 +74,21 @@ class ComparingUpdate(NamedTuple):
         """See Updating."""
         return self.current().apply(document, environment, position=position, is_insert=is_insert)
 
+    def targets(self, document: Document, position: int | None) -> Targets | None:
+        """See Updating."""
+        return self.current().targets(document, position)
+
 
 class Effect(NamedTuple):
-    """What a modification has done. `before` None: nothing matched. `after` None: deleted, or nothing matched."""
+    """What a modification has done. `before` None: nothing matched. `after` None: deleted, or nothing matched.
+
+    `description`: that of an update or a replacement, for change streams.
+    """
 
     before: Stored | None = None
     after: NewDocument | None = None
     is_changed: bool = False
-    is_replacement: bool = False
+    description: bytes = b""
 
 
 class Modification(NamedTuple):
@@ -89,16 +107,21 @@ def updated(update: Updating, stored: Stored, position: int | None, environment:
     """The effect of an update on a document that matches. Raises DocumentError."""
     document = update.apply(stored.document, environment, position=position)
     content = encode(document)
-    if type(update) is InexactUpdate or stored.exact is not stored.document:
+    before, after = stored.exact, document
+    if type(update) is InexactUpdate or before is not stored.document:
 
         def again() -> Document:
             exact = update.exact()[0] if isinstance(update, InexactUpdate) else update
             return exact.apply(decode_exactly(stored.row.value), environment, position=position)
 
         content = _exactly(content, again)
+        before, after = decode_exactly(stored.row.value), decode_exactly(content)
     if content == stored.row.value and type(document) is not Rewritten:
         return Effect(stored, NewDocument(0, stored.document, content, stored.encoded_id))
-    return Effect(stored, changed_document(content, stored.encoded_id), True, update.is_replacement)
+    new = changed_document(content, stored.encoded_id)
+    found = None if update.is_replacement else differences(before, after, update.targets(stored.document, position))
+    description = describe(REPLACE, before["_id"]) if found is None else describe_update(before["_id"], found)
+    return Effect(stored, new, True, description)
 
 
 def _exactly(content: bytes, compute: Callable[[], Document]) -> bytes:

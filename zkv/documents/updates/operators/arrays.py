@@ -37,20 +37,25 @@ class _Push(NamedTuple):
             return result
         return result[: self.slice] if self.slice >= 0 else result[self.slice :]
 
+    def appends(self, old: list[Any], new: list[Any]) -> bool:
+        is_at_end = self.position is None or self.position > len(old)
+        return bool(old) and is_at_end and self.sort is None and len(new) == len(old) + len(self.values)
+
 
 def compile_push(path: str, argument: Any) -> Modifier:
     """`$push`: adds elements, sorts them and cuts the array."""
     push = _parse_push(argument)
+    rewrites = push.sort is not None or (bool(push.values) and push.slice is not None)
 
     def change(value: Any, situation: Situation, path: str) -> Any:
         if value is not MISSING and not isinstance(value, list):
             message = f"The field '{path}' must be an array but is of type {type_name(value)} in document"
             raise DocumentError(f"{message} {situation.name}")
-        if push.sort is not None or (push.values and push.slice is not None):
+        if rewrites:
             situation.rewritten.append(path)
         return push.apply([] if value is MISSING else value)
 
-    return Modifier(change)
+    return Modifier(change, rewrites=rewrites, appends=push.appends)
 
 
 def _parse_push(argument: Any) -> _Push:
@@ -125,7 +130,7 @@ def compile_add_to_set(path: str, argument: Any) -> Modifier:
         grow(8 * len(new))
         return old + [item for key, item in each(new.items()) if key not in present]
 
-    return Modifier(change)
+    return Modifier(change, appends=lambda old, new: True)
 
 
 def compile_pop(path: str, argument: Any) -> Modifier:

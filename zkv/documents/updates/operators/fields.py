@@ -30,8 +30,8 @@ def compile_set_on_insert(path: str, argument: Any) -> Modifier:
 
 
 def compile_unset(path: str, argument: Any) -> Modifier:
-    """`$unset`: the field goes. An element of an array becomes null."""
-    return Modifier(lambda value, situation, path: MISSING, Obstacle.IGNORES)
+    """`$unset`: the field goes. An element of an array becomes null, which counts as a change even if it was."""
+    return Modifier(lambda value, situation, path: MISSING, Obstacle.IGNORES, rewrites=True)
 
 
 def _compile_extreme(is_better: Callable[[Any, Any], bool]) -> Callable[[str, Any], Modifier]:

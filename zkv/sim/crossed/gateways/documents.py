@@ -1,7 +1,7 @@
 """The use "documents": a sharded and a plain collection with unique indexes, and transactions across both.
 
 A family has two ids and two emails. A third name takes part in renames. After a collection is gone, writes create it
-again, and one client shards and indexes it meanwhile.
+again, and one client shards and indexes it meanwhile. `Mirror` follows a collection of its own through the same events.
 """
 
 from collections.abc import Awaitable, Callable, Iterator, Sequence
@@ -30,6 +30,7 @@ from zkv.sim.crossed.coverage import Place, Shard
 from zkv.sim.crossed.gateways import document_model as model
 from zkv.sim.crossed.gateways.document_model import User
 from zkv.sim.crossed.gateways.history import Change, Operation, emptying, removal
+from zkv.sim.crossed.gateways.mirror import Mirror
 from zkv.sim.crossed.gateways.use import Family, Use
 from zkv.sim.crossed.scene import Loss, Scene, Table
 
@@ -53,6 +54,7 @@ class Documents(Use, MongoLoad):
         self._places: dict[str, list[Place]] = {}  # the first and the last bucket of each collection
         self._indexed_ns: int | None = None  # since when both collections have been as they should be
         self._retryable: list[Operation] = []
+        self._mirror = Mirror(self, scene)
 
     def tables(self) -> dict[str, Table]:
         """See Use.tables. One shard is cheaper than the eight that a gateway creates."""
@@ -64,10 +66,15 @@ class Documents(Use, MongoLoad):
         """See Load.prepare."""
         await self._index()
         await self.driver.client.split_table(keys.TABLE, self._borders[0])
+        await self._mirror.begin()
 
     def steps(self) -> Sequence[Step]:
         """See Load.steps."""
-        return [self._write, self._write, self._audit, self._move, self._index]
+        return [self._write, self._write, self._audit, self._move, self._index, self._change_mirrored]
+
+    async def _change_mirrored(self) -> None:
+        with _passing("unknown"):
+            await self._mirror.step()
 
     async def _index(self) -> None:
         """Shard and index the collections, if an event may have removed one."""
@@ -229,6 +236,7 @@ class Documents(Use, MongoLoad):
 
     async def check(self) -> None:
         """See Load.check."""
+        await self._mirror.check()
         began_ns = self.scene.now_ns()
         contents = await persist(self._contents)
         for collection, users in contents.items():

@@ -1,0 +1,183 @@
+"""Finds where a change stream begins that has `startAtOperationTime`.
+
+A changefeed has versions and no times, and it does not say since when it is complete. So streams store checkpoints: a
+position with a stamp that is later than all changes before it. The search reads from the last checkpoint before the
+time. In each bucket, the stream then leaves out the events before the first one with that time or a later one.
+
+It refuses if there is no such checkpoint, if the changes since then are not kept, or if it cannot tell on which side of
+the time a write without a stamp was.
+"""
+
+from contextlib import suppress
+from typing import Final
+
+from zkv.core.client.changefeeds.changefeed import Change, ChangeBatch, Changefeed
+from zkv.core.client.changefeeds.cursor import decode_cursor, encode_cursor
+from zkv.core.shard.atomic_batch import PutWithTtl
+from zkv.core.shard.changefeed.records import position_of
+from zkv.documents.errors import Code, DocumentError
+from zkv.documents.meter import each
+from zkv.documents.store.catalogue.catalogue import read_rows
+from zkv.documents.store.catalogue.state import StoreState
+from zkv.documents.store.change_streams.options import Scope, history_lost
+from zkv.documents.store.change_streams.resume_tokens import ResumeToken
+from zkv.documents.store.change_streams.row_events import Event, RowEvents
+from zkv.documents.store.changes.clock import is_reading_time, wall_ms
+from zkv.documents.store.changes.feed import RowFeed, advanced
+from zkv.documents.store.changes.records import DROP, RENAME, SHARD
+from zkv.documents.store.layout import requests
+from zkv.documents.store.layout.bson_codec import decode, encode
+from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.layout.headers import as_bytes
+from zkv.documents.store.layout.keys import CATALOGUE_CHECKPOINTS, KEEP_CHANGES_S, SLASH, TABLE, group_of
+from zkv.documents.store.layout.requests import Steps
+from zkv.errors import HistoryGone, NoSuchTable, TableExists, ZkvError
+
+Names = dict[bytes, Namespace]
+_STAMP_BYTES: Final = 8
+_AHEAD_MS_MAX: Final = 1_000  # of the clock of another gateway
+_TTL_MS: Final = round(KEEP_CHANGES_S * 1_000)
+
+
+def present_cursor(state: StoreState, prefix: bytes) -> Steps[str]:
+    """The position before all future changes of these keys, which are kept from now on. It creates the table."""
+    feed = Changefeed(TABLE, prefix=prefix, keep_s=KEEP_CHANGES_S, after=None, headers=True)
+    while True:
+        try:
+            batch: ChangeBatch = yield feed.start_request()
+            return batch.cursor
+        except NoSuchTable:
+            with suppress(TableExists):
+                yield requests.create_table(state.environment().random)
+
+
+def store_checkpoint(state: StoreState, scope: Scope, prefix: bytes, cursor: str = "") -> Steps[None]:
+    """Store the present position of a stream, unless this process has done so lately. A failure only leaves it out.
+
+    `cursor`: that position, if it has just been read.
+    """
+    clock, name = state.catalogue.clock, _name(scope, is_of_all=not prefix)
+    if not clock.begins_checkpoint(name + prefix, state.environment().now_ms):
+        return
+    with suppress(ZkvError):
+        if not cursor:
+            cursor = yield from present_cursor(state, prefix)
+            named = (yield from state.catalogue.without_view(Namespace(*scope))) if prefix else None
+            if prefix and (named is None or named.id != prefix):  # the stream has yet to reach a drop or a rename
+                return
+        value = encode({"prefix": prefix, "cursor": cursor})
+        key = name + clock.stamp(state.environment().now_ms).to_bytes(_STAMP_BYTES, "big")
+        yield requests.write([PutWithTtl(key, value, _TTL_MS), PutWithTtl(CATALOGUE_CHECKPOINTS, b"", _TTL_MS)])
+
+
+def learn_of_streams(state: StoreState) -> Steps[None]:
+    """Give the writes of this process stamps if any process has stored a checkpoint that still counts."""
+    row = (yield from read_rows([CATALOGUE_CHECKPOINTS]))[CATALOGUE_CHECKPOINTS]
+    clock = state.catalogue.clock
+    clock.is_wanted = row is not None or clock.has_checkpoint(state.environment().now_ms)
+
+
+def start_at(state: StoreState, scope: Scope, stamp: int) -> Steps[tuple[ResumeToken, Names]]:
+    """The token of this time, and the names that renamed collections had then. Raises DocumentError."""
+    if wall_ms(stamp) > state.environment().now_ms + _AHEAD_MS_MAX:
+        raise DocumentError("startAtOperationTime in the future is not supported", Code.NotImplemented)
+    if is_reading_time(stamp):
+        raise history_lost("this clusterTime is the time at which an event was read; use its resume token")
+    found = yield from _last(_name(scope, is_of_all=True), stamp)
+    if scope.collection:
+        found += yield from _last(_name(scope, is_of_all=False), stamp)
+    if not found:
+        raise history_lost("no change stream had run on these collections by that time, so their changes are not kept")
+    _, prefix, cursor = max(found)
+    search = _Search(state, scope, stamp)
+    feed, end = RowFeed(prefix, cursor), (yield from present_cursor(state, prefix))
+    if decode_cursor(end)[0] != decode_cursor(cursor)[0]:
+        raise history_lost("the table of the documents was replaced after that time")
+    try:
+        while (batch := (yield from feed.batch_before(end))) is not None:
+            for change in each(batch.changes):
+                yield from search.add(change)
+    except HistoryGone as error:
+        raise history_lost(f"the changes since that time are no longer kept: {error.what}") from error
+    if search.has_untimed:
+        raise _untimed()
+    if prefix in search.ended:
+        raise history_lost(f"no change stream had run on the new collection {scope} by that time")
+    returned = encode_cursor(decode_cursor(cursor)[0], advanced(cursor, search.skipped))
+    return ResumeToken(cursor, prefix, str(scope), returned if returned != cursor else ""), search.names
+
+
+class _Search:
+    """`skipped`: by bucket, the position after its events before the time. `ended`: the collections that had lost their
+    names by then. `names`: those of the collections that were renamed later.
+    """
+
+    def __init__(self, state: StoreState, scope: Scope, stamp: int) -> None:
+        self.skipped: dict[bytes, bytes] = {}
+        self.ended: set[bytes] = set()
+        self.names: Names = {}
+        self._state, self._scope, self._stamp = state, scope, stamp
+        self._rows = RowEvents()
+        self._present: Names = {}
+        self._read: dict[bytes, bytes] = {}  # as `skipped`, after all of their rows so far
+        self._reached: set[bytes] = set()  # the buckets with an event from the time on
+        self._untimed: set[bytes] = set()  # those whose last event has no stamp
+
+    @property
+    def has_untimed(self) -> bool:
+        """Whether a write can be before the time or after it."""
+        return bool(self._untimed)
+
+    def add(self, change: Change) -> Steps[None]:
+        """The next change."""
+        group = group_of(change.key) + SLASH
+        self._read[group] = position_of(change.version + 1)
+        for event in self._rows.add(change.key, None if change.stored is None else as_bytes(change.stored)):
+            is_before = 0 < event.stamp < self._stamp and group not in self._reached
+            if event.type == RENAME and not is_before:
+                self.names.setdefault(event.collection, Namespace(**event.record["ns"]))
+            if is_before:
+                self._skip(event, group)
+            elif event.stamp:
+                self._reached.add(group)
+            elif group not in self._reached and (yield from self._can_concern(event)):
+                self._untimed.add(group)
+            if group in self._untimed and group in self._reached:
+                raise _untimed()
+
+    def _skip(self, event: Event, group: bytes) -> None:
+        """Any of the rows of a drop can be the one that makes its event, so all of them are skipped."""
+        self._untimed.discard(group)
+        if event.type in (DROP, RENAME, SHARD) and event.collection:
+            self.ended.add(event.collection)
+        owners = (event.collection, *event.record.get("collections", ()))
+        groups = [group] if event.key or event.is_note else [one for one in self._read if one.startswith(owners)]
+        for one in groups:
+            if one not in self._reached:
+                self.skipped[one] = self._read[one]
+                self._untimed.discard(one)
+
+    def _can_concern(self, event: Event) -> Steps[bool]:
+        if event.collection not in self._present:
+            self._present |= yield from self._state.catalogue.all_ids()
+        name = self._present.get(event.collection)
+        return name is None or event.type == RENAME or self._scope.has(name)
+
+
+def _untimed() -> Exception:
+    return history_lost("a write around that time has no clusterTime of its own; use a resume token")
+
+
+def _name(scope: Scope, *, is_of_all: bool) -> bytes:
+    """What precedes the stamps in the keys. A stream without a prefix has the position of all collections."""
+    return CATALOGUE_CHECKPOINTS + (b"\0" if is_of_all else "\0".join(scope).encode()) + b"\0"
+
+
+def _last(name: bytes, stamp: int) -> Steps[list[tuple[bytes, bytes, str]]]:
+    """The stamp, the prefix and the cursor of the last checkpoint up to the time, if there is one."""
+    end = name + stamp.to_bytes(_STAMP_BYTES, "big") + b"\0"
+    try:
+        page = yield from requests.first_page(name, end, limit=1, reverse=True)
+    except NoSuchTable:
+        return []
+    return [(key[-_STAMP_BYTES:], decode(value)["prefix"], decode(value)["cursor"]) for key, _, value in page.rows]

@@ -1,0 +1,106 @@
+"""The fields of MongoDB's change events."""
+
+from collections.abc import Mapping, Sequence
+from hashlib import sha256
+from typing import Any, Final
+
+from bson import DBRef, Int64
+from bson.binary import UUID_SUBTYPE, Binary
+
+from zkv.documents.errors import Code, DocumentError
+from zkv.documents.meter import each
+from zkv.documents.store.change_streams.options import FINAL, REQUIRED, StreamOptions
+from zkv.documents.store.change_streams.row_events import Event
+from zkv.documents.store.changes.records import DELETE, DROP_DATABASE, INSERT, RENAME, REPLACE, UPDATE, dotted
+from zkv.documents.store.layout.bson_codec import Document
+from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.layout.exact_bson import exact_document
+from zkv.documents.store.layout.headers import is_header
+from zkv.documents.store.layout.large_values import read_pieces
+from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.sources.large_documents import complete_content
+
+_LOOKUP: Final = "updateLookup"
+
+
+def transaction_fields(event: Event) -> Document:
+    """The transaction of the event, if it has one. `uid` stands for the user."""
+    record = event.record
+    if "lsid" not in record:
+        return {}
+    lsid = {"id": Binary(record["lsid"], UUID_SUBTYPE), "uid": sha256(record.get("user", "").encode()).digest()}
+    return {"txnNumber": Int64(record["txn"]), "lsid": lsid}
+
+
+def collection_fields(event: Event, namespace: Namespace, options: StreamOptions) -> Document:
+    """The fields of an event that concerns no single document."""
+    record = event.record
+    if event.type == DROP_DATABASE:
+        return {"ns": {"db": record["database"]}}
+    fields: Document = {"ns": name_fields(namespace)}
+    if event.type == RENAME:
+        fields["to"] = name_fields(Namespace(**record["to"]))
+    return fields | record.get("fields", {}) if options.is_expanded else fields
+
+
+def name_fields(namespace: Namespace) -> Document:
+    """A namespace as events have it."""
+    return {"db": namespace.database, "coll": namespace.collection}
+
+
+def document_fields(event: Event, namespace: Namespace, options: StreamOptions) -> Steps[tuple[str, Document]]:
+    """The type and the fields of the event of a document. Raises DocumentError if it lacks a required image."""
+    record = event.record
+    needs_state = event.type != DELETE and ("updated" not in record or options.after != "default")
+    state, is_exact = (yield from _state(event)) if needs_state else (None, False)
+    identity = record if "_id" in record else state
+    fields: Document = {"ns": name_fields(namespace), "documentKey": {"_id": identity["_id"]} if identity else {}}
+    if "updated" in record or ("places" in record and is_exact):
+        kind = UPDATE
+        fields["updateDescription"] = _update_description(record, state, is_expanded=options.is_expanded)
+        if options.after == _LOOKUP:
+            fields["fullDocument"] = state
+        elif options.after != "default":
+            image = state if is_exact and "before" in record else None
+            fields["fullDocument"] = _image(image, options.after, "post", namespace)
+    else:
+        kind = event.type
+        fields = {"fullDocument": state, **fields} if kind in (INSERT, REPLACE) else fields
+    if kind != INSERT and options.before != "off":
+        fields["fullDocumentBeforeChange"] = _image(record.get("before"), options.before, "pre", namespace)
+    return kind, fields
+
+
+def _state(event: Event) -> Steps[tuple[Document | None, bool]]:
+    """The document, and whether it is the one right after the event. The pieces of a large one can be gone."""
+    content = event.value
+    if content is not None and is_header(content):
+        content = yield from read_pieces(event.key, content)
+    is_exact = content is not None
+    content = content or (yield from complete_content(event.key, event.value))
+    return exact_document(content) if content is not None else None, is_exact
+
+
+def _update_description(record: Mapping[str, Any], state: Document | None, *, is_expanded: bool) -> Document:
+    updated = record.get("updated")
+    if updated is None:
+        updated = {dotted(place): _value_at(state, place) for place in each(record["places"])}
+    fields = {
+        "updatedFields": updated,
+        "removedFields": record["removed"],
+        "truncatedArrays": record.get("truncated", []),
+    }
+    return fields | {"disambiguatedPaths": record.get("ambiguous", {})} if is_expanded else fields
+
+
+def _value_at(value: Any, place: Sequence[str | int]) -> Any:
+    for part in place:
+        value = value.as_doc()[str(part)] if isinstance(value, DBRef) else value[part]
+    return value
+
+
+def _image(image: Document | None, option: str, which: str, namespace: Namespace) -> Document | None:
+    if image is None and option == REQUIRED:
+        what = f"Change stream was configured to require a {which}-image, but it was not found for an event of"
+        raise DocumentError(f"{what} {namespace}", Code.NoMatchingDocument, details=FINAL)
+    return image

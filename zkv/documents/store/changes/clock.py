@@ -1,0 +1,75 @@
+"""The times of writes, which change events have as `clusterTime`.
+
+A stamp is a BSON timestamp as one number: the second, then the millisecond and a counter. The stamps of one process
+rise. A stamp would add a row to a plain insert, so writes of documents get one only while the process believes that
+changes are kept. That belief is a hint. A write without a stamp has the same events, and a stream that needs its time
+refuses to begin.
+"""
+
+from typing import Final
+
+from bson import Timestamp
+
+from zkv.documents.store.layout import limits
+
+_FIRST_INCREMENT: Final = 2_000_000  # the times of replies and snapshots have lower ones
+_INCREMENTS_PER_MS: Final = 1_000
+_OF_READING: Final = 1_000_000
+
+
+class Clock:
+    """The stamps of one process. `last`: the latest one; 0: none. `is_wanted`: the hint that changes are kept."""
+
+    __slots__ = ("_checkpoints", "is_wanted", "last")
+
+    def __init__(self) -> None:
+        self.is_wanted = False
+        self.last = 0
+        self._checkpoints: dict[bytes, int] = {}  # when each was last stored, the oldest first
+
+    def stamp(self, now_ms: int) -> int:
+        """A stamp after all earlier ones."""
+        second, ms = divmod(now_ms, 1_000)
+        self.last = max(self.last + 1, second << 32 | _FIRST_INCREMENT + ms * _INCREMENTS_PER_MS)
+        return self.last
+
+    def begins_checkpoint(self, name: bytes, now_ms: int) -> bool:
+        """A stream runs. The result: whether it is to store its position; the streams of one name take turns."""
+        self.is_wanted = True
+        for earlier, at_ms in list(self._checkpoints.items()):
+            if abs(now_ms - at_ms) < limits.CHECKPOINT_MS:
+                break
+            del self._checkpoints[earlier]
+        is_due = name not in self._checkpoints
+        self._checkpoints.setdefault(name, now_ms)
+        return is_due
+
+    def has_checkpoint(self, now_ms: int) -> bool:
+        """Whether a stream of this process has begun one lately, which may not be stored yet."""
+        return any(abs(now_ms - at_ms) < limits.CHECKPOINT_MS for at_ms in self._checkpoints.values())
+
+
+def timestamp_of(stamp: int) -> Timestamp:
+    """The stamp as clients see it."""
+    return Timestamp(*divmod(stamp, 2**32))
+
+
+def stamp_of(time: Timestamp) -> int:
+    """The inverse of `timestamp_of`."""
+    return time.time << 32 | time.inc
+
+
+def wall_ms(stamp: int) -> int:
+    """The milliseconds since 1970."""
+    second, increment = divmod(stamp, 2**32)
+    return second * 1_000 + min(max(increment - _FIRST_INCREMENT, 0) // _INCREMENTS_PER_MS, 999)
+
+
+def reading_time(now_ms: int) -> int:
+    """What an event shows if its write has no stamp."""
+    return now_ms // 1_000 << 32 | _OF_READING
+
+
+def is_reading_time(stamp: int) -> bool:
+    """Whether this is such a time, or the next one. It does not say where the write was among the others."""
+    return stamp % 2**32 - _OF_READING in (0, 1)

@@ -1,0 +1,187 @@
+"""The operations of one commit, and the rows that replay them in their order.
+
+A reader keeps each description until the next state of its document arrives. So before a document changes again, its
+state is written as a copy, and the later descriptions begin a new row.
+
+Consecutive changes of one document in a bucket are a run, which needs only its last state. Each later description of
+the run has `undo`: the bytes in which the state before it differs. So a counter is written once, however often a commit
+raises it.
+"""
+
+import zlib
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Final
+
+from zkv.core.shard.atomic_batch import AtomicOperation, PutWithTtl
+from zkv.core.shard.commands import Put
+from zkv.documents.meter import each
+from zkv.documents.store.changes.copies import FURTHER_ROWS_MS, copy_of
+from zkv.documents.store.changes.records import INSERT, describe, with_fields
+from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.bson_codec import element
+from zkv.documents.store.layout.exact_bson import exact_document
+from zkv.documents.store.layout.keys import COPIES, DESCRIPTION, is_in_head
+from zkv.limits import VALUE_BYTES_MAX
+
+_ROW_BYTES_MAX: Final = VALUE_BYTES_MAX - 64 * 1024  # a single description or copy can be larger
+_UNDO_BYTES_MAX: Final = 128 * 1024  # it must fit into a row with the changed fields and the image
+_RUN_OVERHEAD_BYTES: Final = 200  # of its Python objects
+_LENGTH_BYTES: Final = 4
+_ROWS_OF_COPY: Final = 2  # the copy, and the descriptions after it
+
+
+@dataclass(slots=True, eq=False)
+class _Run:
+    """Changes of one document. `descriptions`: b"" for an insert. `states_bytes`: of the states that they undo."""
+
+    head: bytes
+    key: bytes
+    descriptions: list[bytes]
+    state: bytes | None
+    states_bytes: int = 0
+
+
+@dataclass(slots=True)
+class _Row:
+    key: bytes
+    is_further: bool
+    value: bytearray = field(default_factory=bytearray)
+
+    def operation(self) -> AtomicOperation:
+        value = bytes(self.value)
+        return PutWithTtl(self.key, value, FURTHER_ROWS_MS) if self.is_further else Put(self.key, value)
+
+
+class Journal:
+    """`size` and `count`: the bytes and, at most, the rows that it adds to those of the documents."""
+
+    __slots__ = ("_last", "_runs", "_runs_by_key", "count", "size")
+
+    def __init__(self) -> None:
+        self.size = self.count = 0
+        self._runs: list[_Run] = []
+        self._last: dict[bytes, _Run] = {}  # by head
+        self._runs_by_key: dict[bytes, _Run] = {}  # the last one of each document
+
+    def __contains__(self, key: bytes) -> bool:
+        return key in self._runs_by_key
+
+    @property
+    def memory(self) -> int:
+        """The bytes that it needs beside the last state of each document."""
+        return self.size + _RUN_OVERHEAD_BYTES * len(self._runs)
+
+    def add(self, head: bytes, key: bytes, description: bytes, state: bytes | None) -> None:
+        """Add an operation on the document with this key. `description` b"": an insert. `state` None: a deletion.
+
+        `head`: the prefix of the bucket's descriptions. `key` b"": the operation concerns the collection.
+        """
+        self.size += len(description)
+        run = self._runs_by_key.get(key) if key else None
+        if run is not None:
+            if run.state is not None and not run.descriptions[0]:
+                run.descriptions[0] = _describe_insert(run.state)
+            if run is self._last.get(head) and self._extend(run, description, state):
+                return
+            self.size += len(key) + len(run.state or b"")
+            self.count += _ROWS_OF_COPY
+        run = self._last[head] = self._runs_by_key[key] = _Run(head, key, [description], state)
+        self._runs.append(run)
+
+    def rows(self, writes: Mapping[bytes, AtomicOperation], shared: bytes) -> list[AtomicOperation]:
+        """The writes of the documents, by their keys, among the rows of this journal. `shared`: see `commit_fields`."""
+        own = {run for key, run in self._runs_by_key.items() if key in writes}
+        copied = {run.head for run in self._runs if run.key and run not in own and is_in_head(run.head)}
+        rows: list[_Row | AtomicOperation] = []
+        buckets = {head: _Bucket(head, rows, shared) for head in self._last}
+        for run in each(self._runs):
+            bucket = buckets[run.head]
+            bucket.describe(run)
+            if run in own:
+                rows.append(writes[run.key])
+            if run.key and (run not in own or run.head in copied):
+                bucket.copy(run)
+            else:
+                bucket.copies = None
+        for head in copied:
+            buckets[head].end_copies()
+        return [one.operation() if isinstance(one, _Row) else one for one in each(rows)]
+
+    def _extend(self, run: _Run, description: bytes, state: bytes | None) -> bool:
+        """Continue the run, if its reader can compute the earlier states within its limits."""
+        if run.state is None or state is None or run.states_bytes + len(run.state) > limits.RUN_BYTES:
+            return False
+        undo = _undo(run.state, state)
+        if len(undo) > _UNDO_BYTES_MAX:
+            return False
+        run.descriptions.append(with_fields(description, element("undo", undo)))
+        run.state, run.states_bytes = state, run.states_bytes + len(run.state)
+        self.size += len(undo)
+        return True
+
+
+class _Bucket:
+    """Adds the rows of one bucket to `rows`. `copies`: the row that the next copy can join."""
+
+    def __init__(self, head: bytes, rows: list[_Row | AtomicOperation], shared: bytes) -> None:
+        self.copies: _Row | None = None
+        self._head, self._rows, self._shared = head, rows, shared
+        self._descriptions: _Row | None = None
+        self._keys: set[bytes] = set()  # of the documents since that row
+        self._count = 0
+
+    def describe(self, run: _Run) -> None:
+        """Add the descriptions. An insert needs one for the shared fields, or if its row does not show the `_id`."""
+        parts = run.descriptions
+        if not parts[0] and run.state is not None:
+            is_needed = self._shared or len(run.state) > limits.ROW_BYTES
+            parts = [_describe_insert(run.state)] if is_needed else []
+        for part in parts:
+            row = self._descriptions
+            if row is None or not run.key or run.key in self._keys or len(row.value) + len(part) > _ROW_BYTES_MAX:
+                row = self._descriptions = self._new_row(DESCRIPTION, is_further=row is not None)
+                self._keys, self.copies = set(), None
+            row.value += with_fields(part, self._shared) if self._shared and not row.value else part
+        self._keys.add(run.key)
+
+    def copy(self, run: _Run) -> None:
+        """Add the state as a copy."""
+        copy = copy_of(run.key, run.state or b"")
+        if self.copies is None or len(self.copies.value) + len(copy) > _ROW_BYTES_MAX:
+            self.copies = self._new_row(COPIES, is_further=True)
+        self.copies.value += copy
+
+    def end_copies(self) -> None:
+        """In a head, each write ends with the same row: see `copies`."""
+        row = self.copies or self._new_row(COPIES, is_further=True)
+        row.key, row.is_further = self._head + COPIES, False
+
+    def _new_row(self, kind: bytes, *, is_further: bool) -> _Row:
+        self._count += 1
+        row = _Row(self._head + kind + (b"%d" % self._count if is_further else b""), is_further)
+        self._rows.append(row)
+        return row
+
+
+def undone(state: bytes, undo: bytes) -> bytes:
+    """The state before the operation whose description has this `undo`."""
+    same = int.from_bytes(undo[:_LENGTH_BYTES], "big")
+    return _xor(zlib.decompress(undo[_LENGTH_BYTES:]), state) + state[len(state) - same :]
+
+
+def _undo(before: bytes, after: bytes) -> bytes:
+    """The length of the common end, and the compressed XOR of the rest, which is zero where nothing has changed."""
+    length = min(len(before), len(after))
+    ends = int.from_bytes(before[-length:], "little") ^ int.from_bytes(after[-length:], "little")
+    same = length - (ends.bit_length() + 7) // 8
+    return same.to_bytes(_LENGTH_BYTES, "big") + zlib.compress(_xor(before[: len(before) - same], after), 1)
+
+
+def _xor(content: bytes, other: bytes) -> bytes:
+    number = int.from_bytes(content, "little") ^ int.from_bytes(other[: len(content)], "little")
+    return number.to_bytes(len(content), "little")
+
+
+def _describe_insert(state: bytes) -> bytes:
+    return describe(INSERT, exact_document(state)["_id"])

@@ -1,0 +1,92 @@
+"""Notes: what a command has done to a collection, its indexes or a view, and when.
+
+A note is written in the commit of its command, before the other rows. Most notes are events of `showExpandedEvents`.
+Those of a drop and a rename only add to the event that the following rows make, as they do for release 0.3.0.
+"""
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, Final, NamedTuple
+
+from bson import Int64
+
+from zkv.core.shard.atomic_batch import PutWithTtl
+from zkv.documents.store.changes.copies import FURTHER_ROWS_MS
+from zkv.documents.store.changes.records import RENAME
+from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.bson_codec import Document, encode
+from zkv.documents.store.layout.collection import Collection, Index, Namespace
+from zkv.documents.store.layout.keys import CATALOGUE_NOTES, NOTES
+
+CREATE: Final = "create"
+MODIFY: Final = "modify"
+CREATE_INDEXES: Final = "createIndexes"
+DROP_INDEXES: Final = "dropIndexes"
+SHARD_COLLECTION: Final = "shardCollection"
+
+
+class Note(NamedTuple):
+    """The type of an event, and those of its fields that only `showExpandedEvents` shows."""
+
+    type: str
+    fields: Mapping[str, Any] = {}
+
+
+def described(kind: str, description: Mapping[str, Any], **further: Any) -> Note:
+    """A note with an `operationDescription`."""
+    return Note(kind, {"operationDescription": description, **further})
+
+
+def index_notes(before: Collection, after: Sequence[Index]) -> list[Note]:
+    """The indexes that clients gain or lose. One that is rebuilt under its name stays the same for them."""
+    old = {index.name: index for index in before.ready_indexes}
+    new = {index.name: index for index in before._replace(indexes=tuple(after)).ready_indexes}
+    created = [index.listed for name, index in new.items() if name not in old]
+    dropped = [described(DROP_INDEXES, {"indexes": [index.listed]}) for name, index in old.items() if name not in new]
+    return [described(CREATE_INDEXES, {"indexes": created}), *dropped] if created else dropped
+
+
+def creation_note(collection: Collection) -> Note:
+    """The note of a new collection."""
+    return described(CREATE, {**collection.options, "idIndex": collection.listed_id_index}, nsType="collection")
+
+
+def sharding_note(collection: Collection) -> Note:
+    """The note of a collection that has got its shard key."""
+    return described(SHARD_COLLECTION, {"shardKey": collection.shard_key, "unique": collection.is_shard_key_unique})
+
+
+def modification_note(before: Collection, command: Mapping[str, Any], indexes: Sequence[Index]) -> Note:
+    """The note of `collMod`, after which the collection has these indexes."""
+    state: Document = {"collectionOptions": {"uuid": before.uuid_value, **before.options}}
+    given = dict(command)
+    for old, new in zip(before.indexes, indexes, strict=True):
+        if old != new:
+            names = [name for name in {**old.options, **new.options} if old.options.get(name) != new.options.get(name)]
+            given["index"] = {"name": old.name, **{name: new.options.get(name, False) for name in names}}
+            state["indexOptions"] = {name: old.options.get(name, False) for name in names}
+    return described(MODIFY, given, stateBeforeChange=state)
+
+
+def rename_note(target: Namespace, replaced: Collection | None) -> Note:
+    """What a rename adds to its event."""
+    dropped = {"dropTarget": replaced.uuid_value} if replaced is not None else {}
+    return described(RENAME, {"to": {"db": target.database, "coll": target.collection}, **dropped})
+
+
+def collection_notes(collection: Collection, notes: Iterable[Note], stamp: int) -> PutWithTtl:
+    """The row with notes of a collection, as it is after the command."""
+    common = {"ns": collection.namespace._asdict(), "at": Int64(stamp), "uuid": collection.uuid}
+    return PutWithTtl(collection.heads[0] + NOTES, _encoded(notes, common), FURTHER_ROWS_MS)
+
+
+def view_note(namespace: Namespace, note: Note, stamp: int) -> PutWithTtl:
+    """The row with the note of a view, which has no rows of its own."""
+    common = {"ns": namespace._asdict(), "at": Int64(stamp)}
+    return PutWithTtl(CATALOGUE_NOTES, _encoded([note], common), FURTHER_ROWS_MS)
+
+
+def _encoded(notes: Iterable[Note], common: Document) -> bytes:
+    """Large definitions are left out, so that the notes fit into one row wherever the definitions do."""
+    heads = [({"type": note.type, **common}, note.fields) for note in notes]
+    value = b"".join(encode({**head, "fields": fields}) for head, fields in heads)
+    return value if len(value) <= limits.EVENT_BEFORE_BYTES_MAX else b"".join(encode(head) for head, _ in heads)

@@ -157,12 +157,12 @@ class RocksEngine:
 def _scan_forward(rows: rocksdict.RdictIter, bounds: rocksdict.ReadOptions, start: bytes) -> Scan:
     assert bounds, "the options own the upper bound of `rows`"
     # These methods are looked up once, because they dominate the time of a scan.
-    valid, key, value, advance = rows.valid, rows.key, rows.value, rows.next
+    next_key, value, advance = rows.key, rows.value, rows.next
     try:
         yield b"", b""  # for `RocksEngine.scan`
         rows.seek(start)  # only now, because it passes all tombstones before the first row
-        while valid():
-            yield key(), value()
+        while (key := next_key()) is not None:
+            yield key, value()
             advance()
         rows.status()
     except Exception as error:

@@ -8,6 +8,7 @@ import pytest
 from tests.documents.store.raw_bson import FIELDS, SYMBOL, document, element
 from tests.documents.store.shop import USERS, Shop
 from zkv.documents.errors import DocumentError
+from zkv.documents.store.layout.stored_documents import Stored
 
 UNUSED = {"unused": [{"a": place, "b": "x"} for place in range(40)]}
 WHOLE = {"$replaceWith": "$$ROOT"}  # after it, no stage is known to use only some paths
@@ -82,3 +83,18 @@ def test_large_unused_fields_are_not_decoded(stages: list[dict[str, Any]], monke
     assert len(outcome(shop, stages)) == 1
     assert decoded
     assert not any(b"unused" in content for content in decoded)
+
+
+@pytest.mark.parametrize("is_sharded", [False, True])
+def test_counts_and_groups_make_no_object_for_each_document(is_sharded: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    shop, made, own = Shop(), [], Stored.__init__
+    if is_sharded:
+        shop.run(shop.client.shard_collection(USERS, {"_id": "hashed"}))
+    shop.insert(*({"_id": place, "a": place * 7 % 1_200} for place in range(1_200)))
+    monkeypatch.setattr(Stored, "__init__", lambda *arguments: made.append(own(*arguments)))
+    match, total = {"$match": {"a": {"$gt": 199}}}, {"$group": {"_id": None, "n": {"$sum": "$a"}}}
+    assert outcome(shop, [match, {"$count": "n"}]) == [bson.encode({"n": 1_000})]
+    assert outcome(shop, [match, total]) == [bson.encode({"_id": None, "n": sum(range(200, 1_200))})]
+    assert not made
+    assert [one["a"] for one in shop.find(sort={"a": 1}, skip=1, limit=3)] == [1, 2, 3]
+    assert len(made) < 300

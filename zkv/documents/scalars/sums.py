@@ -28,7 +28,10 @@ class Sum:
 
     def add(self, value: object) -> None:
         """Count a value."""
-        if isinstance(value, float):
+        if type(value) is int and INT_MIN <= value <= INT_MAX:
+            self._whole += value
+            width = _INT
+        elif isinstance(value, float):
             high, width = self._high, _DOUBLE
             self._high = total = high + value
             if math.isfinite(total):
@@ -36,7 +39,7 @@ class Sum:
                 self._low += (high - (total - part)) + (value - part)
         elif isinstance(value, int) and type(value) is not bool:
             self._whole += value
-            width = _INT if type(value) is int and INT_MIN <= value <= INT_MAX else _LONG
+            width = _LONG
         elif isinstance(value, Decimal128):
             self._decimal, width = DECIMAL_CONTEXT.add(self._decimal, decimal_of(value)), _DECIMAL
         else:

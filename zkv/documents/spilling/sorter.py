@@ -83,12 +83,12 @@ class Sorter(Generic[T]):
         self, disk: Disk | None, refusal: str, most: int | None = None, measure: Callable[[T], Size] = measured
     ) -> None:
         self.count = 0
+        self.bound: Any = None  # enough items have at most this key, so only smaller ones are kept
         self._disk = disk
         self._refusal = refusal
         self._most = None if most is None else min(most, sys.maxsize)
         self._measure = measure
         self._entries: list[Entry] = []
-        self._bound: Any = None  # enough items have at most this key
         self._encoded = 0
         self._hold = Hold()
         self._file: SpillFile | None = None
@@ -97,7 +97,7 @@ class Sorter(Generic[T]):
     def add(self, key: Any, item: T) -> None:
         """Add an item. Raises DocumentError."""
         self.count += 1
-        if self._bound is not None and not key < self._bound:
+        if self.bound is not None and not key < self.bound:
             return
         size = self._measure(item)
         self._hold.add(size.in_memory + _ENTRY_BYTES)
@@ -139,7 +139,7 @@ class Sorter(Generic[T]):
     def _trim(self) -> None:
         self._entries = kept = ordered(self._entries)[: self._most]
         if kept and len(kept) == self._most:
-            self._bound = kept[-1][0]
+            self.bound = kept[-1][0]
         self._hold.add(sum([entry[3] for entry in each(kept)]) - self._hold.size)
         self._encoded = sum([entry[4] for entry in each(kept)])
 

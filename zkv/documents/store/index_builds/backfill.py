@@ -84,7 +84,8 @@ class Backfill:
             page: list[Stored] = []
             unread: Sequence[Stored] = ()
             while not page and (unread or not source.is_finished):
-                page, unread = yield from complete_some(opened, unread or (yield from source.next_page(self._rows)))
+                found, unread = yield from complete_some(opened, unread or (yield from source.next_page(self._rows)))
+                page = list(found)
             if not page:
                 return
             was_single = self._rows == 1

@@ -3,6 +3,7 @@
 A large value of zkv is read as such a header with a name of zeros, followed by the header of zkv.
 """
 
+from collections.abc import Sequence
 from typing import Final
 
 from zkv.core.shard.large_values.messages import LargeValue, StoredValue, encode
@@ -26,6 +27,11 @@ def as_bytes(value: StoredValue) -> bytes:
 def is_header(value: bytes) -> bool:
     """Whether the value of a row names pieces."""
     return value.startswith(_MARK)
+
+
+def has_header(values: Sequence[bytes]) -> bool:
+    """Whether the row of one of these documents names pieces."""
+    return bool(values) and is_header(min(values))  # a header sorts before all BSON
 
 
 def name_of(header: bytes) -> bytes:

@@ -6,15 +6,16 @@ unused fields are large objects or arrays. Then these are cut out first.
 
 import re
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import chain
+from itertools import chain, compress
 from typing import Final
 
-from zkv.documents.meter import each, tick
+from zkv.documents.meter import tick, ticking
 from zkv.documents.query import Filter
 from zkv.documents.query.used_paths import Paths
 from zkv.documents.store.layout.bson_codec import ARRAY_TYPE, OBJECT_TYPE, Document, decode, decode_joined, enclosed
 from zkv.documents.store.layout.bson_pieces import value_end
-from zkv.documents.store.layout.exact_bson import TOGETHER_BYTES, exact_documents
+from zkv.documents.store.layout.exact_bson import TOGETHER_BYTES, exact_documents, exact_form
+from zkv.documents.store.layout.pages import Page, as_page
 from zkv.documents.store.layout.stored_documents import Stored
 
 _PART_DOCUMENTS: Final = 64  # between two ticks
@@ -28,56 +29,50 @@ _CHANGING_TYPES: Final = rb"[\x03-\x06\x0b-\x0f]"
 
 def decoded_page(page: Sequence[Stored], paths: Paths) -> Iterator[Document]:
     """Yield for each document what `Stored.document` is, as far as these paths are concerned."""
-    return chain.from_iterable(_decoded(part, paths) for part in _parts(page))
+    return chain.from_iterable(
+        part.documents or _decoded(part, _cut(part.contents, paths)) for part in _parts(as_page(page))
+    )
 
 
 def exact_page(page: Sequence[Stored], paths: Paths = None) -> Iterator[Document]:
     """The same for `Stored.exact`. The paths are those of expressions, in which a number is no place in an array."""
-    return chain.from_iterable(_exact(part, paths) for part in _parts(page))
+    return chain.from_iterable(_exact(part, paths) for part in _parts(as_page(page)))
 
 
-def matching(page: Sequence[Stored], filter: Filter, paths: Paths) -> list[Stored]:
-    """Return the documents that match the filter, which tests these paths."""
-    matches = filter.matches
-    documents = (one.exact for one in each(page)) if filter.tests_types else decoded_page(page, paths)
-    return [one for one, document in zip(page, documents, strict=True) if matches(document)]
+def matching(found: Sequence[Stored], filter: Filter, paths: Paths) -> Page:
+    """Return the documents that match the filter, which tests these paths. Whole ones stay decoded for the caller."""
+    page = as_page(found)
+    passes: list[bool] = []
+    kept: list[Document] = []
+    for part in _parts(page):
+        cut = None if part.documents or filter.tests_types else _cut(part.contents, paths)
+        documents = part.documents or list(_decoded(part, cut))
+        tested = map(exact_form, documents, part.contents) if filter.tests_types else documents
+        matched = list(map(filter.matches, tested))
+        passes += matched
+        kept += () if cut else compress(documents, matched)
+    return page.only(passes, kept if len(kept) == sum(passes) else ())
 
 
-def _parts(page: Sequence[Stored]) -> Iterator[Sequence[Stored]]:
+def _parts(page: Page) -> Iterator[Page]:
     for start in range(0, len(page), _PART_DOCUMENTS):
         tick()
         yield page[start : start + _PART_DOCUMENTS]
 
 
-def _decoded(part: Sequence[Stored], paths: Paths) -> Iterable[Document]:
-    """Whole documents stay with their Stored, for the next caller."""
-    if not part[0].is_decoded:
-        contents = [one.row.value for one in part]
-        cut = _cut(contents, paths)
-        if sum(map(len, cut or contents)) <= TOGETHER_BYTES:
-            documents = decode_joined(b"".join(cut or contents))
-            if not cut:
-                Stored.keep_documents(part, documents)
-            return documents
-        if cut:
-            return map(_decode_after_tick, cut)
-    return (one.document for one in part)
+def _decoded(part: Page, cut: Sequence[bytes] | None) -> Iterable[Document]:
+    contents = cut or part.contents
+    is_small = sum(map(len, contents)) <= TOGETHER_BYTES
+    return decode_joined(b"".join(contents)) if is_small else map(ticking(decode), contents)
 
 
-def _exact(part: Sequence[Stored], paths: Paths) -> Iterable[Document]:
-    contents, is_decoded = [one.row.value for one in part], part[0].is_decoded
-    if not is_decoded:
-        contents = _cut(contents, paths) or contents
+def _exact(part: Page, paths: Paths) -> Iterable[Document]:
+    contents = part.contents if part.documents else _cut(part.contents, paths) or part.contents
     if paths is not None and len(paths) <= _PATHS_MAX and sum(map(len, contents)) <= TOGETHER_BYTES:
         joined = b"".join(contents)
         if not any(_can_change(joined, path) for path in paths):
-            return [one.document for one in part] if is_decoded else decode_joined(joined)
-    return (one.exact for one in part) if is_decoded else exact_documents(contents)
-
-
-def _decode_after_tick(content: bytes) -> Document:
-    tick()
-    return decode(content)
+            return part.documents or decode_joined(joined)
+    return map(exact_form, part.documents, contents) if part.documents else exact_documents(contents)
 
 
 def _can_change(contents: bytes, path: str) -> bool:

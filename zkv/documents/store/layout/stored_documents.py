@@ -1,6 +1,6 @@
 """Documents on their way into and out of the table."""
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple
 
 from zkv.core.shard.key_layout import Row
@@ -81,11 +81,10 @@ class Stored:
         """Keep only the bytes: the decoded document takes several times their memory."""
         self._document = None
 
-    @staticmethod
-    def keep_documents(page: Sequence["Stored"], documents: Sequence[Document]) -> None:
-        """Give each its `document`, which the caller has decoded."""
-        for stored, document in zip(page, documents, strict=True):
-            stored._document = document
+    def with_document(self, document: Document) -> "Stored":
+        """Keep the `document` that the caller has decoded, and return this object."""
+        self._document = document
+        return self
 
 
 def changed_document(content: bytes, encoded_id: bytes) -> NewDocument:

@@ -22,6 +22,7 @@ from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.keys import DOCUMENT, PIECE
 from zkv.documents.store.layout.page_decoding import matching
+from zkv.documents.store.layout.pages import as_page
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored
 from zkv.documents.store.planning.bounds import Hint
@@ -182,7 +183,7 @@ class Matches:
         """Let `consume` take pages from the beginning. It is called again until they show one moment."""
         return self._from_beginning(consume, (DOCUMENT, PIECE))
 
-    def next_page(self, wanted: int | None = None) -> Steps[list[Stored]]:
+    def next_page(self, wanted: int | None = None) -> Steps[Sequence[Stored]]:
         """Further documents, about `wanted`; none if there are none yet, or no more. None: the caller reads all.
 
         Outside of `at_one_moment`, the first page shows one moment if it is small and rarely written.
@@ -244,17 +245,17 @@ class Matches:
         self._skip, self._left = self._query.skip, self._query.limit or None
         self._page_rows = limits.FIRST_PAGE_ROWS
 
-    def _first_page(self, wanted: int | None) -> Steps[list[Stored]]:
+    def _first_page(self, wanted: int | None) -> Steps[Sequence[Stored]]:
         """Read until there are enough documents, or the read is large."""
         goal = wanted or limits.MOMENT_ROWS
         found = page = yield from self.next_page(wanted)
         size = 0
         while not self.is_finished and len(found) < goal and self.examined < limits.MOMENT_ROWS:
-            size += sum([len(one.row.value) for one in page])
+            size += sum(map(len, as_page(page).contents))
             if size > limits.MOMENT_BYTES:
                 break
             page = yield from self.next_page(min(goal - len(found), limits.PAGE_ROWS))
-            found = found + page
+            found = [*found, *page]
         return found
 
     @property
@@ -271,12 +272,12 @@ class Matches:
         wanted = wanted or limits.PAGE_ROWS
         return self._skip + (wanted if self._left is None else min(wanted, self._left))
 
-    def _following_page(self, opened: OpenCollection, wanted: int | None) -> Steps[list[Stored]]:
+    def _following_page(self, opened: OpenCollection, wanted: int | None) -> Steps[Sequence[Stored]]:
         if self._sorted is not None:
             yield from opened.check()
         return (yield from self._page(self._needed(wanted)))
 
-    def _page(self, wanted: int) -> Steps[list[Stored]]:
+    def _page(self, wanted: int) -> Steps[Sequence[Stored]]:
         assert self.plan is not None
         if self._sort_key is None or self.plan.is_sorted:
             return (yield from self._filtered_page(wanted))
@@ -286,7 +287,7 @@ class Matches:
         self.is_finished = not self._sorted.left
         return page
 
-    def _filtered_page(self, wanted: int) -> Steps[list[Stored]]:
+    def _filtered_page(self, wanted: int) -> Steps[Sequence[Stored]]:
         """The next page of the source, without the documents that do not match."""
         assert self._source is not None
         assert self.plan is not None

@@ -27,9 +27,12 @@ class SortedDocuments:
 
     def add(self, page: Sequence[Stored], paths: Paths) -> None:
         """Add documents. `paths`: of the sort key. Raises DocumentError if they need too much memory or disk space."""
-        for stored, key in zip(page, map(self._sort_key, decoded_page(page, paths)), strict=True):
-            stored.forget_document()
-            self._sorter.add(key, stored)
+        sorter = self._sorter
+        for place, key in enumerate(map(self._sort_key, decoded_page(page, paths))):
+            if sorter.bound is None or key < sorter.bound:
+                stored = page[place]
+                stored.forget_document()
+                sorter.add(key, stored)
         self.left = self._sorter.count if self._most is None else min(self._sorter.count, self._most)
 
     def take(self, wanted: int) -> list[Stored]:

@@ -19,7 +19,7 @@ class ChainedSource:
         """See Source."""
         return not self._sources
 
-    def next_page(self, limit: int) -> Steps[list[Stored]]:
+    def next_page(self, limit: int) -> Steps[Sequence[Stored]]:
         """See Source."""
         page = yield from self._sources[0].next_page(limit)
         if self._sources[0].is_finished:

@@ -4,6 +4,7 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from zkv.documents.store.layout.bson_codec import Document
+from zkv.documents.store.layout.pages import joined
 from zkv.documents.store.layout.parallel import RunAll
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored
@@ -26,9 +27,9 @@ class CombinedSource:
         self._sources = sources
         self._sort_key = sort_key
         self._run_all = run_all
-        self._pages: list[list[Stored]] = [[] for _ in sources]
+        self._pages: list[Sequence[Stored]] = [[] for _ in sources]
 
-    def next_page(self, limit: int) -> Steps[list[Stored]]:
+    def next_page(self, limit: int) -> Steps[Sequence[Stored]]:
         """See Source."""
         yield from self._read(limit if self._sort_key is not None else limit // self._at_once + 1)
         found = self._merged(self._sort_key) if self._sort_key is not None else self._all()
@@ -45,12 +46,12 @@ class CombinedSource:
                 return
             pages = yield from self._run_all([self._sources[place].next_page(limit) for place in empty])
             for place, page in zip(empty, pages, strict=True):
-                self._pages[place] = page
+                self._pages[place] = page if self._sort_key is None else list(page)  # a merge decodes each once
             if self._sort_key is None:
                 return
 
-    def _all(self) -> list[Stored]:
-        found = [stored for page in self._pages for stored in page]
+    def _all(self) -> Sequence[Stored]:
+        found = joined(self._pages)
         self._pages = [[] for _ in self._sources]
         return found
 
@@ -64,8 +65,8 @@ class CombinedSource:
         end = min(open_ends, default=None)
         merged: list[Stored] = []
         for place, page in enumerate(self._pages):
-            self._pages[place] = []
+            self._pages[place] = later = list[Stored]()
             for stored in page:
-                (self._pages[place] if end is not None and end < sort_key(stored.document) else merged).append(stored)
+                (later if end is not None and end < sort_key(stored.document) else merged).append(stored)
         merged.sort(key=lambda one: sort_key(one.document))
         return merged

@@ -5,8 +5,9 @@ from collections.abc import Sequence
 from zkv.documents.store.catalogue.catalogue import incomplete
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.collection import Collection
-from zkv.documents.store.layout.headers import is_header, size_of
+from zkv.documents.store.layout.headers import has_header, is_header, size_of
 from zkv.documents.store.layout.large_values import read_pieces
+from zkv.documents.store.layout.pages import as_page
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored, document_key
 from zkv.documents.store.sources.open_collection import OpenCollection
@@ -14,10 +15,10 @@ from zkv.documents.store.sources.sources import Source, read_stored
 from zkv.errors import TooLarge
 
 
-def complete_some(opened: OpenCollection, page: Sequence[Stored]) -> Steps[tuple[list[Stored], Sequence[Stored]]]:
+def complete_some(opened: OpenCollection, page: Sequence[Stored]) -> Steps[tuple[Sequence[Stored], Sequence[Stored]]]:
     """Read the pieces of the first documents. Returns those with limits.PAGE_BYTES, or one larger, and the others."""
-    if all(stored.is_complete for stored in page if stored.header):
-        return list(page), ()
+    if not has_header(as_page(page).contents):
+        return page, ()
     found: list[Stored] = []
     size = 0
     for place, stored in enumerate(page):
@@ -42,7 +43,7 @@ class CompleteSource:
         """See Source."""
         return self._source.is_finished and not self._unread
 
-    def next_page(self, limit: int) -> Steps[list[Stored]]:
+    def next_page(self, limit: int) -> Steps[Sequence[Stored]]:
         """See Source."""
         page = self._unread or (yield from self._source.next_page(limit))
         found, self._unread = yield from complete_some(self._opened, page)

@@ -4,18 +4,19 @@ Each page is confirmed by the index row, which is read with it or after it: see 
 """
 
 from collections.abc import Sequence
-from itertools import compress
+from functools import partial
 from typing import Any, Final, NamedTuple, Protocol
 
-from zkv.core.client.scan import ScanPage
+from zkv.core.client.scan import ScanPage, ScanRow
 from zkv.core.shard.key_layout import Row
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.meter import tick
 from zkv.documents.store.catalogue.recent_documents import RecentEntries
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.collection import Index, index_row_keys
-from zkv.documents.store.layout.headers import is_header
+from zkv.documents.store.layout.headers import has_header, is_header
 from zkv.documents.store.layout.keys import BUCKETS, DOCUMENT, INDEXES
+from zkv.documents.store.layout.pages import Page
 from zkv.documents.store.layout.parallel import RunAll
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored, document_key
@@ -51,7 +52,7 @@ class Source(Protocol):
         """Whether there are no further documents."""
         ...
 
-    def next_page(self, limit: int) -> Steps[list[Stored]]:
+    def next_page(self, limit: int) -> Steps[Sequence[Stored]]:
         """About `limit` further documents. Raises ChangedCollection."""
         ...
 
@@ -94,7 +95,7 @@ class BucketSource:
         self._end = prefix + DOCUMENT + ids.high if ids.high else after_prefix(prefix + DOCUMENT)
         self._position: bytes | None = None
 
-    def next_page(self, limit: int) -> Steps[list[Stored]]:
+    def next_page(self, limit: int) -> Steps[Sequence[Stored]]:
         """See Source. The index row lies directly before the documents, so a scan of all reads it at no cost."""
         has_index_row = self._position is None and not self._reverse and self._start == self._prefix + DOCUMENT
         has_index_row = has_index_row and not self._opened.collection.has_heads
@@ -111,15 +112,21 @@ class BucketSource:
             rows = rows[1:]
         else:
             yield from self._opened.check_page(self._bucket)
-        if (test := self._test) is not None and rows:
-            tick()
-            values = [row[2] for row in rows]
-            has_headers = is_header(min(values))  # a header sorts before all BSON
-            passes = [is_header(value) or test(value) for value in values] if has_headers else map(test, values)
-            rows = tuple(compress(rows, passes))
-            self._opened.passed += len(values) - len(rows)
-        bucket, skipped = self._bucket, len(self._prefix) + 1
-        return [Stored(bucket, key[skipped:], _new_tuple(Row, (version, value))) for key, version, value in rows]
+        found = Page(rows, partial(_stored, self._bucket, len(self._prefix) + 1), [row[2] for row in rows])
+        if (test := self._test) is None or not rows:
+            return found
+        tick()
+        if has_header(found.contents):
+            found = found.only([is_header(content) or test(content) for content in found.contents])
+        else:
+            found = found.only(list(map(test, found.contents)))
+        self._opened.passed += len(rows) - len(found)
+        return found
+
+
+def _stored(bucket: int, skipped: int, row: ScanRow) -> Stored:
+    """`skipped`: the bytes of the key before the encoded `_id`."""
+    return Stored(bucket, row[0][skipped:], _new_tuple(Row, row[1:]))
 
 
 class IndexSource:

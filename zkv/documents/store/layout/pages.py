@@ -1,0 +1,65 @@
+"""A page of documents as columns. Counts, filters and groups use its contents, and need no object for each document."""
+
+from collections.abc import Callable, Iterator, Sequence
+from itertools import compress
+from typing import Any, overload
+
+from zkv.documents.store.layout.bson_codec import Document
+from zkv.documents.store.layout.stored_documents import Stored
+
+
+class Page(Sequence[Stored]):
+    """Documents that become `Stored` only when a caller takes them: `make` is then called with one of `origins`.
+
+    `contents`: the BSON or the header of each. `documents`: their decoded forms, if all are known.
+    """
+
+    __slots__ = ("_make", "_origins", "contents", "documents")
+
+    def __init__(
+        self,
+        origins: Sequence[Any],
+        make: Callable[[Any], Stored],
+        contents: Sequence[bytes],
+        documents: Sequence[Document] = (),
+    ) -> None:
+        self.contents = contents
+        self.documents = documents
+        self._origins = origins
+        self._make = make
+
+    def __len__(self) -> int:
+        return len(self.contents)
+
+    def __iter__(self) -> Iterator[Stored]:
+        made = map(self._make, self._origins)
+        return map(Stored.with_document, made, self.documents) if self.documents else made
+
+    @overload
+    def __getitem__(self, place: int) -> Stored: ...
+    @overload
+    def __getitem__(self, place: slice) -> "Page": ...
+    def __getitem__(self, place: int | slice) -> "Stored | Page":
+        if isinstance(place, slice):
+            return Page(self._origins[place], self._make, self.contents[place], self.documents[place])
+        stored = self._make(self._origins[place])
+        return stored.with_document(self.documents[place]) if self.documents else stored
+
+    def only(self, passes: Sequence[object], documents: Sequence[Document] = ()) -> "Page":
+        """Return the documents at the places where `passes` is true. `documents`: their decoded forms, or none."""
+        return Page([*compress(self._origins, passes)], self._make, [*compress(self.contents, passes)], documents)
+
+
+def as_page(found: Sequence[Stored]) -> Page:
+    """Return the documents as columns."""
+    if isinstance(found, Page):
+        return found
+    documents = [one.document for one in found] if all(one.is_decoded for one in found) else ()
+    return Page(found, lambda stored: stored, [one.row.value for one in found], documents)
+
+
+def joined(pages: Sequence[Sequence[Stored]]) -> Page:
+    """Return the documents of the pages, one page after the other."""
+    origins = [(page, place) for page in pages for place in range(len(page))]
+    contents = [content for page in pages for content in as_page(page).contents]
+    return Page(origins, lambda origin: origin[0][origin[1]], contents)

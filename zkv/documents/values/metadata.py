@@ -3,13 +3,19 @@
 from collections.abc import Mapping
 from typing import Any, Final
 
-from zkv.documents.errors import DocumentError
+from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import each
 
 Spec = Mapping[str, Any]
 Stages = list[tuple[str, Any]]
 
 _LOSING: Final = frozenset(("$group", "$bucket", "$bucketAuto", "$sortByCount", "$count", "$facet", "$unionWith"))
+_JOINS: Final = ("$lookup", "$unionWith")  # their pipelines have the metadata of other documents
+_SORTING: Final = ("$top", "$topN", "$bottom", "$bottomN", "$setWindowFields")  # these have `sortBy`
+_LOGICAL: Final = ("$and", "$or", "$nor")
+# The keywords of `$jsonSchema` that would see the field, and those whose schemas apply to the same document.
+_OF_ALL_FIELDS: Final = ("additionalProperties", "patternProperties", "minProperties", "maxProperties", "enum")
+_OF_SAME_DOCUMENT: Final = ("allOf", "anyOf", "oneOf", "not")
 
 
 class Metadata:
@@ -19,7 +25,7 @@ class Metadata:
         self.field = f"zkv:{name}"
         self.operator = {"$meta": name}
         self._what = what
-        self._path = f"${self.field}"
+        self._path = f"$$ROOT.{self.field}"  # `$let` and `$redact` can change `$$CURRENT`
 
     def is_used(self, spec: Any) -> bool:
         """Return whether a sort, a projection or a stage needs it. Pipelines on other collections have their own."""
@@ -27,7 +33,7 @@ class Metadata:
             return any(map(self.is_used, each(spec)))
         if not isinstance(spec, Mapping) or "$literal" in spec:
             return False
-        inner = (value for name, value in each(spec.items()) if not _is_foreign(name, value))
+        inner = (_own_part(name, value) for name, value in each(spec.items()))
         return spec == self.operator or any(map(self.is_used, inner))
 
     def unavailable(self) -> DocumentError:
@@ -53,14 +59,36 @@ class Metadata:
         if isinstance(spec, list):
             return [self.expression(item) for item in each(spec)]
         if isinstance(spec, str):
-            is_whole = spec in ("$$ROOT", "$$CURRENT")
-            return {"$unsetField": {"field": self.field, "input": "$$ROOT"}} if is_whole else spec
-        if not isinstance(spec, Mapping) or "$literal" in spec or "$text" in spec:
+            return self._without_field(spec) if spec in ("$$ROOT", "$$CURRENT") else spec
+        if not isinstance(spec, Mapping) or "$literal" in spec:
             return spec
         if spec == self.operator:
             return self._path
-        changed = {name: one if _is_foreign(name, one) else self.expression(one) for name, one in each(spec.items())}
-        return {**changed, "sortBy": self.sort(spec["sortBy"])} if isinstance(spec.get("sortBy"), Mapping) else changed
+        return {name: self._argument(name, one) for name, one in each(spec.items())}
+
+    def _without_field(self, variable: str) -> Spec:
+        is_document = {"$eq": [{"$type": variable}, "object"]}
+        without = {"$unsetField": {"field": self.field, "input": variable}}
+        return without if variable == "$$ROOT" else {"$cond": [is_document, without, variable]}
+
+    def _argument(self, name: str, spec: Any) -> Any:
+        """The argument of a stage or an operator, or the value of a field."""
+        changed = self.expression(_own_part(name, spec))
+        if not isinstance(spec, Mapping):
+            return changed
+        if name in _SORTING and isinstance(spec.get("sortBy"), Mapping):
+            return {**changed, "sortBy": self.sort(spec["sortBy"])}
+        return {**spec, **changed} if name in _JOINS else changed
+
+    def _filter(self, spec: Any) -> Any:
+        """Only `$expr` has expressions. A filter with `$text` runs before the documents get the field."""
+        if not isinstance(spec, Mapping) or "$text" in spec:
+            return spec
+        if _sees_all_fields(spec.get("$jsonSchema")):
+            what = f"a $jsonSchema about all fields is not supported before a use of {self._what} metadata"
+            raise DocumentError(f"{what}; put it into a later stage", Code.NotImplemented)
+        changed = {name: list(map(self._filter, spec[name])) for name in _LOGICAL if isinstance(spec.get(name), list)}
+        return {**spec, **changed, **({"$expr": self.expression(spec["$expr"])} if "$expr" in spec else {})}
 
     def _stage(self, name: str, spec: Any) -> Stages:
         if name in ("$replaceRoot", "$replaceWith"):
@@ -69,6 +97,8 @@ class Metadata:
             return [("$replaceWith", {"$setField": with_field})]
         if not isinstance(spec, Mapping):
             return [(name, spec)]
+        if name == "$match":
+            return [(name, self._filter(spec))]
         if name == "$sort":
             return [(name, self.sort(spec))]
         if name == "$facet" and all(map(_is_pipeline, spec.values())):
@@ -80,7 +110,7 @@ class Metadata:
                 return [(name, {**self.expression(spec), self.field: 1})]
             added = {path: self._path for path in spec if path not in others}
             return [(name, others), *([("$set", added)] if added else [])]
-        return [(name, self.expression(spec))]
+        return [(name, self._argument(name, spec))]
 
 
 def is_inclusion(projection: Spec) -> bool:
@@ -100,5 +130,18 @@ def _is_pipeline(stages: Any) -> bool:
     return isinstance(stages, list) and bool(stages) and all(isinstance(one, dict) and len(one) == 1 for one in stages)
 
 
-def _is_foreign(name: str, value: Any) -> bool:
-    return name == "pipeline" and isinstance(value, list)
+def _own_part(name: str, value: Any) -> Any:
+    """The value without a pipeline on another collection."""
+    if name in _JOINS and isinstance(value, Mapping):
+        return {option: part for option, part in value.items() if option != "pipeline"}
+    return value
+
+
+def _sees_all_fields(schema: Any) -> bool:
+    if isinstance(schema, list):
+        return any(map(_sees_all_fields, each(schema)))
+    if not isinstance(schema, Mapping):
+        return False
+    dependencies = schema.get("dependencies")
+    inner = [*map(schema.get, _OF_SAME_DOCUMENT), *(dependencies.values() if isinstance(dependencies, Mapping) else ())]
+    return any(name in schema for name in _OF_ALL_FIELDS) or _sees_all_fields(inner)

@@ -1,4 +1,6 @@
 import struct
+import subprocess
+import sys
 
 import bson
 import pytest
@@ -96,3 +98,19 @@ def test_spliced_documents_are_what_bson_encodes(count):
     documents = [bson.decode(document) for document in batch]
     cursor = {"nextBatch": documents, "id": bson.Int64(12), "ns": "shop.people"}
     assert reply == bson.encode({"cursor": cursor, "ok": 1.0})
+
+
+_WITHOUT_EXTENSION = """
+import sys
+sys.modules["bson._cbson"] = None
+import bson
+from zkv.gateway.mongo.splicing import cursor_reply
+assert not bson.has_c()
+sys.stdout.buffer.write(bson.encode(cursor_reply("shop.people", 12, [bson.encode({"_id": 1})])))
+"""
+
+
+@pytest.mark.slow
+def test_bson_without_its_c_extension_encodes_spliced_documents():
+    reply = subprocess.run([sys.executable, "-c", _WITHOUT_EXTENSION], stdout=subprocess.PIPE, check=True).stdout
+    assert bson.decode(reply) == {"cursor": {"firstBatch": [{"_id": 1}], "id": 12, "ns": "shop.people"}, "ok": 1.0}

@@ -1,6 +1,6 @@
 """Puts stored documents into replies as bytes, without decoding them."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from functools import lru_cache
 from itertools import chain
 from types import MappingProxyType
@@ -14,14 +14,23 @@ _DOCUMENT: Final = b"\x03"
 _NAMES: Final = [b"%b%d\0" % (_DOCUMENT, index) for index in range(1_001)]  # of the elements of an array
 
 
-class RawDocument:
-    """A document that `bson.encode` copies as it is."""
+class RawDocument(Mapping[str, Any]):
+    """A document that `bson.encode` copies as it is. Without its C extension, `bson` does so only for a Mapping."""
 
     __slots__ = ("raw",)
     _type_marker = 101  # of bson.raw_bson.RawBSONDocument, whose constructor checks the document again
 
     def __init__(self, raw: bytes) -> None:
         self.raw = raw
+
+    def __getitem__(self, name: str) -> Any:
+        return bson.decode(self.raw)[name]
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(bson.decode(self.raw))
+
+    def __len__(self) -> int:
+        return len(bson.decode(self.raw))
 
 
 class RawCursor(RawDocument):

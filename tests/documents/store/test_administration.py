@@ -151,3 +151,10 @@ def test_invalid_index_is_refused(spec: dict[str, Any], code: int) -> None:
     shop = Shop()
     shop.run(shop.client.create_indexes(USERS, [{"key": {"a": 1}}]))
     assert refused(shop, shop.client.create_indexes(USERS, [spec])) == code
+
+
+def test_list_of_collections_with_a_prefix_has_no_others() -> None:
+    shop = Shop()
+    for name in ("people", "use", "users", "usf"):
+        shop.run(shop.client.create_collection(Namespace("shop", name)))
+    assert [one["name"] for one in shop.run(shop.client.list_collections("shop", "use"))] == ["use", "users"]

@@ -5,7 +5,7 @@ from typing import Any
 import bson
 import pytest
 
-from tests.documents.store.shop import Shop
+from tests.documents.store.shop import USERS, Shop
 from zkv.documents.errors import DocumentError
 from zkv.documents.store.layout.collection import Namespace
 
@@ -116,3 +116,13 @@ def test_merge_changes_single_documents(shop: Shop) -> None:
 def test_count_can_be_stored(shop: Shop) -> None:
     aggregated(shop, {"$group": {"_id": 1, "n": {"$sum": 1}}}, {"$out": "totals"})
     assert aggregated(shop, source=TOTALS) == [{"_id": 1, "n": 2_000}]
+
+
+@pytest.mark.parametrize(("on", "pattern"), [("_id", {"_id": 1}), (["name", "age"], {"age": -1, "name": 1})])
+def test_merge_that_must_not_match_names_the_duplicate_key(on: Any, pattern: dict[str, int]) -> None:
+    shop, user = Shop(), {"_id": 1, "name": "ada", "age": 36}
+    shop.insert(user)
+    shop.run(shop.client.create_indexes(USERS, [{"key": {"age": -1, "name": 1}, "unique": True}]))
+    with pytest.raises(DocumentError) as caught:
+        aggregated(shop, {"$merge": {"into": "users", "on": on, "whenMatched": "fail"}}, source=USERS)
+    assert caught.value.details == {"keyPattern": pattern, "keyValue": {path: user[path] for path in pattern}}

@@ -349,9 +349,9 @@ class DocumentStore:
         """Give a collection another name, also in another database."""
         yield from administration.rename_collection(self._state, source, target, replaces=drop_target)
 
-    def list_collections(self, database: str) -> Steps[list[Document]]:
-        """The collections of a database, as `listCollections` returns them."""
-        return (yield from administration.list_collections(self._state, database))
+    def list_collections(self, database: str, prefix: str = "") -> Steps[list[Document]]:
+        """The collections of a database that begin with `prefix`, as `listCollections` returns them."""
+        return (yield from administration.list_collections(self._state, database, prefix))
 
     def collections(self, database: str | None = None) -> Steps[list[Collection]]:
         """The readable collections, or those of a database, without their indexes."""

@@ -71,7 +71,7 @@ _COPIED_MAX: Final = 1_000  # cached collections that each transaction begins wi
 _DATABASE_FORBIDDEN: Final = frozenset('/\\. "$*<>:|?\0')
 
 
-Requirement = Callable[[Collection | None], None]  # raises DocumentError if the collection is not as a command needs it
+Requirement = Callable[[Collection | None], object]  # raises DocumentError if the collection does not suit a command
 
 
 class NameSpan(NamedTuple):
@@ -312,21 +312,21 @@ class Catalogue:
         put = PutIf(name_key(*collection.namespace), encode_name_row(changed), collection.name_versions[-1])
         return (yield from self.change_indexes(changed, indexes, also=[put, *self._noted(changed, [note])]))
 
-    def all_names(self, database: str | None = None) -> Steps[list[Collection]]:
-        """The readable collections, or those of a database, by name and without their indexes."""
-        return [one for one in (yield from self._readable(database)) if VIEW_ON not in one.options]
+    def all_names(self, database: str | None = None, prefix: str = "") -> Steps[list[Collection]]:
+        """The readable collections, or those of a database that begin with `prefix`, by name and without indexes."""
+        return [one for one in (yield from self._readable(database, prefix)) if VIEW_ON not in one.options]
 
-    def all_views(self, database: str | None = None) -> Steps[list[View]]:
+    def all_views(self, database: str | None = None, prefix: str = "") -> Steps[list[View]]:
         """As `all_names`, the views."""
-        found = yield from self._readable(database)
+        found = yield from self._readable(database, prefix)
         return [View(one.namespace, one.options, one.name_versions[-1]) for one in found if VIEW_ON in one.options]
 
-    def _readable(self, database: str | None) -> Steps[list[Collection]]:
+    def _readable(self, database: str | None, prefix: str) -> Steps[list[Collection]]:
         if database is not None:
             check_database(database)
         if not self.authority.may_some(Right.READ, database or ALL):
             return []
-        found = yield from _listed(CATALOGUE_NAMES + (f"{database}\0".encode() if database is not None else b""))
+        found = yield from _listed(name_key(database, prefix) if database is not None else CATALOGUE_NAMES)
         return [one for one in found if self.authority.may(Right.READ, one.namespace)]
 
     def all_ids(self) -> Steps[dict[bytes, Namespace]]:

@@ -20,6 +20,7 @@ from zkv.documents.values import encode_key
 
 _IGNORED: Final = frozenset(("background", "v", "ns", "comment", "dropDups"))
 _KEPT: Final = frozenset(("unique", "sparse", "partialFilterExpression", "expireAfterSeconds", "hidden"))
+_OF_ID_INDEX: Final = ("key", "name", "v", "ns", "collation")
 _PARTIAL_OPERATORS: Final = frozenset(("$eq", "$gt", "$gte", "$lt", "$lte", "$in", "$all", "$exists", "$type"))
 _UNKNOWN_OPTION: Final = 197
 _TOO_MANY_FIELDS: Final = 13103
@@ -50,6 +51,21 @@ def _check_id_collation(collection: Collection, index: Index) -> None:
     if index.kind or index.options.get("collation") == collection.options.get("collation"):
         return
     raise DocumentError("The _id index must have the same collation as the collection", Code.BadValue)
+
+
+def check_id_index(spec: Mapping[str, Any], options: Mapping[str, Any]) -> None:
+    """Raise DocumentError unless `spec` describes the index of `_id` that a collection with these options gets."""
+    if "viewOn" in options:
+        raise DocumentError("'idIndex' is not allowed with 'viewOn'", Code.InvalidOptions)
+    for name in spec:
+        if name not in _OF_ID_INDEX:
+            raise DocumentError(f"The field '{name}' is not valid for an _id index specification", _UNKNOWN_OPTION)
+    if "key" not in spec or "name" not in spec:
+        raise DocumentError("'idIndex' needs the fields 'key' and 'name'", Code.FailedToParse)
+    if spec["key"] != {"_id": 1}:
+        raise DocumentError("The field 'key' for an _id index must be {_id: 1}")
+    if "collation" in spec and parse_collation(spec["collation"]) != parse_collation(options.get("collation")):
+        raise DocumentError("'idIndex' must have the same collation as the collection.")
 
 
 def _check_size(index: Index, indexes: int) -> None:

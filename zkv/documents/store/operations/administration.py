@@ -88,8 +88,8 @@ def rename_collection(state: StoreState, source: Namespace, target: Namespace, *
     yield from delete_some(state, [replaced.id] if replaced is not None else [])
 
 
-def list_collections(state: StoreState, database: str) -> Steps[list[Document]]:
-    """The collections of a database, as `listCollections` returns them. Its views come last."""
+def list_collections(state: StoreState, database: str, prefix: str) -> Steps[list[Document]]:
+    """The collections of a database that begin with `prefix`, as `listCollections` returns them. Views come last."""
     collections = [
         {
             "name": one.namespace.collection,
@@ -98,9 +98,9 @@ def list_collections(state: StoreState, database: str) -> Steps[list[Document]]:
             "info": {"readOnly": False, "uuid": one.uuid_value},
             "idIndex": one.listed_id_index,
         }
-        for one in (yield from state.catalogue.all_names(database))
+        for one in (yield from state.catalogue.all_names(database, prefix))
     ]
-    return [*collections, *map(views.described, (yield from state.catalogue.all_views(database)))]
+    return [*collections, *map(views.described, (yield from state.catalogue.all_views(database, prefix)))]
 
 
 def list_databases(state: StoreState) -> Steps[list[str]]:

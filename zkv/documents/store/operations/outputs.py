@@ -5,10 +5,10 @@ client drops it. No insert creates it again, so the target gets all results or n
 """
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from zkv.core.access.rules import Right
 from zkv.documents.aggregation.output import Output
@@ -84,15 +84,16 @@ def drop_abandoned_outputs(state: StoreState) -> Steps[None]:
 
 def merge(state: StoreState, target: Namespace, output: Output, results: Iterator[Document]) -> Steps[None]:
     """Merge each result into the document with the same values."""
+    pattern: Mapping[str, Any] = {"_id": 1}
     if output.on != ("_id",):
-        require = partial(_require_unique, output.on, effective(state.collation, None))
-        state = state._replace(catalogue=state.catalogue.requiring(target, require), queues={})
-        yield from state.catalogue.current(target)
+        unique = partial(_unique_pattern, output.on, effective(state.collation, None))
+        state = state._replace(catalogue=state.catalogue.requiring(target, unique), queues={})
+        pattern = unique((yield from state.catalogue.current(target)))
     has_written = False
     try:
         while batch := _take(results, None):
             for result in batch:
-                has_written |= (yield from _merge_one(state, target, output, result))["n"] > 0
+                has_written |= (yield from _merge_one(state, target, _MergedResult(output, result, pattern)))["n"] > 0
     except FAILURES as error:
         after_writes(error, has_written)
         raise
@@ -145,36 +146,47 @@ def _drop(state: StoreState, namespace: Namespace) -> Steps[None]:
     yield from delete_some(state, [dropped.id] if dropped is not None else [])
 
 
-def _require_unique(paths: Sequence[str], collation: Collation | None, collection: Collection | None) -> None:
-    """Values that are unique in a collation are also unique as bytes."""
+def _unique_pattern(paths: Sequence[str], collation: Collation | None, collection: Collection | None) -> Document:
+    """The key of the unique index on these paths. Values that are unique in a collation are also unique as bytes."""
     indexes = collection.ready_indexes if collection is not None else []
     indexes = [index for index in indexes if collation in (None, index.declared_collation)]
-    if not any(index.is_unique and {path for path, _ in index.fields} == set(paths) for index in indexes):
-        raise DocumentError("Cannot find index to verify that join fields will be unique", _NO_UNIQUE_INDEX)
+    for index in indexes:
+        if index.is_unique and {path for path, _ in index.fields} == set(paths):
+            return dict(index.key_pattern)
+    raise DocumentError("Cannot find index to verify that join fields will be unique", _NO_UNIQUE_INDEX)
 
 
-def _merge_one(state: StoreState, target: Namespace, output: Output, result: Document) -> Steps[Answer]:
+def _merge_one(state: StoreState, target: Namespace, merged: "_MergedResult") -> Steps[Answer]:
+    output, result = merged.output, merged.result
     if "_id" in output.on and "_id" not in result:
         result["_id"] = state.environment().new_object_id()
-    spec = {path: (lookup(result, path) or [None])[0] for path in output.on}
+    query = Query(_values_at(result, output.on))
     is_upsert = output.when_not_matched != "discard"
-    return modify(
-        state, target, Modification(Query(as_decoded(spec)), _MergedResult(output, result), _changed, is_upsert), None
-    )
+    return modify(state, target, Modification(query, merged, _changed, is_upsert), None)
+
+
+def _values_at(result: Document, paths: Iterable[str]) -> Document:
+    return as_decoded({path: (lookup(result, path) or [None])[0] for path in paths})
 
 
 class _MergedResult(NamedTuple):
-    """The update that merges a result into the stored document."""
+    """The update that merges a result into the stored document. `pattern`: the key of the index that has found it."""
 
     output: Output
     result: Document
+    pattern: Mapping[str, Any]
     is_replacement: bool = True
 
     def apply(
         self, document: Document, environment: Environment, *, position: int | None = None, is_insert: bool = False
     ) -> Document:
         """What to store."""
-        merged = self.output.result_for(None if is_insert else document, self.result, environment)
+        try:
+            merged = self.output.result_for(None if is_insert else document, self.result, environment)
+        except DocumentError as error:
+            if error.code == Code.DuplicateKey:
+                error.details = {"keyPattern": self.pattern, "keyValue": _values_at(self.result, self.pattern)}
+            raise
         if merged is None or is_insert:
             return document if merged is None else merged
         merged = {"_id": document["_id"], **merged}

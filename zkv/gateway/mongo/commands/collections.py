@@ -10,7 +10,9 @@ from zkv.documents.errors import Code, DocumentError
 from zkv.documents.query import compile_filter
 from zkv.documents.store.catalogue.authority import ALL
 from zkv.documents.store.catalogue.validation import IMAGES
+from zkv.documents.store.indexes.specs import check_id_index
 from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.layout.limits import NAMESPACE_BYTES_MAX
 from zkv.documents.store.layout.parallel import at_once
 from zkv.documents.store.operations.statistics_stages import scaled
 from zkv.gateway.mongo.call import Call, Reply
@@ -58,6 +60,8 @@ async def create(call: Call) -> Reply:
     """Create a collection."""
     # Tools that restore a collection name the index of `_id`, which each collection has.
     options = {name: value for name, value in call.options.items() if name != "idIndex"}
+    if call.options.get("idIndex") is not None:
+        check_id_index(call.options["idIndex"], options)
     try:
         await call.run(call.store.create_collection(call.namespace, options))
     except DocumentError as error:
@@ -68,7 +72,7 @@ async def create(call: Call) -> Reply:
 
 async def _exists(call: Call, options: Mapping[str, Any]) -> bool:
     """Whether the collection exists with options that mean the same."""
-    listed = await call.run(call.store.list_collections(call.database))
+    listed = await call.run(call.store.list_collections(call.database, call.namespace.collection))
     found = [one["options"] for one in listed if one["name"] == call.namespace.collection]
     return any(same_options(options, stored) for stored in found)
 
@@ -132,7 +136,9 @@ def _namespace(text: str) -> Namespace:
 )
 async def list_collections(call: Call) -> Reply:
     """The collections of the database that the user may read."""
-    found = await call.run(call.store.list_collections(call.database))
+    name = call.document("filter").get("name")  # drivers ask so for the options of one collection
+    prefix = name[:NAMESPACE_BYTES_MAX] if type(name) is str else ""
+    found = await call.run(call.store.list_collections(call.database, prefix))
     listed = await _matching(call, found)
     if call.command.get("nameOnly"):
         listed = [{"name": one["name"], "type": one["type"]} for one in listed]

@@ -50,6 +50,13 @@ def test_order_of_accents_counts_only_without_normalization() -> None:
     assert key(one, normalization=True) == key(other, normalization=True)
 
 
+@pytest.mark.parametrize(
+    ("locale", "text", "letter"), [("en", "\u04e5\u0323\u0306", "\u0438"), ("es", "\u0144\u0327\u0303", "n")]
+)
+def test_letter_with_an_accent_above_becomes_no_other_by_a_later_one(locale: str, text: str, letter: str) -> None:
+    assert key(text, locale, strength=1) == key(letter, locale, strength=1)
+
+
 @pytest.mark.parametrize("locale", ORDERS)
 def test_numbers_are_in_the_order_of_their_values(locale: str) -> None:
     nine, ten, padded = (key(text, locale, numericOrdering=True) for text in ("a9", "a\uff11\u0660", "a010"))

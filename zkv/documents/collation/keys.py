@@ -24,6 +24,8 @@ _NUMBERS: Final = "\x0f"  # the primary weight that CLDR keeps for numbers: befo
 _NUMBER_DIGITS: Final = 254  # ICU divides a longer number
 _SYLLABLES: Final = range(0xAC00, 0xD7A4)  # of Hangul; a formula gives their two or three letters
 _VOWELS, _FINALS = 21, 28
+_ABOVE: Final = 230  # the combining class of an accent above its letter
+_BARRIER: Final = "\0"  # has no weight, and ends each contraction
 
 
 def collation_key(text: str, collation: Collation) -> str:
@@ -46,7 +48,7 @@ class _Order:
         self._contractions = {text for text in (*table.weights, *self._own) if len(text) > 1}
         self._prefixes = {text[:end] for text in self._contractions for end in range(1, len(text))}
         self.levels = [Translation(partial(self._weight, level)) for level in range(3)]
-        self._decomposition = Translation(self._decomposed)
+        self._decompositions = {True: Translation(self._decomposed), False: Translation(self._closed)}
         self._digits = str.maketrans(table.digits)
         marks = _any_of(table.classes)
         following = _any_of({*table.classes, *(text[1] for text in self._contractions)})
@@ -57,7 +59,7 @@ class _Order:
 
     def weigh(self, text: str, collation: Collation) -> list[str]:
         """Return the levels of any text."""
-        text = "".join(piece.translate(self._decomposition) for piece in _pieces(text))
+        text = "".join(piece.translate(self._decompositions[collation.normalizes]) for piece in _pieces(text))
         if collation.normalizes:
             text = self._marks.sub(self._in_canonical_order, text)
         parts: list[list[str]] = [[] for _ in range(collation.strength)]
@@ -116,6 +118,12 @@ class _Order:
 
     def _weight(self, level: int, character: str) -> str:
         return self._weights(character).split(SEPARATOR)[level]
+
+    def _closed(self, character: str) -> str:
+        """The form NFD. Without normalization, a letter that includes an accent above contracts with no later mark."""
+        parts = self._decomposed(character)
+        classes = self._table.classes
+        return parts + _BARRIER if parts[0] not in classes and classes.get(parts[-1]) == _ABOVE else parts
 
     def _decomposed(self, character: str) -> str:
         if ord(character) not in _SYLLABLES:

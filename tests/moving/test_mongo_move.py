@@ -8,6 +8,7 @@ import pytest
 
 from tests.documents.store.shop import USERS
 from tests.moving.model import Importer, Model
+from zkv.documents.collation import Collation
 from zkv.documents.errors import Code
 from zkv.documents.store.layout.bson_codec import enclosed
 from zkv.documents.store.layout.collection import Namespace
@@ -273,3 +274,12 @@ def test_collations_of_another_version_of_icu_are_imported() -> None:
     importer.run()
     assert importer.stored() == importer.expected()
     assert importer.shop.insert({"name": "TH\u1ee6Y"})["writeErrors"][0]["code"] == Code.DuplicateKey
+
+
+def test_verify_ignores_an_option_of_a_collation_that_has_no_effect() -> None:
+    importer, collation = Importer(), Collation().document("en") | {"maxVariable": "space"}
+    importer.source.create(
+        "users", **definition_of("shop", {"name": "users", "options": {"collation": collation}}, []).options
+    )
+    importer.run()
+    assert importer.run(verifies=True).differences == []

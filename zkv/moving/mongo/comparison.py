@@ -55,6 +55,8 @@ def _meaning(options: Document) -> dict[str, Any]:
     meant |= {name: encode({name: meant[name]}) for name in _EXACT if name in meant}
     if "key" in meant:
         meant["key"] = list(meant["key"].items())
+    if meant.get("collation", {}).get("alternate") == "non-ignorable":  # `maxVariable` then has no effect
+        meant["collation"] = {**meant["collation"], "maxVariable": None}
     return meant
 
 

@@ -153,6 +153,39 @@ def test_rebuild_reports_duplicates_and_keeps_them() -> None:
     assert checked_content(shop)["twins"] == (["_id_"], [{"_id": "a"}, {"_id": HIRAGANA}])
 
 
+def test_output_keeps_an_exact_index_of_id_beside_an_approximate_index() -> None:
+    shop = upgraded()
+    shop.run(shop.client.create_collection(WORDS, {"collation": CASELESS}))
+    assert codes(shop, WORDS, {"_id": STORED}, {"_id": OTHER}) == []
+    shop.memory.store(GATEWAY_MEMBERS + b"5f00", (1, b"127.0.0.1:1"))
+    shop.run(shop.client.create_indexes(WORDS, [{"key": {"a": 1}}]))
+    shop.run(all_of(shop.client.aggregate(WORDS, [{"$out": "words"}])))
+    assert (approximate(shop, WORDS), ids(shop, WORDS, {})) == (["a_1"], [OTHER, STORED])
+
+
+def test_index_is_rebuilt_after_an_output_has_replaced_its_duplicates() -> None:
+    shop = upgraded(USERS)
+    assert codes(shop, USERS, {"_id": 8, "name": HIRAGANA}, {"_id": 9, "name": KATAKANA}) == []
+    with pytest.raises(DocumentError, match="duplicate key"):
+        keep_house(shop)
+    shop.run(all_of(shop.client.aggregate(USERS, [{"$match": {"_id": {"$ne": 9}}}, {"$out": "users"}])))
+    keep_house(shop)
+    assert approximate(shop, USERS) == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("deleted", "kept"), [(HIRAGANA, KATAKANA), (KATAKANA, HIRAGANA)])
+def test_duplicate_can_be_deleted_at_each_step_of_a_rebuild(deleted: str, kept: str) -> None:
+    delete = {"q": {"_id": deleted}, "limit": 1, "collation": {"locale": "simple"}}
+    for shop, running in at_each_step(lambda: upgraded(TWINS), lambda shop: shop.new_client().finish_builds()):
+        assert shop.run(shop.client.delete(TWINS, [delete])) == {"n": 1}
+        running.finish()
+        shop.run(shop.client.modify_collection(TWINS, {}))
+        keep_house(shop)
+        assert codes(shop, TWINS, {"_id": deleted}) == [Code.DuplicateKey]
+        assert checked_content(shop)["twins"] == (["_id_"], [{"_id": kept}])
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("is_killed", [False, True])
 def test_writes_continue_at_each_step_of_a_rebuild(is_killed: bool) -> None:

@@ -34,6 +34,7 @@ from zkv.documents.store.changes.clock import Clock
 from zkv.documents.store.changes.records import DROP, describe_rename, describe_sharding
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.collection import (
+    ID_INDEX,
     Collection,
     Index,
     Namespace,
@@ -394,8 +395,10 @@ class Catalogue:
     def _new_like(self, namespace: Namespace, like: Collection) -> Collection:
         """A collection without rows. With a shard key it has all buckets."""
         number = max((index.number for index in like.ready_indexes), default=0) + 1
-        of_id = id_index(like.options, number, is_approximate=any(index.is_approximate for index in like.indexes))
-        new = self._new(namespace, like.options, [*like.ready_indexes, *of_id], is_sharded=like.shard_key is not None)
+        is_approximate = any(index.is_approximate for index in like.indexes if index.name == ID_INDEX)
+        indexes = [index._replace(failed_renewal=()) for index in like.ready_indexes]  # the documents are other ones
+        indexes += id_index(like.options, number, is_approximate=is_approximate)
+        new = self._new(namespace, like.options, indexes, is_sharded=like.shard_key is not None)
         return new._replace(declared_key=like.declared_key, is_shard_key_unique=like.is_shard_key_unique)
 
     def _new(

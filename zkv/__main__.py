@@ -4,12 +4,17 @@ import os
 import signal
 import sys
 
+from zkv.cli.version import print_version
+
 _INTERRUPTED = 130  # exit status that shells report for SIGINT
 _TERMINATED = 143  # likewise for SIGTERM
 
 
 def main() -> None:
     """Run the command line and exit with its status."""
+    if sys.argv[1:] == ["--version"]:
+        print_version()
+        return
     if os.getpid() == 1:  # in a container, where the system ignores each signal that has no handler
         signal.signal(signal.SIGTERM, lambda number, frame: os._exit(_TERMINATED))
     if sys.argv[1:2] in (["node"], ["coordinator"], ["gateway"]):  # a reload during the start must not end a server

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import msgspec
 import pytest
+from typer.main import get_command
 
 import zkv
 from zkv import errors
@@ -83,6 +84,8 @@ def test_missing_matplotlib_is_named_before_the_run(
         ("put", "Missing argument 'KEY'."),
         ("put key", "put takes either VALUE or --file"),
         ("frobnicate", "No such command 'frobnicate'."),
+        ("statu", "No such command 'statu'. Did you mean 'status'?"),
+        ("-- put", "Missing argument 'KEY'."),
         ("get key --colour", "No such option: --colour"),
         ("put neg -5", "No such option: -5; put `--` before a key or value that begins with - (see"),
         ("get key --timeout never", "Invalid value for '--timeout'"),
@@ -180,6 +183,28 @@ def modules_after(code: str) -> set[str]:
     shown = f"import sys; {code}; print(*sorted(sys.modules))"
     finished = subprocess.run([sys.executable, "-c", shown], capture_output=True, text=True, check=True)
     return set(finished.stdout.split())
+
+
+def test_version_imports_no_library() -> None:
+    loaded = modules_after("from zkv.__main__ import main; sys.argv[1:] = ['--version']; main()")
+    own = {name for name in loaded if name.startswith("zkv.")}
+    assert own == {"zkv.__main__", "zkv.cli", "zkv.cli.version", "zkv.errors"}
+    assert zkv.__version__ in loaded  # it is a word of the output
+    assert loaded & {"typer", "rich", "msgspec", "zmq"} == set()
+
+
+@pytest.mark.slow
+def test_help_and_unknown_command_import_no_command_and_no_server() -> None:
+    loaded = modules_after("from zkv.cli.main import run; run(['--help']); run([]); run(['statu'])")
+    assert loaded & {f"zkv.cli.{command.module}" for command in main.COMMANDS.values()} == set()
+    assert loaded & {"zkv.server", "zkv.storage", "zkv.gateway", "zkv.documents", "zkv.client", "zkv.net"} == set()
+    assert loaded & {"zkv.core.node", "zkv.core.raft", "rocksdict", "bson", "zmq"} == set()
+
+
+def test_summary_of_each_command_is_the_start_of_its_help() -> None:
+    commands = get_command(main.app_for("")).commands
+    starts = {name: " ".join(command.help.partition("\n\n")[0].split()) for name, command in commands.items()}
+    assert {name: command.summary for name, command in main.COMMANDS.items()} == starts
 
 
 @pytest.mark.slow

@@ -18,10 +18,10 @@ from tests.cluster.waits import wait_until
 from tests.processes import is_running
 from zkv.cli import up as up_module
 from zkv.cli.main import run
+from zkv.exit_codes import Exit
 from zkv.local import gateway as local_gateway
 from zkv.local.cluster import LocalCluster
 from zkv.local.orders import Action, Order, give_order
-from zkv.server.exit_codes import Exit
 from zkv.testing.ports import ClaimedPorts
 
 pytestmark = pytest.mark.cluster

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from zkv.server.exit_codes import Exit
+from zkv.exit_codes import Exit
 from zkv.storage.data_dir import FORMAT
 from zkv.testing import Cluster
 

@@ -14,7 +14,7 @@ from tests.cluster.supervised import ROOT, Supervised, with_fault
 from tests.cluster.waits import wait_until
 from zkv.core.client import admin
 from zkv.errors import StartError
-from zkv.server.exit_codes import Exit
+from zkv.exit_codes import Exit
 from zkv.testing import Cluster
 
 pytestmark = pytest.mark.cluster

@@ -14,7 +14,7 @@ import redis
 
 from tests.cluster.waits import wait_until
 from tests.processes import is_running
-from zkv.server.exit_codes import Exit
+from zkv.exit_codes import Exit
 from zkv.testing import Cluster
 from zkv.testing.ports import ClaimedPorts
 

@@ -14,8 +14,8 @@ from zkv.cli.main import run
 from zkv.core.protocol import versions
 from zkv.core.protocol.frames import PeerFrame
 from zkv.errors import ProtocolError
+from zkv.exit_codes import Exit
 from zkv.ids import NodeId
-from zkv.server.exit_codes import Exit
 from zkv.testing import Cluster
 from zkv.wire import codec
 

@@ -129,14 +129,14 @@ FAULTS = (
         "the restarted process trusts pages that never reached the disk",
         (
             Edit(
-                "zkv/server/exit_codes.py",
+                "zkv/exit_codes.py",
                 "FINAL = frozenset({Exit.OK, Exit.USAGE, Exit.STORAGE, Exit.START})",
                 "FINAL = frozenset({Exit.OK, Exit.USAGE, Exit.START})",
             ),
         ),
         seeds=0,
         tests=(
-            "tests/server/test_exit_codes.py",
+            "tests/test_exit_codes.py",
             "tests/server/test_restarter.py",
         ),
         why="the simulator does not run the restarter, which is a process of its own",

@@ -12,7 +12,7 @@ from typer.main import get_command
 from tests.docs.pages import ROOT, blocks_of
 from zkv.cli.main import app_for
 from zkv.cli.options import add_keys_option
-from zkv.server.exit_codes import FINAL, Exit
+from zkv.exit_codes import FINAL, Exit
 
 UNIT = Path(__file__).parents[2] / "packaging" / "zkv@.service"
 BACKUPS_UNIT = UNIT.with_name("zkv-backups.service")

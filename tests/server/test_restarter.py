@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.processes import is_running
-from zkv.server.exit_codes import Exit
+from zkv.exit_codes import Exit
 from zkv.server.restarter import PAUSE_S_MAX, PAUSE_S_MIN, STABLE_S, next_pause_s
 
 pytestmark = pytest.mark.timing

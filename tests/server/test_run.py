@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from zkv.errors import StartError, StorageError, Unavailable
-from zkv.server.exit_codes import Exit
+from zkv.exit_codes import Exit
 from zkv.server.process_tuning import raise_open_files_limit
 from zkv.server.run import exit_status
 from zkv.storage.errors import CorruptionError, DiskFull, FlushFailed, OutOfFiles

@@ -15,7 +15,7 @@ from zkv.chaos.garbage import Garbage
 from zkv.chaos.keys import HASH, RANGE
 from zkv.chaos.network import CLIENTS, Link, Network
 from zkv.chaos.small_disk import SmallDisk
-from zkv.server.exit_codes import Exit
+from zkv.exit_codes import Exit
 from zkv.sim.environment.network import both_ways
 
 _LEASE_S = limits.LEASE_MS / 1_000

@@ -13,7 +13,7 @@ from zkv.core.client import admin
 from zkv.core.shardmap.messages import NodeState
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.errors import NotPossible
-from zkv.server.exit_codes import Exit
+from zkv.exit_codes import Exit
 
 _MOVED_S = 180.0  # for a step of an operation; a drain has it for each replica, because a long run makes many shards
 _MapCondition = Callable[[ShardMap], bool]

@@ -8,13 +8,14 @@ from typing import Annotated, Any, Final, NamedTuple
 import typer
 from typer.main import get_command
 
-from zkv import __version__, errors
+from zkv import errors
 from zkv.cli.options import FAILED, UNAVAILABLE, USAGE, add_keys_option
 from zkv.cli.render import note
 from zkv.cli.terminal import escaping_output
+from zkv.cli.version import print_version
 from zkv.core.protocol.connection_string import without_passwords
+from zkv.exit_codes import Exit
 from zkv.files.formats import FORMATS_HELP, ROWS_HELP
-from zkv.server.exit_codes import Exit
 
 EXIT_CODES: dict[type[errors.ZkvError], int] = {
     errors.AccessDeniedError: FAILED,
@@ -44,65 +45,101 @@ EXIT_CODES: dict[type[errors.ZkvError], int] = {
 
 
 class _Command(NamedTuple):
-    """Location of a command function or a command group. `epilog` is printed below the help."""
+    """Location of a command function or a command group. `epilog` is printed below the help.
+
+    `summary` repeats the first paragraph of its help, so that `zkv --help` lists the command without importing it.
+    """
 
     module: str
     attribute: str
     panel: str
+    summary: str
     epilog: str | None = None
 
 
 _COMPLETION: Final = "_ZKV_COMPLETE"  # set by a shell that completes a command line
 _KEYS, _CLUSTER, _PROCESSES, _TOOLS = "Keys and rows", "Cluster", "Processes", "Tests and benchmarks"
 COMMANDS: Final = {
-    "put": _Command("data", "put", _KEYS),
-    "append": _Command("data", "append", _KEYS),
-    "get": _Command("data", "get", _KEYS),
-    "delete": _Command("data", "delete", _KEYS),
-    "incr": _Command("data", "incr", _KEYS),
-    "mput": _Command("data", "mput", _KEYS),
-    "mget": _Command("data", "mget", _KEYS, ROWS_HELP),
-    "scan": _Command("data", "scan", _KEYS, ROWS_HELP),
-    "watch": _Command("watch", "watch", _KEYS),
-    "lock": _Command("lock", "lock", _KEYS),
-    "transact": _Command("transact", "transact", _KEYS),
-    "import": _Command("import_export", "import_rows", _KEYS, FORMATS_HELP),
-    "export": _Command("export", "export_rows", _KEYS, FORMATS_HELP),
-    "backup": _Command("backup", "backup", _KEYS),
-    "restore": _Command("restore", "restore", _KEYS),
-    "backups": _Command("backups", "app", _KEYS),
-    "shell": _Command("shell", "shell", _KEYS),
-    "status": _Command("status", "status", _CLUSTER),
-    "health": _Command("health", "health", _CLUSTER),
-    "alerts": _Command("alerts", "alerts", _CLUSTER),
-    "shards": _Command("status", "shards", _CLUSTER),
-    "locate": _Command("locate", "locate", _CLUSTER),
-    "ring": _Command("ring", "ring", _CLUSTER),
-    "tables": _Command("tables", "tables", _CLUSTER),
-    "apply": _Command("plan", "apply", _CLUSTER),
-    "tune": _Command("tune", "tune", _CLUSTER),
-    "nodes": _Command("nodes", "app", _CLUSTER),
-    "coordinators": _Command("coordinators", "app", _CLUSTER),
-    "gateways": _Command("gateways", "app", _CLUSTER),
-    "recover": _Command("recover", "app", _CLUSTER),
-    "operators": _Command("operators", "app", _CLUSTER),
-    "plan": _Command("plan", "app", _CLUSTER),
-    "explain": _Command("explain", "app", _CLUSTER),
-    "table": _Command("tables", "app", _CLUSTER),
-    "map": _Command("map", "app", _CLUSTER),
-    "user": _Command("users", "user_app", _CLUSTER),
-    "role": _Command("users", "role_app", _CLUSTER),
-    "coordinator": _Command("coordinator", "coordinator", _PROCESSES),
-    "node": _Command("node", "node", _PROCESSES),
-    "up": _Command("up", "up", _PROCESSES),
-    "keys": _Command("keys", "app", _PROCESSES),
-    "gateway": _Command("gateway", "gateway", _PROCESSES),
-    "sim": _Command("sim", "sim", _TOOLS),
-    "sim-placement": _Command("sim_placement", "sim_placement", _TOOLS),
-    "chaos": _Command("chaos", "chaos", _TOOLS),
-    "tour": _Command("tour", "tour", _TOOLS),
-    "course": _Command("course", "app", _TOOLS),
-    "bench": _Command("bench", "app", _TOOLS),
+    "put": _Command("data", "put", _KEYS, "Set KEY to VALUE and print the new version."),
+    "append": _Command("data", "append", _KEYS, "Store VALUE under a new key below PREFIX and print its version."),
+    "get": _Command("data", "get", _KEYS, "Print the value of KEY."),
+    "delete": _Command("data", "delete", _KEYS, "Delete one or more keys."),
+    "incr": _Command("data", "incr", _KEYS, "Increment the integer at KEY and print the new value."),
+    "mput": _Command("data", "mput", _KEYS, "Set several keys and print their number."),
+    "mget": _Command("data", "mget", _KEYS, "Print the rows of several keys.", ROWS_HELP),
+    "scan": _Command("data", "scan", _KEYS, "Print the rows of a table.", ROWS_HELP),
+    "watch": _Command("watch", "watch", _KEYS, "Print each change of the keys with PREFIX until Ctrl-C."),
+    "lock": _Command("lock", "lock", _KEYS, "Run COMMAND while holding the lock NAME, and exit with its exit code."),
+    "transact": _Command("transact", "transact", _KEYS, "Execute all operations of a file together, or none of them."),
+    "import": _Command(
+        "import_export",
+        "import_rows",
+        _KEYS,
+        "Write the rows of a file to a table or a collection, or copy the data of another database.",
+        FORMATS_HELP,
+    ),
+    "export": _Command(
+        "export",
+        "export_rows",
+        _KEYS,
+        "Write the rows of a table, or the documents of a collection, to a file or stdout.",
+        FORMATS_HELP,
+    ),
+    "backup": _Command(
+        "backup",
+        "backup",
+        _KEYS,
+        "Save all tables as of one moment, and the users and roles, while the cluster serves.",
+    ),
+    "restore": _Command("restore", "restore", _KEYS, "Create the users, roles and tables of a backup, with all rows."),
+    "backups": _Command("backups", "app", _KEYS, "Back up continuously; list, verify and delete backups."),
+    "shell": _Command("shell", "shell", _KEYS, "Run commands on one connection, with history and completion."),
+    "status": _Command("status", "status", _CLUSTER, "Show the problems and a summary of the cluster."),
+    "health": _Command(
+        "health",
+        "health",
+        _CLUSTER,
+        "Check that every shard has a leader and all its copies, no coordinator or gateway is down,"
+        " and no disk is full.",
+    ),
+    "alerts": _Command("alerts", "alerts", _CLUSTER, "Print the alert rules for Prometheus."),
+    "shards": _Command("status", "shards", _CLUSTER, "List the shards with range, leader and replicas."),
+    "locate": _Command("locate", "locate", _CLUSTER, "Show the shard, the replicas and the leader of KEY."),
+    "ring": _Command("ring", "ring", _CLUSTER, "Show the share of each node on the hash ring."),
+    "tables": _Command("tables", "tables", _CLUSTER, "List the tables with replicas, shards and keys."),
+    "apply": _Command("plan", "apply", _CLUSTER, "Apply a plan from `zkv plan ... --json`."),
+    "tune": _Command("tune", "tune", _CLUSTER, "Show or change the settings of the balancer."),
+    "nodes": _Command("nodes", "app", _CLUSTER, "List the nodes, or change one with a subcommand."),
+    "coordinators": _Command("coordinators", "app", _CLUSTER, "List the coordinators, or add and remove one."),
+    "gateways": _Command("gateways", "app", _CLUSTER, "List the gateways, or forget one."),
+    "recover": _Command("recover", "app", _CLUSTER, "Recover data after the loss of a majority of disks."),
+    "operators": _Command(
+        "operators",
+        "app",
+        _CLUSTER,
+        "List the running operators, such as replica moves, or start one with a subcommand.",
+    ),
+    "plan": _Command("plan", "app", _CLUSTER, "Preview the replica moves of a change."),
+    "explain": _Command("explain", "app", _CLUSTER, "Explain the location of a shard, node or key."),
+    "table": _Command("tables", "app", _CLUSTER, "Create, limit, drop, split, merge and show tables."),
+    "map": _Command("map", "app", _CLUSTER, "Watch the shard map."),
+    "user": _Command("users", "user_app", _CLUSTER, "Manage the users of a cluster with keys."),
+    "role": _Command("users", "role_app", _CLUSTER, "Manage what the users with a role may do."),
+    "coordinator": _Command("coordinator", "coordinator", _PROCESSES, "Run a coordinator until SIGTERM or Ctrl-C."),
+    "node": _Command("node", "node", _PROCESSES, "Run a node until SIGTERM or Ctrl-C."),
+    "up": _Command("up", "up", _PROCESSES, "Run a coordinator and three nodes on this machine until Ctrl-C."),
+    "keys": _Command("keys", "app", _PROCESSES, "Make and replace the keys of a secured cluster."),
+    "gateway": _Command(
+        "gateway", "gateway", _PROCESSES, "Serve HTTP, Redis and MongoDB clients until SIGTERM or Ctrl-C."
+    ),
+    "sim": _Command("sim", "sim", _TOOLS, "Simulate clusters with faults and delays from a seed."),
+    "sim-placement": _Command(
+        "sim_placement", "sim_placement", _TOOLS, "Simulate the coordinator in a large cluster, and hours of balancing."
+    ),
+    "chaos": _Command("chaos", "chaos", _TOOLS, "Inject faults into a cluster and check its guarantees."),
+    "tour": _Command("tour", "tour", _TOOLS, "Demonstrate a cluster of real processes under load."),
+    "course": _Command("course", "app", _TOOLS, "Experiments on partitioning, for docs/start/course.md."),
+    "bench": _Command("bench", "app", _TOOLS, "Measure throughput and latency of a cluster."),
 }
 
 
@@ -116,13 +153,7 @@ def app_for(command_name: str) -> typer.Typer:
 
     Loading all commands takes longer than most commands run.
     """
-    app = typer.Typer(
-        help="""A sharded, replicated, durable key-value store over ZeroMQ.
-
-    Exit codes: 0 success, 1 rejected or failed, 2 wrong usage, 3 no such key, 4 unavailable or timed out.
-    Example: zkv put greeting hello && zkv get greeting""",
-    )
-    app.callback()(_global_options)  # without a callback, typer drops the name of a single command
+    app = _empty_app()
     for name in [command_name] if command_name in COMMANDS and _COMPLETION not in os.environ else COMMANDS:
         command = COMMANDS[name]
         target = getattr(import_module(f"zkv.cli.{command.module}"), command.attribute)
@@ -133,9 +164,31 @@ def app_for(command_name: str) -> typer.Typer:
     return app
 
 
+def _app_of_line(arguments: list[str]) -> typer.Typer:
+    """Return the app for a command line. A line that runs no command gets only the names and summaries of all."""
+    first = next((word for word in arguments if word != "--"), "")
+    if first in COMMANDS or _COMPLETION in os.environ:
+        return app_for(first)
+    app = _empty_app()
+    for name, command in COMMANDS.items():
+        app.command(name, help=command.summary, rich_help_panel=command.panel)(lambda: None)
+    return app
+
+
+def _empty_app() -> typer.Typer:
+    app = typer.Typer(
+        help="""A sharded, replicated, durable key-value store over ZeroMQ.
+
+    Exit codes: 0 success, 1 rejected or failed, 2 wrong usage, 3 no such key, 4 unavailable or timed out.
+    Example: zkv put greeting hello && zkv get greeting""",
+    )
+    app.callback()(_global_options)  # without a callback, typer drops the name of a single command
+    return app
+
+
 def _show_version(is_set: bool) -> None:
     if is_set:
-        print(f"zkv {__version__}")
+        print_version()
         raise typer.Exit
 
 
@@ -150,8 +203,7 @@ def _global_options(
 def run(arguments: list[str]) -> int:
     """Run one command line and return the exit code. An error is one line on stderr."""
     try:
-        app = app_for(arguments[0] if arguments else "")
-        command = get_command(app)
+        command = get_command(_app_of_line(arguments))
         add_keys_option(command)
         _escape_output(command)
         status = command.main(args=arguments or ["--help"], prog_name="zkv", standalone_mode=False)

@@ -1,7 +1,7 @@
 """Keeps one process running: `python -m zkv.server.restarter [--until-killed] NAME -- COMMAND...`
 
 After a crash, the restarter starts the process again. The pause doubles with each crash within STABLE_S. A process with
-a final exit status (`zkv.server.exit_codes`) is not restarted: an operator must act first, for example after a failed
+a final exit status (`zkv.exit_codes`) is not restarted: an operator must act first, for example after a failed
 flush (rule 4). The restarter then runs on until it is stopped, so that a supervisor does not stop the other processes.
 SIGTERM and SIGINT reach the process as SIGTERM, and the restarter ends after it. So does SIGUSR1, as SIGKILL.
 SIGHUP is passed on.
@@ -19,7 +19,7 @@ import sys
 import time
 from types import FrameType
 
-from zkv.server import exit_codes
+from zkv import exit_codes
 from zkv.server.logs import begin_logging
 
 PAUSE_S_MIN = 0.2

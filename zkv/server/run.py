@@ -10,9 +10,9 @@ from collections.abc import Callable
 from functools import partial
 
 from zkv.errors import StartError, StorageError, ZkvError
+from zkv.exit_codes import Exit
 from zkv.net.dns import RESOLVER
 from zkv.server.coordinator import CoordinatorProcess
-from zkv.server.exit_codes import Exit
 from zkv.server.exposure import use_keys
 from zkv.server.logs import end_logging
 from zkv.server.metrics_endpoint import metrics_endpoint, process_metrics

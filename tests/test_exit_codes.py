@@ -2,7 +2,7 @@
 
 import pytest
 
-from zkv.server.exit_codes import Exit, may_restart
+from zkv.exit_codes import Exit, may_restart
 
 
 @pytest.mark.parametrize(

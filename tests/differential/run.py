@@ -4,6 +4,7 @@ python -m tests.differential.run redis --count 100000
 python -m tests.differential.run lua --count 20000 --in-memory
 python -m tests.differential.run events --count 5000 --in-memory
 python -m tests.differential.run mongodb --count 30000 --first-seed 500 --in-memory
+python -m tests.differential.run reads --count 2000 --in-memory
 python -m tests.differential.run collations --count 20000 --in-memory
 
 Redis programs use all types of keys, alone and in pipelines, transactions and scripts; errors are compared by code.
@@ -11,6 +12,7 @@ Lua programs call the functions of the libraries with arguments of each type; al
 MongoDB programs have indexes, finds, updates and pipelines, some on a sharded collection; all errors count as equal.
 The subject `collations` compares pairs of words in many scripts, each in the strengths 1 to 3.
 Programs of events have updates, transactions and changes of collections; their change streams are compared.
+`reads` compares the results of queries on skewed data, and how many documents they read. Its pages are never tiny.
 `bin/test` runs a few seeds in memory against recorded checksums, and with `-m release` more on real processes.
 """
 
@@ -29,6 +31,7 @@ from tests.differential import (
     mongo_programs,
     mongo_servers,
     mongo_tester,
+    read_documents,
     real_servers,
     redis_servers,
     redis_tester,
@@ -48,6 +51,9 @@ def differences(
     shrink_s: float = 5,
 ) -> Iterator[str]:
     """Yield each seed's differences until `count` commands were sent. `counts` gets the totals."""
+    if protocol == "reads":
+        yield from read_documents.differences(count, counts, first_seed=first_seed, in_memory=in_memory)
+        return
     is_redis = protocol in ("redis", "lua")
     servers = redis_servers if is_redis else mongo_servers
     with ExitStack() as stack:
@@ -79,7 +85,7 @@ def differences(
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("protocol", choices=("redis", "lua", "events", "mongodb", "collations"))
+    parser.add_argument("protocol", choices=("redis", "lua", "events", "mongodb", "collations", "reads"))
     parser.add_argument("--count", type=int, default=5_000, help="commands, calls or operations")
     parser.add_argument("--first-seed", type=int, default=0)
     parser.add_argument("--in-memory", action="store_true", help="with tiny pages and caches, and without a cluster")

@@ -5,7 +5,7 @@ from contextlib import closing
 
 import pytest
 
-from tests.differential import date_texts, real_servers
+from tests.differential import date_texts, read_documents, real_servers
 from tests.differential.mongo_servers import Client, OnPorts
 from tests.differential.run import differences
 
@@ -30,6 +30,13 @@ def test_random_programs_show_only_named_differences(protocol: str, program: str
     found = list(differences(protocol, count, counts))
     assert not found, "\n".join(found)
     assert counts["commands"] >= count
+
+
+def test_no_query_reads_many_more_documents_than_mongodb() -> None:
+    if real_servers.find("mongod") is None:
+        pytest.skip(real_servers.missing("mongod"))
+    found = list(read_documents.differences(300, Counter()))
+    assert not found, "\n".join(found)
 
 
 def test_a_date_as_text_is_read_as_by_mongodb_or_refused() -> None:

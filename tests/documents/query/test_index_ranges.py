@@ -3,7 +3,7 @@
 from typing import Any
 
 import pytest
-from bson import Regex
+from bson import MaxKey, MinKey, Regex
 from hypothesis import given, seed, settings
 from hypothesis import strategies as st
 
@@ -56,7 +56,7 @@ def test_every_document_found_has_an_entry_in_the_intervals(
         ({"a": {"$gt": 5, "$lt": 3}}, []),
         ({"$or": [{"a": {"$lt": 3}}, {"a": {"$lte": 5}}]}, [Interval(float("-inf"), 5)]),
         ({"$or": [{"a": 3}, {"b": 5}]}, None),
-        ({"a": {"$ne": 5}}, None),
+        ({"a": {"$ne": 5}}, [Interval(MinKey(), 5, includes_high=False), Interval(5, MaxKey(), includes_low=False)]),
         ({"a": {"$gt": "b"}}, [Interval("b", {}, includes_low=False, includes_high=False)]),
     ],
     ids=str,

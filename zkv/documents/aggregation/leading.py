@@ -6,28 +6,59 @@ from typing import Any, Final, NamedTuple
 
 from zkv.documents.aggregation.stage import Find, ParsedStages
 from zkv.documents.aggregation.stages.grouping import count_field
-from zkv.documents.aggregation.stages.selecting import check_sort, has_expression, parse_limit, parse_skip
+from zkv.documents.aggregation.stages.selecting import check_sort, parse_limit, parse_skip
 from zkv.documents.meter import each
+from zkv.documents.query.expression_ranges import constant_comparisons, only_compares
+from zkv.documents.query.used_paths import Paths, filter_paths, sort_paths
 from zkv.documents.scalars import numbers
 from zkv.documents.scalars.numbers import Number, is_number
 
 _KEEPING: Final = ("$match", "$sort", "$project", "$addFields", "$set", "$unset", "$lookup", "$graphLookup", "$unwind")
+_JOINS: Final = ("$lookup", "$graphLookup")
+_ONE_FOR_ONE: Final = (*_JOINS, "$project", "$addFields", "$set", "$unset")
 _LOOKED_AT: Final = 20  # stages, for later conditions
+
+
+def joins_last(stages: ParsedStages) -> ParsedStages:
+    """Return valid stages in an order with the same results, in which joins get fewer documents.
+
+    A stage that selects or sorts moves ahead of a join, and of the stages around it that also give one result for each
+    document, unless it uses a field that they change.
+    """
+    done: list[tuple[str, Any]] = []
+    held: list[tuple[str, Any]] = []
+    for stage in each(stages):
+        if stage[0] in _ONE_FOR_ONE:
+            held.append(stage)
+        elif len(held) <= _LOOKED_AT and any(name in _JOINS for name, _ in held) and _can_precede(stage, held):
+            done.append(stage)
+        else:
+            done, held = [*done, *held, stage], []
+    return done + held
+
+
+def _can_precede(stage: tuple[str, Any], others: ParsedStages) -> bool:
+    name, spec = stage
+    paths: Paths = frozenset() if name in ("$skip", "$limit") else None
+    if name in ("$sort", "$match"):
+        paths = sort_paths(spec) if name == "$sort" else filter_paths(spec)
+    return paths is not None and all(_keeps(*one, path.partition(".")[0]) for path in paths for one in each(others))
 
 
 def leading_find(stages: ParsedStages) -> tuple[Find, ParsedStages]:
     """Return the query that gives the documents after the first stages, and the stages that remain.
 
-    A `$match` with `$expr` remains, since it may use variables. Its other conditions are in the query as well,
-    and so are those of a later `$match` on fields that no stage has changed.
+    A `$match` remains if its `$expr` does more than compare fields with constants, since it may use variables. Its
+    other conditions are in the query as well, as are those of a later `$match` on fields that no stage has changed.
     """
     filters: list[Mapping[str, Any]] = []
     sort: Mapping[str, Any] = {}
     skip = limit = done = 0
     for name, spec in stages:
         if name == "$match" and not skip and not limit:
-            filters.append({part: value for part, value in spec.items() if not has_expression({part: value})})
+            filters.append({part: value for part, value in spec.items() if _needs_no_variables(part, value)})
             if len(filters[-1]) < len(spec):
+                filters += [] if "$expr" in filters[-1] else [constant_comparisons(spec.get("$expr"), {})]
                 break
         elif name == "$sort" and not sort and not skip and not limit:
             sort = check_sort(spec)
@@ -43,6 +74,12 @@ def leading_find(stages: ParsedStages) -> tuple[Find, ParsedStages]:
     wanted = [item for item in filters if item]
     merged = wanted[0] if len(wanted) == 1 else {"$and": wanted} if wanted else {}
     return Find(merged, sort, skip, limit), stages[done:]
+
+
+def _needs_no_variables(name: str, condition: Any) -> bool:
+    if name in ("$and", "$or", "$nor"):
+        return all(_needs_no_variables(*item) for part in each(condition) for item in each(part.items()))
+    return name != "$expr" or only_compares(condition)
 
 
 def _later_conditions(stages: ParsedStages) -> list[Mapping[str, Any]]:

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
-from zkv.documents.aggregation.leading import Count, counting_stage, leading_find
+from zkv.documents.aggregation.leading import Count, counting_stage, joins_last, leading_find
 from zkv.documents.aggregation.output import Output, compile_output
 from zkv.documents.aggregation.stage import (
     Collections,
@@ -82,6 +82,7 @@ def compile_pipeline(stages: Any, let: Mapping[str, Any] | None = None, variable
     if parsed and parsed[-1][0] in _OUTPUTS:
         last = [parsed.pop()]
         output = compile_output(*last[0], scope.names)
+    parsed = joins_last(parsed)
     pushed, rest = leading_find(parsed) if source is None else (Find({}, {}, 0, 0), parsed)
     if parsed and parsed[0][0] == geo_near.GEO_NEAR:
         pushed = geo_near.leading_near(parsed, scope, {**(variables or {}), **constants})

@@ -17,7 +17,7 @@ from zkv.documents.query.path_search import Predicate
 from zkv.documents.query.patterns import pattern_matches
 from zkv.documents.values import MISSING
 from zkv.documents.values.collated import FOLD, sort_key
-from zkv.documents.values.order import DATE, MAX_KEY, MIN_KEY, NAN, NULL, NUMBER, STRING, Verbatim
+from zkv.documents.values.order import DATE, MAX_KEY, MIN_KEY, NAN, NULL, NUMBER, STRING, Verbatim, is_undefined
 
 Compare = Callable[[Any, Any], bool]
 
@@ -34,7 +34,7 @@ def equal_to(operand: object) -> Predicate:
     """Return the condition that a value equals the operand. Null also equals a missing field."""
     kind = type(operand)
     if operand is None:
-        return lambda value: value is None or value is MISSING
+        return lambda value: value is None or value is MISSING or (type(value) is Verbatim and is_undefined(value))
     if kind is ObjectId or (kind is str and FOLD.get() is None):
         return partial(operator.eq, operand)
     key = sort_key(operand)
@@ -119,7 +119,7 @@ def one_of(operands: Iterable[object]) -> Predicate:
             )
         if value is MISSING:
             return finds_missing
-        if type(value) is Verbatim and type(value.decoded) is str:
+        if type(value) is Verbatim and (value.decoded is None or type(value.decoded) is str):
             return holds(value.decoded)
         return sort_key(value) in keys
 

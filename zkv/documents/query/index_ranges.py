@@ -1,17 +1,21 @@
 """Which values the documents that a filter finds can have: the basis for the choice of an index."""
 
-from collections.abc import Callable, Mapping
-from typing import Any
+from collections.abc import Callable, Mapping, Sequence
+from functools import reduce
+from typing import Any, Final
 
-from bson import Regex
+from bson import MaxKey, MinKey, Regex
 
 from zkv.documents import limits
+from zkv.documents.expressions import is_true
 from zkv.documents.meter import each
 from zkv.documents.query.comparisons import RANGES
 from zkv.documents.query.conditions import is_operators, regex_of
-from zkv.documents.query.intervals import OF_TYPE, Interval, intersection, point, union
+from zkv.documents.query.expression_ranges import expression_intervals
+from zkv.documents.query.intervals import OF_TYPE, SCALAR_RANKS, Interval, complement, intersection, point, union
 from zkv.documents.query.patterns import literal_prefix
-from zkv.documents.values import MISSING, sort_key
+from zkv.documents.query.value_types import type_names
+from zkv.documents.values import MISSING, order, sort_key
 from zkv.documents.values.order import NAN, STRING
 from zkv.documents.values.paths import place
 
@@ -20,6 +24,24 @@ Combine = Callable[[list[Interval], list[Interval]], list[Interval]]
 
 _LIMITS_OF_TYPES = frozenset(sort_key(end) for whole in OF_TYPE.values() for end in whole[:2])
 _LAST_CHARACTER = "\U0010ffff"
+NEGATIONS: Final = frozenset(("$ne", "$nin", "$not"))
+EXCLUDED_MAX: Final = 32  # values of a negation; each gap between them costs a request
+# An index has the elements of an array, and it has some deprecated types as others. So those are not listed.
+_BY_TYPE_NAME: Final = {
+    **dict.fromkeys(("double", "int", "long", "decimal"), OF_TYPE[order.NUMBER]._replace(low=float("nan"))),
+    "null": point(None),
+    "string": OF_TYPE[STRING],
+    "object": OF_TYPE[order.OBJECT],
+    "binData": OF_TYPE[order.BINARY],
+    "objectId": OF_TYPE[order.OBJECT_ID],
+    "bool": OF_TYPE[order.BOOLEAN],
+    "date": OF_TYPE[order.DATE],
+    "timestamp": OF_TYPE[order.TIMESTAMP],
+    "regex": OF_TYPE[order.REGEX],
+}
+_WHOLE_TYPES: Final = frozenset(
+    (sort_key(one.low), sort_key(one.high)) for name, one in _BY_TYPE_NAME.items() if name != "null"
+)
 
 
 def intervals(spec: Mapping[str, Any], *, has_arrays: bool = True) -> Ranges:
@@ -31,6 +53,25 @@ def intervals(spec: Mapping[str, Any], *, has_arrays: bool = True) -> Ranges:
     return _of_filter(spec, _narrower if has_arrays else intersection)
 
 
+def is_wide(found: Sequence[Interval]) -> bool:
+    """Return whether the intervals leave types whole, as those of a negation do. They often have most documents."""
+    if found and (type(found[0].low) is MinKey or type(found[-1].high) is MaxKey):
+        return True
+    return bool(found) and all((sort_key(one.low), sort_key(one.high)) in _WHOLE_TYPES for one in found)
+
+
+def requires_field(path: str, condition: Any) -> bool:
+    """Return whether the condition holds only if the field exists, whatever its value. That limits no interval."""
+    if not is_operators(condition) or path.startswith("$") or names_place(path):
+        return False
+    return "$type" in condition or is_true(condition.get("$exists"))
+
+
+def negated(name: str, operand: Any) -> Any:
+    """Return the condition that one of NEGATIONS denies."""
+    return operand if name == "$not" else {"$eq" if name == "$ne" else "$in": operand}
+
+
 def _of_filter(spec: Mapping[str, Any], combine: Combine) -> Ranges:
     found: Ranges = {}
     for name, value in each(spec.items()):
@@ -38,7 +79,9 @@ def _of_filter(spec: Mapping[str, Any], combine: Combine) -> Ranges:
             parts = [_of_filter(item, combine) for item in value]
         elif name == "$or":
             parts = [_of_any([_of_filter(item, combine) for item in value])]
-        elif name.startswith("$") or _names_place(name):
+        elif name == "$expr":
+            parts = [{path: one} for path, one in expression_intervals(value).items() if not names_place(path)]
+        elif name.startswith("$") or names_place(name):
             continue
         else:
             parts = _of_field(name, value, combine)
@@ -47,7 +90,7 @@ def _of_filter(spec: Mapping[str, Any], combine: Combine) -> Ranges:
     return found
 
 
-def _names_place(path: str) -> bool:
+def names_place(path: str) -> bool:
     """A filter takes a number as a place in an array and as a field, an index only as one of them."""
     return any(place(part) is not None for part in path.split("."))
 
@@ -67,11 +110,11 @@ def _narrower(some: list[Interval], others: list[Interval]) -> list[Interval]:
     return min(some, others, key=_width)
 
 
-def _width(ranges: list[Interval]) -> tuple[bool, int, int]:
+def _width(ranges: list[Interval]) -> tuple[bool, bool, int, int]:
     """Prefer single values, then ranges with two ends that the filter names."""
     are_points = all(sort_key(interval.low) == sort_key(interval.high) for interval in each(ranges))
     open_ends = sum(sort_key(end) in _LIMITS_OF_TYPES for interval in each(ranges) for end in interval[:2])
-    return not are_points, open_ends, len(ranges)
+    return not are_points, not are_points and is_wide(ranges), open_ends, len(ranges)
 
 
 def _of_field(path: str, value: Any, combine: Combine) -> list[Ranges]:
@@ -85,6 +128,9 @@ def _of_field(path: str, value: Any, combine: Combine) -> list[Ranges]:
             found += _of_element(path, operand)
         elif name == "$all":
             found += [part for item in each(operand) for part in _of_field(path, item, combine)]
+        elif name in NEGATIONS:
+            excluded = _satisfying(path, negated(name, operand))
+            found += [{path: complement(excluded)}] if 0 < len(excluded) <= EXCLUDED_MAX else []
         else:
             ranges = _of_operator(name, operand, value)
             found += [] if ranges is None else [{path: ranges}]
@@ -100,9 +146,26 @@ def _of_operator(name: str, operand: Any, operators: Mapping[str, Any]) -> list[
         return _compared(name, operand)
     if name == "$regex":
         return _matching(regex_of(operand, operators))
-    if name == "$exists" and not operand:
+    if name == "$exists" and not is_true(operand):
         return [point(None)]
+    if name == "$type" and (names := type_names(operand)) <= _BY_TYPE_NAME.keys():
+        return union(_BY_TYPE_NAME[one] for one in sorted(names))
     return None
+
+
+def _satisfying(path: str, condition: Any) -> list[Interval]:
+    """Return index values that only documents have which satisfy the condition. Others may satisfy it, too."""
+    if not is_operators(condition):
+        return []
+    return reduce(intersection, [_satisfying_operator(path, *item) for item in condition.items()])
+
+
+def _satisfying_operator(path: str, name: str, operand: Any) -> list[Interval]:
+    """For `a.b`, an index has null also if `a` is `[1]`, where a filter finds no null."""
+    if name in RANGES and sort_key(operand)[0] in SCALAR_RANKS:
+        return _compared(name, operand) or []
+    values = operand if name == "$in" else [operand] if name == "$eq" else []
+    return [point(one) for one in each(values) if sort_key(one)[0] in SCALAR_RANKS or (one is None and "." not in path)]
 
 
 def _equal_or_matching(value: Any) -> list[Interval]:
@@ -124,7 +187,10 @@ def _compared(name: str, operand: Any) -> list[Interval] | None:
     whole = OF_TYPE.get(rank)
     if whole is None:
         return None
-    if name in ("$gt", "$gte"):
+    is_above = name in ("$gt", "$gte")
+    if not includes and (rank, key) == sort_key(whole.high if is_above else whole.low):
+        return []  # an interval with equal ends counts as that value
+    if is_above:
         return [whole._replace(low=operand, includes_low=includes)]
     return [whole._replace(high=operand, includes_high=includes)]
 

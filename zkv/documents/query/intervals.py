@@ -1,9 +1,9 @@
 """Intervals of values, with which the keys of an index can be searched."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, NamedTuple
 
-from bson import Code, DatetimeMS, ObjectId, Regex, Timestamp
+from bson import Code, DatetimeMS, MaxKey, MinKey, ObjectId, Regex, Timestamp
 
 from zkv.documents.meter import each, ordered, tick
 from zkv.documents.values import encode_key, order, sort_key
@@ -55,6 +55,8 @@ OF_TYPE = {
     order.TIMESTAMP: Interval(Timestamp(0, 0), Timestamp(2**32 - 1, 2**32 - 1)),
     order.REGEX: Interval(Regex(""), Code(""), includes_high=False),
 }
+ALL_VALUES = Interval(MinKey(), MaxKey())
+SCALAR_RANKS = frozenset(OF_TYPE) - {order.OBJECT, order.REGEX}  # an index has such a value as a filter sees it
 
 
 def point(value: Any) -> Interval:
@@ -84,6 +86,21 @@ def intersection(some: list[Interval], others: list[Interval]) -> list[Interval]
         if _low(common) <= _high(common):
             found.append(common)
     return union(found)
+
+
+def complement(intervals: Iterable[Interval]) -> list[Interval]:
+    """Return the values that are in none of the intervals."""
+    found, rest = [], ALL_VALUES
+    for one in union(intervals):
+        found.append(rest._replace(high=one.low, includes_high=not one.includes_low))
+        rest = rest._replace(low=one.high, includes_low=not one.includes_high)
+    return [one for one in (*found, rest) if _low(one) <= _high(one)]
+
+
+def has_value(intervals: Sequence[Interval], value: Any) -> bool:
+    """Return whether one of the intervals has the value."""
+    place = sort_key(value), 0
+    return any(_low(one) <= place <= _high(one) for one in each(intervals))
 
 
 def _overlapping(some: list[Interval], others: list[Interval]) -> Iterator[tuple[Interval, Interval]]:

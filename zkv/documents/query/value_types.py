@@ -12,11 +12,15 @@ _NUMBERS = frozenset(("double", "int", "long", "decimal"))
 
 def has_type(path: str, operand: object) -> Predicate:
     """Return the condition that a value has one of the types that the operand names."""
-    operands = operand if isinstance(operand, list) else [operand]
-    if not operands:
+    names = type_names(operand)
+    if not names:
         raise DocumentError(f"{path} must match at least one type", Code.FailedToParse)
-    names = frozenset[str]().union(*map(_names, operands))
     return lambda value: type_name(value) in names
+
+
+def type_names(operand: object) -> frozenset[str]:
+    """Return the types that the operand names."""
+    return frozenset[str]().union(*map(_names, operand if isinstance(operand, list) else [operand]))
 
 
 def _names(operand: Any) -> frozenset[str]:

@@ -19,6 +19,7 @@ from zkv.documents.spilling.files import Disk
 from zkv.documents.store.catalogue.authority import ALL, ALL_RIGHTS, Authority
 from zkv.documents.store.catalogue.catalogue import Catalogue
 from zkv.documents.store.catalogue.recent_documents import LargeReads, RecentDocuments, RecentEntries
+from zkv.documents.store.catalogue.recent_plans import RecentPlans
 from zkv.documents.store.catalogue.segments import RecentSegments
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.catalogue.usage import Reads
@@ -83,6 +84,7 @@ class DocumentStore:
             RecentEntries(),
             RecentSegments(),
             LargeReads(),
+            RecentPlans(),
             {},
         )
 
@@ -288,7 +290,7 @@ class DocumentStore:
         """The different values of a field in the documents that match."""
         collation = self._state.collation
         query = Query(filter, hint=hint, variables=self._variables(), collation=collation)
-        found = distinct(Matches(self._state, namespace, query), key)
+        found = distinct(Matches(self._state, namespace, query._replace(distinct=key)), key)
         return (yield from or_view(namespace, found, partial(view_reads.distinct, self._state, query, key)))
 
     def explain(self, namespace: Namespace, command: Mapping[str, Any], *, executes: bool = False) -> Steps[Document]:
@@ -300,8 +302,11 @@ class DocumentStore:
         query = query_of(command)._replace(
             variables=self._variables(command.get("let")), collation=self._state.collation
         )
-        explain = explanations.explain_count if next(iter(command)) == "count" else explanations.explain
-        found = explain(self._state, namespace, query, executes=executes)
+        if next(iter(command)) == "count":
+            found = explanations.explain_count(self._state, namespace, query, executes=executes)
+        else:
+            projection = command.get("projection") or {}
+            found = explanations.explain(self._state, namespace, query, projection, executes=executes)
         if next(iter(command)) not in ("find", "count", "distinct"):
             return (yield from found)
         of_query = query_on(self._state, query, let)._replace(verbosity=verbosity)

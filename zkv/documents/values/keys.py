@@ -27,6 +27,8 @@ _NORMAL_MIN = 2.2250738585072014e-308
 _DOUBLE_MAX = 1.7976931348623157e308
 _DECIMAL_DIGITS = 34
 _DECIMAL_EXPONENT_MIN = -6_176
+_FIXED_BYTES = dict.fromkeys((order.MIN_KEY, order.ABSENT, order.NULL, order.MAX_KEY), 0)
+_FIXED_BYTES |= {order.OBJECT_ID: 12, order.BOOLEAN: 1, order.DATE: 8, order.TIMESTAMP: 8}
 
 
 def encode_key(value: object, *, descending: bool = False) -> bytes:
@@ -49,6 +51,40 @@ def is_exact(encoded: bytes) -> bool:
     If it is not, it sorts correctly by its first 1,984 bytes only, and its order among equal beginnings is arbitrary.
     """
     return len(encoded) <= EXACT_BYTES_MAX
+
+
+def encoded_size(key: bytes, *, descending: bool = False) -> int:
+    """Return the length of the encoded value with which the key begins, or that of the key if the value is cut off."""
+    try:
+        return _after_value(key.translate(_FLIPPED) if descending else key, 0)
+    except (LookupError, ValueError, struct.error):
+        return len(key)
+
+
+def _after_value(key: bytes, at: int) -> int:
+    return _after_part(key, key[at], at + 1)
+
+
+def _after_part(key: bytes, rank: int, at: int) -> int:
+    """Return the end of what `_PARTS` has written at `at`."""
+    if rank == order.NUMBER:
+        return at + 9 + (_rest_size(key, at) if key[at + 8] else 0)
+    if rank in (order.STRING, order.CODE):
+        return key.index(b"\0\0", at) + 2
+    if rank in (order.REGEX, order.CODE_WITH_SCOPE):
+        second = order.STRING if rank == order.REGEX else order.OBJECT
+        return _after_part(key, second, _after_part(key, order.STRING, at))
+    if rank in (order.OBJECT, order.ARRAY):
+        while key[at]:
+            at = _after_part(key, key[at], _after_part(key, order.STRING, at + 1) if rank == order.OBJECT else at + 1)
+        return at + 1
+    return at + (5 + int.from_bytes(key[at : at + 4], "big") if rank == order.BINARY else _FIXED_BYTES[rank])
+
+
+def _rest_size(key: bytes, at: int) -> int:
+    (bits,) = _LONG.unpack_from(key, at)
+    (below,) = _DOUBLE.unpack(_LONG.pack(bits if bits & _SIGN else bits ^ (2 * _SIGN - 1)))
+    return 9 if _NORMAL_MIN <= abs(below) < _DOUBLE_MAX else 17
 
 
 def _encode(key: SortKey) -> bytes:

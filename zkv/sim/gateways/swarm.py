@@ -91,7 +91,9 @@ _SOMETIMES: Final[dict[str, tuple[int, ...]]] = {
 def draw_limits(rng: Random, share: float) -> dict[str, int]:
     """Tiny pages and short intervals for the gateways. `share`: the probability of each further tiny limit."""
     limits = {name: rng.choice(values) for name, values in _ALWAYS.items()}
-    return limits | {name: rng.choice(values) for name, values in _SOMETIMES.items() if rng.random() < share}
+    limits |= {name: rng.choice(values) for name, values in _SOMETIMES.items() if rng.random() < share}
+    rows = limits.get(_STORE + "FIRST_PAGE_ROWS")  # the trial of a plan is about a first page
+    return limits if rows is None else limits | {_STORE + "TRIAL_ROWS": rows}
 
 
 def with_gateways(

@@ -9,6 +9,7 @@ from zkv.documents.errors import Code, DocumentError
 from zkv.documents.spilling.files import Disk
 from zkv.documents.store.catalogue.catalogue import Catalogue
 from zkv.documents.store.catalogue.recent_documents import LargeReads, RecentDocuments, RecentEntries
+from zkv.documents.store.catalogue.recent_plans import RecentPlans
 from zkv.documents.store.catalogue.segments import RecentSegments
 from zkv.documents.store.catalogue.usage import Reads
 from zkv.documents.store.changes.journal import Journal
@@ -33,6 +34,7 @@ class StoreState(NamedTuple):
     entries: RecentEntries
     segments: RecentSegments
     large_reads: LargeReads
+    plans: RecentPlans
     queues: dict[tuple[Namespace, bytes], list[Any]]  # the jobs of each document that is being changed
     validates: bool = True
     collation: Collation | None = None

@@ -88,8 +88,8 @@ def _count_matches(matches: Matches) -> Steps[int]:
 
 def _count_entries(state: StoreState, matches: Matches, most: int | None, opened: OpenCollection) -> Steps[int | None]:
     """Count by the entries of indexes alone, at least up to `most`; None if they do not express the whole filter."""
-    plan = matches.plan_for(opened.collection)
-    if not plan.is_covered:
+    plan = yield from matches.covered_plan(opened.collection)
+    if plan is None:
         return None
     opened.indexes = plan.indexes
     found = yield from at_one_moment(state, opened, partial(entries_in, state, plan, opened, most), ())

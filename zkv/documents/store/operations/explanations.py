@@ -15,6 +15,7 @@ from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.operations.counts import count, is_total
 from zkv.documents.store.planning.bounds import hint_of
+from zkv.documents.store.planning.plan import Plan
 from zkv.documents.store.reading.matches import Matches, Query
 from zkv.documents.store.reading.pipeline_cursor import PipelineRun
 from zkv.documents.store.reading.plan_stages import count_stages, stages
@@ -43,15 +44,15 @@ def explain_pipeline(
     executes = verbosity is Verbosity.EXECUTION
     if pipeline.counting is not None:
         return {"stages": [{"$cursor": (yield from explain_count(state, namespace, query, executes=executes))}, *later]}
-    first = yield from explain(state, namespace, query, executes=executes and not later)
-    if not later:
-        return first
-    if executes:
-        matches, counts, started_ms = Matches(state, namespace, query), _Counts(), state.environment().now_ms
-        run = PipelineRun(matches, lambda items: start(map(counts.given, items)))
-        yield from run.advance(counts.keep, counts.forget)
-        first["executionStats"] = _statistics(matches, counts.documents, state.environment().now_ms - started_ms)
-        later[-1]["nReturned"] = Int64(0 if pipeline.last else counts.results)
+    if not executes or not later:
+        first = yield from explain(state, namespace, query, {}, executes=executes)
+        return {"stages": [{"$cursor": first}, *later]} if later else first
+    matches, counts, started_ms = Matches(state, namespace, query), _Counts(), state.environment().now_ms
+    run = PipelineRun(matches, lambda items: start(map(counts.given, items)))
+    yield from run.advance(counts.keep, counts.forget)
+    statistics = _statistics(matches, counts.documents, state.environment().now_ms - started_ms)
+    first = _explained(namespace, query, matches, lambda plan: stages(plan, query, {}), statistics)
+    later[-1]["nReturned"] = Int64(0 if pipeline.last else counts.results)
     return {"stages": [{"$cursor": first}, *later]}
 
 
@@ -76,35 +77,52 @@ class _Counts:
         self.documents = self.results = 0
 
 
-def explain(state: StoreState, namespace: Namespace, query: Query, *, executes: bool) -> Steps[Document]:
-    """The plan of a query. `executes`: also read the documents and count them."""
+def explain(
+    state: StoreState, namespace: Namespace, query: Query, projection: Mapping[str, Any], *, executes: bool
+) -> Steps[Document]:
+    """The plans of a query. `executes`: also read the documents and count them."""
     collection = yield from state.catalogue.current(namespace)
     matches = Matches(state, namespace, query)
-    stage = stages(matches.plan_for(collection), query) if collection is not None else {"stage": "EOF"}
-    result = _planned(namespace, query, stage)
-    if executes:
-        result["executionStats"] = yield from _execute(state, matches)
-    return result
+    if not executes and collection is not None:
+        yield from matches.choose(collection)
+    statistics = (yield from _execute(state, matches)) if executes else None
+    return _explained(namespace, query, matches, lambda plan: stages(plan, query, projection), statistics)
 
 
 def explain_count(state: StoreState, namespace: Namespace, query: Query, *, executes: bool) -> Steps[Document]:
     """As `explain`, for a count. It returns no documents, and reads them only if no index tells enough."""
     collection, query = (yield from state.catalogue.current(namespace)), query._replace(sort={})
     matches, started_ms = Matches(state, namespace, query), state.environment().now_ms
-    stage: Document = {"stage": "EOF" if collection is None else "RECORD_STORE_FAST_COUNT"}
-    if collection is not None and not is_total(query):
-        stage = count_stages(matches.plan_for(collection), query)
-    result = _planned(namespace, query, stage)
+    counted, statistics = {}, None
     if executes:
-        counted = {"stage": stage["stage"], "nCounted": (yield from count(state, namespace, query, matches))}
+        counted["nCounted"] = yield from count(state, namespace, query, matches)
         statistics = _statistics(matches, 0, state.environment().now_ms - started_ms)
-        result["executionStats"] = statistics | {"executionStages": counted}
+    elif collection is not None and not is_total(query) and (yield from matches.covered_plan(collection)) is None:
+        yield from matches.choose(collection)
+    unplanned = "EOF" if collection is None else "RECORD_STORE_FAST_COUNT"
+    result = _explained(namespace, query, matches, lambda plan: count_stages(plan, query), statistics, unplanned)
+    if executes:
+        result["executionStats"]["executionStages"] |= counted
     return result
 
 
-def _planned(namespace: Namespace, query: Query, stage: Document) -> Document:
+def _explained(
+    namespace: Namespace,
+    query: Query,
+    matches: Matches,
+    shown: Callable[[Plan], Document],
+    statistics: Document | None,
+    unplanned: str = "EOF",
+) -> Document:
+    """The winner is the plan that has ended the read, or else the one that would begin it."""
+    winner = matches.plan
+    stage = {"stage": unplanned} if winner is None else shown(winner)
+    rejected = [shown(plan) for plan in matches.plans if winner is not None and plan is not winner]
     planner = {"namespace": str(namespace), "parsedQuery": dict(query.filter), "winningPlan": stage}
-    return {"queryPlanner": planner | {"rejectedPlans": []}}
+    result = {"queryPlanner": planner | {"rejectedPlans": rejected}}
+    if statistics is not None:
+        result["executionStats"] = statistics | {"executionStages": stage | {"nReturned": statistics["nReturned"]}}
+    return result
 
 
 def query_of(command: Mapping[str, Any]) -> Query:
@@ -114,12 +132,16 @@ def query_of(command: Mapping[str, Any]) -> Query:
         skip, limit = int(command.get("skip") or 0), abs(int(command.get("limit") or 0))
         spec = command.get("filter" if name == "find" else "query") or {}
         return Query(spec, command.get("sort") or {}, max(skip, 0), limit, hint_of(command))
-    if name in ("distinct", "findAndModify", "findandmodify"):
-        return Query(command.get("query") or {}, command.get("sort") or {}, hint=command.get("hint"))
+    if name == "distinct":
+        return Query(command.get("query") or {}, hint=command.get("hint"), distinct=str(command.get("key", "")))
+    if name in ("findAndModify", "findandmodify"):
+        return Query(command.get("query") or {}, command.get("sort") or {}, limit=1, hint=command.get("hint"))
     if name in ("update", "delete") and (statements := command.get(f"{name}s")):
         if statements[0].get("q") is None:
             raise DocumentError(f"BSON field '{name}.{name}s.q' is missing but a required field", 40414)
-        return Query(statements[0]["q"], hint=statements[0].get("hint"))
+        first = statements[0]
+        is_single = not first.get("multi") if name == "update" else bool(first.get("limit"))
+        return Query(first["q"], limit=int(is_single), hint=first.get("hint"))
     raise DocumentError(f"cannot explain the command {name}", Code.CommandNotSupported)
 
 
@@ -137,5 +159,5 @@ def _statistics(matches: Matches, returned: int, time_ms: int) -> Document:
         "nReturned": returned,
         "executionTimeMillis": time_ms,
         "totalKeysExamined": matches.keys_examined,
-        "totalDocsExamined": matches.examined,
+        "totalDocsExamined": matches.documents_examined,
     }

@@ -13,6 +13,7 @@ from zkv.documents.store.layout.page_decoding import exact_page
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.operations.counts import count
 from zkv.documents.store.planning.geo_plans import location_key
+from zkv.documents.store.planning.plan import Plan
 from zkv.documents.store.reading.matches import Matches, Query
 from zkv.documents.store.views.resolution import Resolved, query_stages, require_collation, resolve
 
@@ -57,8 +58,8 @@ class Foreign:
     def _has_different_plans(self, name: str, queries: list[Find]) -> Steps[bool]:
         collection = yield from self._unless_view(name, self._state.catalogue.find(Namespace(self._database, name)))
         if collection is not None:
-            one, other = (self._matches(name, query).plan_for(collection) for query in queries)
-            return (one.reader, one.scans, one.ids, one.of_ids) != (other.reader, other.scans, other.ids, other.of_ids)
+            some, others = (self._matches(name, query).plans_for(collection) for query in queries)
+            return list(map(_rows_of, some)) != list(map(_rows_of, others))
         if name not in self._views:
             return True
         view, inner = self._views[name]
@@ -91,6 +92,10 @@ class Foreign:
 
     def _matches(self, name: str, query: Find) -> Matches:
         return Matches(self._state, Namespace(self._database, name), Query(*query, collation=self._state.collation))
+
+
+def _rows_of(plan: Plan) -> object:
+    return plan.reader, [scan.ranges for scan in plan.scans], plan.ids, plan.of_ids
 
 
 def _on_view(view: Resolved, query: Find) -> Pipeline:

@@ -8,18 +8,23 @@ from zkv.documents.collation.folding import has_string
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.layout.collection import Index
 from zkv.documents.store.planning.bounds import Bounds
-from zkv.documents.store.planning.index_ranges import IndexUse, use_index
+from zkv.documents.store.planning.index_ranges import IndexUse, Ranges, use_index
 
 
 def collated_use(
-    index: Index, spec: Mapping[str, Any], sort: Mapping[str, Any], collation: Collation | None, **options: bool
+    index: Index,
+    spec: Mapping[str, Any],
+    sort: Mapping[str, Any],
+    collation: Collation | None,
+    plain: Ranges | None = None,
+    **options: bool,
 ) -> IndexUse | None:
     """See `use_index`. In another collation, the strings of the index are of no use."""
     if index.collation != collation:
-        found = use_index(index, without_strings(spec), {}, **options)
+        found = use_index(index, without_strings(spec), {}, None, **options)
         return found._replace(is_exact=False) if found is not None else None
     if collation is None:
-        return use_index(index, spec, sort, **options)
+        return use_index(index, spec, sort, plain, **options)
     folded, is_weaker = fold_filter(spec, collation)
     seen = index
     if index.partial_filter is not None:
@@ -27,7 +32,7 @@ def collated_use(
         if partial.is_weaker:
             return None
         seen = index._replace(options={**index.options, "partialFilterExpression": partial.folded})
-    found = use_index(seen, folded, sort, **options)
+    found = use_index(seen, folded, sort, None, **options)
     return found._replace(by=index, is_exact=found.is_exact and not is_weaker) if found is not None else None
 
 

@@ -30,7 +30,7 @@ _PREFIXES_MAX: Final = 64
 
 
 def offer_region(index: Index, spec: Spec, collation: Collation | None) -> IndexUse | None:
-    """See `kinds.Offer`: the cells around the region of `$geoWithin` or `$geoIntersects`."""
+    """The cells around the region of `$geoWithin` or `$geoIntersects`; None: the index cannot serve the filter."""
     paths = location_paths(index)
     usable = ((path, one) for path, one in _regions(spec, paths) if not one.is_flat or index.kind == FLAT.name)
     path, region = next(usable, ("", None))

@@ -9,11 +9,15 @@ from bson import ObjectId
 
 from zkv.documents.meter import each, tick
 from zkv.documents.query import Interval, intervals
+from zkv.documents.query.index_ranges import EXCLUDED_MAX, NEGATIONS, is_wide, negated, requires_field
+from zkv.documents.query.intervals import ALL_VALUES, has_value
 from zkv.documents.store.indexes.entries import HASH_BYTES, KEPT_BYTES
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Index
+from zkv.documents.store.sources.entry_tests import EntryTest, FieldTest
 from zkv.documents.store.sources.sources import KeyRange, Scan
 from zkv.documents.values import encode_key, sort_key
+from zkv.documents.values.order import is_string
 
 Ranges = Mapping[str, Sequence[Interval]]
 
@@ -36,7 +40,8 @@ class IndexUse(NamedTuple):
 
     `points`: its first fields that have single values; `is_limited`: the next field has a range. `order` 1 or -1: the
     entries are in the order of the query, forwards or backwards; 0: they are not. `is_exact`: each entry matches.
-    `merge`: the same entries in parts that can be merged into the order of the query.
+    `merge`: the same entries in parts that can be merged into the order of the query. `is_wide`: only a range on
+    the first field limits the entries, and it can have most of them. `test`: for later fields.
     """
 
     by: Index
@@ -46,13 +51,23 @@ class IndexUse(NamedTuple):
     order: int = 0
     is_exact: bool = False
     merge: Merge | None = None
+    is_wide: bool = False
+    test: EntryTest | None = None
 
 
 def use_index(
-    index: Index, spec: Mapping[str, Any], sort: Mapping[str, Any], *, is_hinted: bool = False
+    index: Index,
+    spec: Mapping[str, Any],
+    sort: Mapping[str, Any],
+    plain: Ranges | None = None,
+    *,
+    is_hinted: bool = False,
 ) -> IndexUse | None:
-    """How the index serves the query; None if it lacks documents that can match. `is_hinted`: the client wants that."""
-    ranges = _ranges_in(index, spec)
+    """How the index serves the query; None if it lacks documents that can match. `is_hinted`: the client wants that.
+
+    `plain`: the intervals of the filter without arrays, if the caller has them.
+    """
+    ranges = _ranges_in(index, spec, intervals(spec, has_arrays=False) if plain is None else plain)
     if not is_hinted and not _has_all(index, spec, ranges):
         return None
     points: list[Sequence[Interval]] = []
@@ -70,12 +85,17 @@ def use_index(
             break
     key_ranges = _key_ranges(index, points, last)
     bounded = len(points) + (last is not None)
-    is_exact = all(len(one.high) < KEPT_BYTES for one in key_ranges) and _is_exact(index, spec, bounded)
-    use = IndexUse(index, key_ranges, len(points), last is not None, 0, is_exact)
+    used = [path for path, _ in index.fields[:bounded]]
+    test = _entry_test(index, ranges, bounded) if bounded < len(index.fields) else None
+    if test is not None and not test.has_long:
+        used += [index.fields[one.place][0] for one in test.fields]
+    is_exact = all(len(one.high) < KEPT_BYTES for one in key_ranges) and _is_exact(index, spec, used)
+    wide = not points and last is not None and is_wide(last)
+    use = IndexUse(index, key_ranges, len(points), last is not None, 0, is_exact, None, wide, test)
     if not sort or not _has_sort_keys(index, sort, bounded):
         return use
     single = {path for (path, _), found in zip(index.fields, points, strict=False) if len(found) == 1}
-    return use._replace(order=order_of(index, sort, single), merge=_merge(index, sort, points, last))
+    return use._replace(order=order_of(index, sort, single), merge=_merge(index, sort, points, last, test))
 
 
 def has_all(index: Index, spec: Mapping[str, Any]) -> bool:
@@ -117,14 +137,29 @@ def order_of(index: Index, sort: Mapping[str, Any], single: set[str]) -> int:
     return directions.pop() if len(directions) == 1 and directions <= {1, -1} else 0
 
 
-def _ranges_in(index: Index, spec: Mapping[str, Any]) -> Ranges:
+def _ranges_in(index: Index, spec: Mapping[str, Any], plain: Ranges) -> Ranges:
     """The intervals for the fields of the index. Several conditions narrow a field only if it has no arrays."""
-    ranges = intervals(spec, has_arrays=index.is_multikey)
-    plain = [path for place, (path, _) in enumerate(index.fields) if path in ranges and not index.has_array(place)]
-    if not index.is_multikey or not plain:
-        return ranges
-    narrow = intervals(spec, has_arrays=False)
-    return ranges | {path: narrow[path] for path in plain}
+    ranges, first = plain, index.fields[0][0]
+    if index.is_multikey:
+        single = [path for place, (path, _) in enumerate(index.fields) if path in plain and not index.has_array(place)]
+        ranges = {**intervals(spec), **{path: plain[path] for path in single}}
+    if first not in ranges and index.is_sparse and _requires(spec, first):
+        return {**ranges, first: [ALL_VALUES]}
+    return ranges
+
+
+def _requires(spec: Mapping[str, Any], path: str) -> bool:
+    return any(name == path and requires_field(path, condition) for name, condition in conjuncts(spec))
+
+
+def _entry_test(index: Index, ranges: Ranges, bounded: int) -> EntryTest | None:
+    """The test of the fields after the first `bounded`, as far as all entries of a document have the same value."""
+    fields = []
+    for place, (path, descending) in enumerate(index.fields[bounded:], bounded):
+        if path in ranges and not index.has_array(place):
+            keys = joined(KeyRange(*one.key_range(descending=descending)) for one in each(ranges[path]))
+            fields.append(FieldTest(place, tuple(chain.from_iterable(keys))))
+    return EntryTest(tuple([one for _, one in index.fields]), tuple(fields), index.is_multikey) if fields else None
 
 
 def _shares_array(index: Index, place: int, before: int) -> bool:
@@ -148,7 +183,11 @@ def _has_sort_keys(index: Index, sort: Mapping[str, Any], bounded: int) -> bool:
 
 
 def _merge(
-    index: Index, sort: Mapping[str, Any], points: Sequence[Sequence[Interval]], last: Sequence[Interval] | None
+    index: Index,
+    sort: Mapping[str, Any],
+    points: Sequence[Sequence[Interval]],
+    last: Sequence[Interval] | None,
+    test: EntryTest | None,
 ) -> Merge | None:
     """A scan for each combination of the single values before the fields of the sort."""
     paths = [path for path, _ in index.fields]
@@ -163,13 +202,16 @@ def _merge(
     for chosen in product(*points[:count]):
         tick()
         skipped = sum(len(encode_key(one.low)) for one in chosen)
-        scans.append(Scan(index, _key_ranges(index, [*[[one] for one in chosen], *points[count:]], last), skipped))
+        ranges = _key_ranges(index, [*[[one] for one in chosen], *points[count:]], last)
+        scans.append(Scan(index, ranges, skipped, test))
     return Merge(tuple(scans), order) if all(scan.skipped < _PLAIN_LENGTH_MAX for scan in scans) else None
 
 
 def _has_all(index: Index, spec: Mapping[str, Any], ranges: Ranges) -> bool:
     """Whether the index has every document that can match: a sparse or partial one lacks some."""
-    if index.is_sparse and not any(_excludes_missing(ranges.get(path)) for path, _ in index.fields):
+    if index.is_sparse and not any(
+        _excludes_missing(ranges.get(one)) or _requires(spec, one) for one, _ in index.fields
+    ):
         return False
     partial = index.partial_filter
     if partial is None:
@@ -191,6 +233,8 @@ def _implies(given: tuple[str, Any], path: str, condition: Any) -> bool:
     """Whether each document that satisfies a condition of the query satisfies this condition of a partial index."""
     if given[0] == path and sort_key(given[1]) == sort_key(condition):  # `==` takes True for 1, and any order of fields
         return not _names_lost_type(condition)
+    if condition == {"$exists": True} and given[0] == path and requires_field(*given):
+        return True
     found = intervals(dict([given])).get(path)
     if found is None:
         return False
@@ -216,20 +260,38 @@ def _contains(outer: Interval, inner: Interval) -> bool:
 
 
 def _excludes_missing(found: Sequence[Interval] | None) -> bool:
-    null = sort_key(None)
-    return found is not None and all(sort_key(one.low) > null or sort_key(one.high) < null for one in each(found))
+    return found is not None and not has_value(found, None)
 
 
-def _is_exact(index: Index, spec: Mapping[str, Any], bounded: int) -> bool:
-    """Whether the filter has only conditions that the ranges on the first `bounded` fields express completely.
+def _is_exact(index: Index, spec: Mapping[str, Any], used: Sequence[str]) -> bool:
+    """Whether the filter has only conditions that the intervals of the `used` fields express completely.
 
     An array can satisfy several conditions by several elements, which have entries of their own.
     """
-    used = [path for path, _ in index.fields[:bounded]]
-    if not all(path in used and _is_comparison(condition) for path, condition in conjuncts(spec)):
-        return False
+    for path, condition in conjuncts(spec):
+        if path not in used or not (_is_comparison(condition) or _is_exact_otherwise(index, path, condition)):
+            return False
     paths = [path for path, _ in _single_conditions(spec)] if index.is_multikey else []
-    return all(paths.count(path) < 2 for place, path in enumerate(used) if index.has_array(place))
+    return all(paths.count(path) < 2 for place, (path, _) in enumerate(index.fields) if index.has_array(place))
+
+
+def _is_exact_otherwise(index: Index, path: str, condition: Any) -> bool:
+    """Whether the entries tell all about a condition with negations, with `$exists`, or with `$all` of one value."""
+    if not isinstance(condition, Mapping) or not condition:
+        return False
+    if list(condition) == ["$all"]:
+        return all(map(_is_plain, each(condition["$all"]))) and len(set(map(sort_key, each(condition["$all"])))) == 1
+    if index.is_multikey:
+        return False
+    if condition == {"$exists": True}:
+        return index.is_sparse and len(index.fields) == 1
+    if condition == {"$ne": None}:
+        return "." not in path
+    parts = [negated(name, one) if name in NEGATIONS else {name: one} for name, one in condition.items()]
+    return all(
+        isinstance(part, Mapping) and _is_comparison(part) and len(part.get("$in", ())) <= EXCLUDED_MAX
+        for part in parts
+    )
 
 
 def _is_comparison(condition: Any) -> bool:
@@ -244,13 +306,13 @@ def _is_comparison(condition: Any) -> bool:
 
 def _is_plain(value: Any) -> bool:
     """Whether an entry has the whole value, and equal entries are equal values."""
-    if isinstance(value, str | bytes):
+    if is_string(value) or isinstance(value, bytes):
         return len(value) < _PLAIN_LENGTH_MAX
     return isinstance(value, int | float | ObjectId | datetime)
 
 
 def _is_point(interval: Interval) -> bool:
-    return sort_key(interval.low) == sort_key(interval.high)
+    return interval.low is interval.high or sort_key(interval.low) == sort_key(interval.high)
 
 
 def _count(points: Sequence[Sequence[Interval]]) -> int:

@@ -1,6 +1,6 @@
 """How the kinds of indexes beside the ordinary one take part in plans: see `Index.kind`."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
 from zkv.documents.collation import Collation
@@ -10,13 +10,19 @@ from zkv.documents.store.planning.geo_plans import near_plan, offer_region
 from zkv.documents.store.planning.index_ranges import IndexUse
 from zkv.documents.store.planning.plan import Plan
 from zkv.documents.store.planning.text_plans import text_plan
-from zkv.documents.store.planning.wildcard_ranges import wildcard_offer
+from zkv.documents.store.planning.wildcard_ranges import wildcard_offers
 
 Spec = Mapping[str, Any]
-# The ranges in which each document that matches the filter has an entry; None: the index cannot serve it.
-Offer = Callable[[Index, Spec, Collation | None], IndexUse | None]
+# Choices of ranges, the best by its form first. Each document that matches the filter has an entry in each choice.
+Offer = Callable[[Index, Spec, Collation | None], Sequence[IndexUse]]
 # The plan for a filter and a sort that no other plan can serve; None for other queries. Raises DocumentError.
 OwnPlan = Callable[[Collection, Spec, Spec, Hint, Collation | None], Plan | None]
 
-OFFERS: Final[Mapping[str, Offer]] = {"wildcard": wildcard_offer, "2dsphere": offer_region, "2d": offer_region}
+
+def _regions(index: Index, spec: Spec, collation: Collation | None) -> Sequence[IndexUse]:
+    use = offer_region(index, spec, collation)
+    return () if use is None else (use,)
+
+
+OFFERS: Final[Mapping[str, Offer]] = {"wildcard": wildcard_offers, "2dsphere": _regions, "2d": _regions}
 OWN_PLANS: Final[tuple[OwnPlan, ...]] = (near_plan, text_plan)

@@ -1,4 +1,4 @@
-"""How a query reads its documents. `plans` chooses that."""
+"""How a query reads its documents. `plans` lists the ways, and `contest` chooses one."""
 
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -15,6 +15,7 @@ from zkv.documents.store.sources.merged_entries import MergedEntries
 from zkv.documents.store.sources.open_collection import OpenCollection
 from zkv.documents.store.sources.ordered_source import OrderedSource
 from zkv.documents.store.sources.raw_tests import RawTest
+from zkv.documents.store.sources.sorted_entries import SortedEntries
 from zkv.documents.store.sources.sources import (
     BucketSource,
     IdSource,
@@ -47,8 +48,8 @@ class Plan(NamedTuple):
     """How to read the documents that can match.
 
     By the first that is given: `reader`; the union of `parts`; the entries in `scans`; `ids`; the range `of_ids`.
-    `is_sorted`: they come in the order of the query; several scans are merged for that. `is_exact`: each matched
-    when its entry was read. `needs_filter`: some may not match. `is_bounded`: the query has `min` or `max`.
+    `is_sorted`: they come in the order of the query; their entries can be merged or sorted for that. `is_exact`: each
+    matched when its entry was read. `needs_filter`: some may not match. `is_bounded`: the query has `min` or `max`.
     `raw_test`: the documents of `of_ids` that fail it need no decoding.
     """
 
@@ -76,6 +77,11 @@ class Plan(NamedTuple):
     def is_covered(self) -> bool:
         """Whether the entries alone tell which documents match."""
         return bool(self.scans) and self.is_exact
+
+    @property
+    def tests_entries(self) -> bool:
+        """Whether the plan can read many entries for each document."""
+        return any(scan.test is not None for scan in self.scans)
 
     @property
     def is_by_id(self) -> bool:
@@ -112,6 +118,8 @@ class Plan(NamedTuple):
         is_ordered = self.is_sorted or self.is_bounded
         if is_ordered and (len(self.scans) > 1 or self.scans[0].skipped):
             begin: Callable[..., IndexSource] = MergedEntries
+        elif is_ordered and self.scans[0].skipped_fields:
+            begin = SortedEntries
         else:
             begin = partial(IndexSource, keeps_entries=is_ordered)
         buckets = range(len(opened.collection.prefixes))

@@ -1,7 +1,10 @@
-"""Chooses how a query reads its documents."""
+"""Lists the plans that can serve a query, and ranks them by their form. `contest` measures them."""
 
 from collections.abc import Container, Iterator, Mapping, Sequence
+from itertools import islice, product
 from typing import Any, Final, NamedTuple
+
+from bson import MaxKey, MinKey
 
 from zkv.documents.collation import Collation, without_strings
 from zkv.documents.errors import DocumentError
@@ -13,11 +16,12 @@ from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import ID_INDEX, Collection, Index
 from zkv.documents.store.planning.bounds import Bounds, Hint, key_range
 from zkv.documents.store.planning.collated_use import collated_bounds, collated_use
-from zkv.documents.store.planning.index_ranges import IndexUse, Merge, conjuncts, joined, order_of
+from zkv.documents.store.planning.index_ranges import IndexUse, Merge, Ranges, conjuncts, joined, order_of
 from zkv.documents.store.planning.kinds import OFFERS, OWN_PLANS, Spec
 from zkv.documents.store.planning.natural_order import NATURAL, NaturalOrder, natural_direction
 from zkv.documents.store.planning.plan import Plan
 from zkv.documents.store.sources.capped_source import InsertionOrder
+from zkv.documents.store.sources.entry_tests import EntryTest
 from zkv.documents.store.sources.raw_tests import raw_test
 from zkv.documents.store.sources.sources import KeyRange, Scan
 from zkv.documents.text.search import search_of
@@ -28,7 +32,7 @@ _ALTERNATIVES_MAX: Final = 4  # of the `$or`s of one filter, only the first are 
 
 
 class _Value(NamedTuple):
-    """How good a plan is, by the first field that differs. `is_unique`: each range has one document at most."""
+    """How good a plan looks, by the first field that differs. `is_unique`: each range has one document at most."""
 
     is_unique: bool
     points: int
@@ -37,33 +41,56 @@ class _Value(NamedTuple):
 
 
 class _Choice(NamedTuple):
-    """A plan with one index or none. `merge`: see IndexUse."""
+    """A plan with one index or none. `merge`, `is_wide`: see IndexUse."""
 
     value: _Value
     plan: Plan
     merge: Merge | None = None
+    is_wide: bool = False
+
+    @property
+    def is_narrow(self) -> bool:
+        """Whether the filter names the values or the range that the plan reads."""
+        return bool(self.value.points) or self.value.is_limited
 
 
 _OF_IDS: Final = _Value(True, 1, False, False)
+_ALL_IDS: Final = KeyRange()
 
 
-def make_plan(
-    collection: Collection,
-    spec: Mapping[str, Any],
-    sort: Mapping[str, Any],
-    hint: Hint = None,
-    collation: Collation | None = None,
-) -> Plan:
-    """The plan for a filter and an order. Raises DocumentError if there is no index of the hint."""
+def make_plans(
+    collection: Collection, spec: Spec, sort: Spec, hint: Hint, collation: Collation | None, *, has_limit: bool
+) -> list[Plan]:
+    """The plans that can be the cheapest, the best by its form first. Raises DocumentError for an unknown hint."""
     for own_plan in OWN_PLANS:
         if (own := own_plan(collection, spec, sort, hint, collation)) is not None:
-            return own
-    plan = _ordinary_plan(collection, spec, sort, hint, collation)
+            return [own]
+    if hint or NATURAL in sort:
+        plans = [_prescribed_plan(collection, spec, sort, hint, collation)]
+    else:
+        plans = _free_plans(collection, spec, sort, collation, has_limit=has_limit)
     if cap_of(collection) is not None:
-        plan = _in_insertion_order(plan, sort, hint)
-    if plan.reader is not None or plan.parts or plan.scans or plan.ids is not None:
+        first, *others = [_in_insertion_order(plan, sort, hint) for plan in plans]
+        plans = [first, *[plan for plan in others if first.reader is None and plan.reader is None]]
+    for place, plan in enumerate(plans):
+        if plan.reader is None and not plan.parts and not plan.scans and plan.ids is None:
+            plans[place] = plan._replace(raw_test=raw_test(spec if collation is None else without_strings(spec)))
+        elif has_limit and sort and not plan.is_sorted and len(plan.scans) == 1 and not plan.is_bounded:
+            plans[place] = _with_sorted_entries(plan, sort, collation)
+    return plans
+
+
+def _with_sorted_entries(plan: Plan, sort: Spec, collation: Collation | None) -> Plan:
+    """If later fields of the index have the order, sort the entries in place of the documents."""
+    [scan] = plan.scans
+    paths = [path for path, _ in scan.by.fields]
+    count = paths.index(first) if (first := next(iter(sort))) in paths else len(paths)
+    is_plain = (
+        not (scan.by.kind or scan.by.is_multikey or sort.keys() & paths[:count]) and scan.by.collation == collation
+    )
+    if not is_plain or not count or not (order := order_of(scan.by, sort, set(paths[:count]))):
         return plan
-    return plan._replace(raw_test=raw_test(spec if collation is None else without_strings(spec)))
+    return plan._replace(scans=(scan._replace(skipped_fields=count),), reverse=order < 0, is_sorted=True)
 
 
 def _in_insertion_order(plan: Plan, sort: Spec, hint: Hint) -> Plan:
@@ -75,7 +102,8 @@ def _in_insertion_order(plan: Plan, sort: Spec, hint: Hint) -> Plan:
     return plan._replace(reader=InsertionOrder(direction < 0), is_sorted=True)
 
 
-def _ordinary_plan(collection: Collection, spec: Spec, sort: Spec, hint: Hint, collation: Collation | None) -> Plan:
+def _prescribed_plan(collection: Collection, spec: Spec, sort: Spec, hint: Hint, collation: Collation | None) -> Plan:
+    """The plan of a query with a hint or with a sort by `$natural`."""
     direction = natural_direction(sort, hint)
     if isinstance(hint, Bounds):
         return _within_bounds(collection, spec, sort, hint, collation)
@@ -84,17 +112,39 @@ def _ordinary_plan(collection: Collection, spec: Spec, sort: Spec, hint: Hint, c
         is_natural = NATURAL in sort or (not sort and direction < 0)  # {$natural: 1} alone only asks for a scan
         reader = NaturalOrder(direction < 0) if is_natural else None
         return Plan(reader, is_sorted=is_natural, is_exact=not spec, needs_filter=bool(spec))
-    if hint:
-        return _hinted_plan(hinted, spec, sort, collation)
+    return _hinted_plan(hinted, spec, sort, collation)
+
+
+def _free_plans(
+    collection: Collection, spec: Spec, sort: Spec, collation: Collation | None, *, has_limit: bool
+) -> list[Plan]:
     indexes = [index for index in collection.indexes if index.is_ready and not index.options.get("hidden")]
-    best = _best(indexes, spec, sort, collation)
-    if best.plan.ids is None:
-        for branches in _alternatives(spec):
-            choices = [_best(indexes, branch, sort, collation, own) for branch, own in branches]
-            worst = min(choice.value for choice in choices)
-            if worst > best.value and any(worst[:-1]) and (plan := _union(choices)) is not None:
-                best = _Choice(worst, plan)
-    return best.plan
+    choices = _choices(indexes, spec, sort, collation)
+    if ("$or" in spec or "$and" in spec) and not _is_small(choices[0]):
+        for union in _unions(indexes, spec, sort, collation, [choice.plan for choice in choices]):
+            choices.insert(0 if union.is_narrow and union.value > choices[0].value else len(choices), union)
+    if len(choices) == 1:
+        return [choices[0].plan]
+    narrow = [choice for choice in choices if choice.is_narrow]
+    for choice in narrow:
+        plan = choice.plan
+        if _is_small(choice) or (plan.is_exact and not plan.tests_entries and (plan.is_sorted or not sort)):
+            return [plan]
+    # A plan that reads everything can only win by its order: it reaches a limit before a sort has all its documents.
+    needs_order = has_limit and not any(choice.plan.is_sorted for choice in narrow)
+    return [
+        choice.plan
+        for choice in choices
+        if choice is choices[0] or choice.is_narrow or choice.is_wide or (choice.value.is_sorted and needs_order)
+    ]
+
+
+def _is_small(choice: _Choice) -> bool:
+    """Whether the plan surely reads so few documents that measuring would cost more."""
+    plan = choice.plan
+    if plan.ids is not None:
+        return len(plan.ids) <= limits.TRIAL_ROWS
+    return choice.value.is_unique and len(plan.scans) == 1 and len(plan.scans[0].ranges) <= limits.TRIAL_ROWS
 
 
 def is_id_hint(hint: Hint) -> bool:
@@ -102,34 +152,58 @@ def is_id_hint(hint: Hint) -> bool:
     return hint in (ID_INDEX, {"_id": 1})
 
 
-def _best(
+def _choices(
     indexes: Sequence[Index], spec: Spec, sort: Spec, collation: Collation | None, preferred: Container[str] = ()
-) -> _Choice:
-    """The best plan with one index or none. Among equals, that of an index that begins with a `preferred` path."""
+) -> list[_Choice]:
+    """The plans with one index or none, the best first. Among equals, one that begins with a `preferred` path is."""
     by_bytes = spec if collation is None else without_strings(spec)
     if (encoded := single_id(by_bytes)) is not None:
         is_alone = len(spec) == 1
-        return _Choice(_OF_IDS, Plan(ids=(encoded,), is_sorted=True, is_exact=is_alone, needs_filter=not is_alone))
+        return [_Choice(_OF_IDS, Plan(ids=(encoded,), is_sorted=True, is_exact=is_alone, needs_filter=not is_alone))]
     ranges = intervals(by_bytes, has_arrays=False)
     by_id = _by_id(ranges.get("_id"), sort if collation is None else {}, has_filter=bool(spec))
-    if by_id.ids is not None:
-        return _Choice(_OF_IDS, by_id)
+    if by_id.ids is not None and len(by_id.ids) <= limits.TRIAL_ROWS:
+        return [_Choice(_OF_IDS, by_id)]
     if collation is None and not sort:  # an ordinary index then helps only if the filter limits its first field
-        indexes = [index for index in indexes if index.kind or index.fields[0][0] in ranges]
-    uses = [use for index in indexes if (use := _use(index, spec, sort, collation)) is not None]
-    best = max(uses, key=lambda use: (_value(use), use.by.fields[0][0] in preferred), default=None)
-    is_limited = by_id.of_ids != KeyRange()
-    if best is not None and (best.points or not is_limited):
-        value = _value(best)
-        if best.points or best.is_limited or (value.is_sorted and not by_id.is_sorted):
-            return _Choice(value, _by_index(best), best.merge)
-    return _Choice(_Value(False, 0, is_limited, by_id.is_sorted), by_id)
+        indexes = [index for index in indexes if index.kind or index.fields[0][0] in ranges or index.is_sparse]
+    uses = [use for index in indexes for use in _uses(index, spec, sort, collation, ranges)]
+    if len(uses) > 1:
+        uses.sort(key=lambda use: (_value(use), use.by.fields[0][0] in preferred), reverse=True)
+    own = _OF_IDS if by_id.ids is not None else _Value(False, 0, by_id.of_ids != _ALL_IDS, by_id.is_sorted)
+    ahead: list[_Choice] = []
+    behind: list[_Choice] = []
+    for use in uses:
+        value = _value(use)
+        if use.points or use.is_limited or value.is_sorted:
+            choice = _Choice(value, _by_index(use, by_id.of_ids), use.merge, use.is_wide)
+            (ahead if value > own and (use.points or not own.is_limited) else behind).append(choice)
+            if value.is_unique and _is_small(choice):
+                return [choice]
+    return [*ahead, _Choice(own, by_id), *behind] if any(own) or not ahead else ahead + behind
+
+
+def _unions(
+    indexes: Sequence[Index], spec: Spec, sort: Spec, collation: Collation | None, known: Sequence[Plan]
+) -> Iterator[_Choice]:
+    """Plans that read each branch of an `$or` by an index of its own. `known`: the plans for the whole filter."""
+    for branches in _alternatives(spec):
+        found = [_choices(indexes, branch, sort, collation, own) for branch, own in branches]
+        useful = [
+            [one for one in choices if (one.is_narrow or one.is_wide) and not _is_known(one.plan, known)]
+            for choices in found
+        ]
+        for chosen in islice(product(*useful), limits.VARIANTS_MAX if len(found) <= limits.VARIANTS_MAX else 1):
+            if (plan := _union(chosen)) is not None:
+                yield _Choice(min(one.value for one in chosen), plan, is_wide=any(one.is_wide for one in chosen))
+
+
+def _is_known(plan: Plan, known: Sequence[Plan]) -> bool:
+    """Whether a plan for a branch reads as much as one for the whole filter. A union with it would read more."""
+    return any((plan.scans, plan.ids, plan.of_ids) == (one.scans, one.ids, one.of_ids) for one in known)
 
 
 def _alternatives(spec: Spec) -> Iterator[list[tuple[Spec, Spec]]]:
     """For each `$or` that must hold, its branches: each with the other conditions, and by itself."""
-    if "$or" not in spec and "$and" not in spec:
-        return
     conditions = list(conjuncts(spec))
     for place in [place for place, (name, _) in enumerate(conditions) if name == "$or"][:_ALTERNATIVES_MAX]:
         branches = list(_branches(conditions[place][1]))
@@ -155,10 +229,13 @@ def _union(choices: Sequence[_Choice]) -> Plan | None:
         scans = tuple(scan for merge in merges for scan in merge.scans)
         if len(scans) <= limits.MERGED_SCANS_MAX:
             return Plan(scans=scans, reverse=merges[0].order < 0, is_sorted=True, is_exact=is_exact)
-    by_number: dict[int, list[Scan]] = {}
+    alike: dict[tuple[int, EntryTest | None], list[Scan]] = {}
     for scan in (scan for plan in plans for scan in plan.scans):
-        by_number.setdefault(scan.by.number, []).append(scan)
-    scans = tuple(Scan(same[0].by, joined(one for scan in same for one in scan.ranges)) for same in by_number.values())
+        alike.setdefault((scan.by.number, scan.test), []).append(scan)
+    scans = tuple(
+        Scan(same[0].by, joined(one for scan in same for one in scan.ranges), 0, test)
+        for (_, test), same in alike.items()
+    )
     ids = tuple(dict.fromkeys(one for plan in plans for one in plan.ids or ()))
     of_ids = dict.fromkeys(plan.of_ids for plan in plans if plan.ids is None and not plan.scans)
     if len(of_ids) > limits.RANGES_AT_ONCE:
@@ -172,23 +249,45 @@ def _union(choices: Sequence[_Choice]) -> Plan | None:
 def _hinted_plan(indexes: Sequence[Index], spec: Spec, sort: Spec, collation: Collation | None) -> Plan:
     """Read by one of these or by `_id`. As in MongoDB, a single sparse or partial one gives only its documents."""
     if len(indexes) != 1:
-        return _best(indexes, spec, sort, collation).plan
+        return _choices(indexes, spec, sort, collation)[0].plan
     [index] = indexes
-    found = _use(index, spec, sort, collation, is_hinted=True)
-    if found is None:
+    found = _uses(index, spec, sort, collation, is_hinted=True)
+    if not found:
         raise DocumentError(f"the index {index.name} of the hint cannot serve this query", _NO_PLAN)
-    return _by_index(found)
+    return _by_index(found[0])
 
 
-def _use(
-    index: Index, spec: Spec, sort: Spec, collation: Collation | None, *, is_hinted: bool = False
-) -> IndexUse | None:
-    """How the index serves the query. In another collation, its strings are of no use."""
+def _uses(
+    index: Index,
+    spec: Spec,
+    sort: Spec,
+    collation: Collation | None,
+    plain: Ranges | None = None,
+    *,
+    is_hinted: bool = False,
+) -> Sequence[IndexUse]:
+    """The ways in which the index serves the query, the best by its form first. `plain`: see `use_index`."""
     if not is_readable(index):
-        return None
+        return ()
     if index.kind:
-        return OFFERS[index.kind](index, spec, collation) if index.kind in OFFERS else None
-    return collated_use(index, spec, sort, collation, is_hinted=is_hinted)
+        return OFFERS[index.kind](index, spec, collation) if index.kind in OFFERS else ()
+    use = collated_use(index, spec, sort, collation, plain, is_hinted=is_hinted)
+    if use is None or use.is_exact or not index.is_multikey:
+        return () if use is None else (use,)
+    others = [collated_use(index, one, sort, collation) for one in _by_each_element(index, spec)]
+    return list({one.ranges: one for one in (use, *others) if one is not None}.values())
+
+
+def _by_each_element(index: Index, spec: Spec) -> list[Spec]:
+    """Of several conditions on an array, only the first of the best form limits an index. So put each one first."""
+    arrays = [path for place, (path, _) in enumerate(index.fields) if index.has_array(place)]
+    conditions = [
+        {path: one}
+        for path, given in conjuncts(spec)
+        if path in arrays
+        for one in (given["$all"] if isinstance(given, Mapping) and list(given) == ["$all"] else [given])
+    ]
+    return [{"$and": [one, spec]} for one in conditions[1 : limits.VARIANTS_MAX]]
 
 
 def _within_bounds(collection: Collection, spec: Spec, sort: Spec, bounds: Bounds, collation: Collation | None) -> Plan:
@@ -227,13 +326,15 @@ def single_id(spec: Mapping[str, Any]) -> bytes | None:
     return encoded if is_exact(encoded) else None
 
 
-def _by_index(found: IndexUse) -> Plan:
+def _by_index(found: IndexUse, ids: KeyRange = _ALL_IDS) -> Plan:
+    """`ids`: the range in which each match has its `_id`."""
     if not found.ranges:
         return Plan(ids=(), is_sorted=True)  # no value satisfies the filter
     if not found.order and found.merge is not None:
         return Plan(scans=found.merge.scans, reverse=found.merge.order < 0, is_sorted=True, is_exact=found.is_exact)
+    test = found.test if ids == _ALL_IDS else (found.test or EntryTest())._replace(low_id=ids.low, high_id=ids.high)
     return Plan(
-        scans=(Scan(found.by, found.ranges),),
+        scans=(Scan(found.by, found.ranges, 0, test),),
         reverse=found.order < 0,
         is_sorted=found.order != 0,
         is_exact=found.is_exact,
@@ -244,7 +345,7 @@ def _by_id(found: Sequence[Interval] | None, sort: Spec, *, has_filter: bool) ->
     """Read the documents whose `_id` is in these intervals; None: all."""
     is_sorted = next(iter(sort), None) == "_id"
     reverse = is_sorted and sort["_id"] == -1
-    if found is None:
+    if found is None or (found and type(found[0].low) is MinKey and type(found[-1].high) is MaxKey):
         return Plan(reverse=reverse, is_sorted=is_sorted, is_exact=not has_filter, needs_filter=has_filter)
     if all(sort_key(one.low) == sort_key(one.high) for one in each(found)):
         ids = tuple(encode_key(one.low) for one in each(found[::-1] if reverse else found))
@@ -273,4 +374,5 @@ def _hinted(collection: Collection, hint: str | Spec | Index) -> list[Index]:
 
 def _value(found: IndexUse) -> _Value:
     is_unique = found.by.is_unique and found.points == len(found.by.fields)
-    return _Value(is_unique, found.points, found.is_limited, found.order != 0 or found.merge is not None)
+    is_sorted = found.order != 0 or found.merge is not None
+    return _Value(is_unique, found.points, found.is_limited and not found.is_wide, is_sorted)

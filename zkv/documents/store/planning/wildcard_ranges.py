@@ -6,6 +6,7 @@ from typing import Any
 from zkv.documents.collation import Collation
 from zkv.documents.meter import each
 from zkv.documents.query import Interval, intervals
+from zkv.documents.query.index_ranges import is_wide
 from zkv.documents.store.indexes.wildcard import PATH, has_path
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Index
@@ -15,11 +16,12 @@ from zkv.documents.values import sort_key
 from zkv.documents.values.order import NULL, OBJECT
 
 
-def wildcard_offer(index: Index, spec: Mapping[str, Any], collation: Collation | None) -> IndexUse | None:
+def wildcard_offers(index: Index, spec: Mapping[str, Any], collation: Collation | None) -> Sequence[IndexUse]:
     """See Offer. For one path, the index is like an ordinary one that lacks objects and missing fields."""
     paths = [path for path, found in each(intervals(spec).items()) if _has_values(found) and has_path(index, path)]
     uses = [use for path in paths if path != PATH and (use := _of_path(index, spec, path, collation)) is not None]
-    return max(uses, key=lambda use: (use.points, use.is_limited), default=None)
+    uses.sort(key=lambda use: (use.points, use.is_limited, not use.is_wide), reverse=True)
+    return uses[: limits.VARIANTS_MAX]
 
 
 def _has_values(found: Sequence[Interval]) -> bool:
@@ -37,4 +39,5 @@ def _of_path(index: Index, spec: Mapping[str, Any], path: str, collation: Collat
     found = collated_use(ordinary, {**spec, PATH: path.encode()[: limits.WILDCARD_PATH_BYTES]}, {}, collation)
     if found is None or found.points + found.is_limited <= at:
         return None
-    return IndexUse(index, found.ranges, found.points - 1, found.is_limited)
+    wide = found.points == 1 and is_wide(intervals(spec)[path])
+    return IndexUse(index, found.ranges, found.points - 1, found.is_limited, is_wide=wide)

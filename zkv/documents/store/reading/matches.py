@@ -6,6 +6,7 @@ Later pages may have documents that were written meanwhile, as in MongoDB.
 
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
+from math import inf
 from typing import Any, NamedTuple, TypeVar
 
 from zkv.documents.collation import Collation, effective
@@ -13,6 +14,7 @@ from zkv.documents.collation.scopes import filter_in, for_each_collation, is_amb
 from zkv.documents.errors import DocumentError
 from zkv.documents.geo.near import with_near
 from zkv.documents.query import Filter, compile_filter, compile_sort, is_plain
+from zkv.documents.query.expression_ranges import without_variables
 from zkv.documents.query.projection import Project, compile_projection
 from zkv.documents.query.used_paths import filter_paths, sort_paths
 from zkv.documents.query.variables import NO_VARIABLES
@@ -26,10 +28,14 @@ from zkv.documents.store.layout.pages import as_page
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored
 from zkv.documents.store.planning.bounds import Hint
+from zkv.documents.store.planning.contest import Contest, Goal
+from zkv.documents.store.planning.distinct_plans import distinct_plan
 from zkv.documents.store.planning.plan import Plan
-from zkv.documents.store.planning.plans import is_id_hint, make_plan, single_id
+from zkv.documents.store.planning.plans import is_id_hint, make_plans, single_id
 from zkv.documents.store.planning.text_plans import no_text_index, with_scores
+from zkv.documents.store.reading.aside import Probing, with_requests, without_probing
 from zkv.documents.store.reading.moments import at_one_moment
+from zkv.documents.store.reading.progress import Progress
 from zkv.documents.store.reading.sampling import Sampler
 from zkv.documents.store.reading.searches import searching
 from zkv.documents.store.reading.sorting import SortedDocuments
@@ -48,6 +54,7 @@ class Query(NamedTuple):
 
     `collation` None: that of the command, or else that of the collection.
     `sample`: so many random documents suffice; only without a filter, a sort and a hint.
+    `distinct`: a path; documents suffice that together have each of its values.
     """
 
     filter: Mapping[str, Any] = {}
@@ -58,6 +65,7 @@ class Query(NamedTuple):
     variables: Mapping[str, Any] = NO_VARIABLES
     collation: Collation | None = None
     sample: int = 0
+    distinct: str = ""
 
     @property
     def only_id(self) -> bytes | None:
@@ -81,7 +89,16 @@ class Query(NamedTuple):
 
 
 class Matches:
-    """The documents that match a query."""
+    """The documents that match a query. `plan`: the one of `plans` by which they are read.
+
+    The class has the defaults of the attributes that most queries never change.
+    """
+
+    plans: Sequence[Plan] = ()
+    _contest: Contest | None = None
+    _progress: Progress | None = None  # only with a contest
+    _is_reported = False
+    _names_command = False  # its plan is that of the command in `state.reads`
 
     def __init__(self, state: StoreState, namespace: Namespace, query: Query) -> None:
         self._filter: Filter | None = None
@@ -93,14 +110,13 @@ class Matches:
             query = query._replace(filter=with_search(query.filter))
             self._filter, self._search = query.compile_filter(), search_of(query.filter)
         self.is_finished = False
-        self.examined = 0  # documents that were read
-        self.keys_counted = 0  # index entries that a count has read in place of them
+        self._examined = 0  # documents that were read
+        self.keys_counted = 0  # index entries that a count has read in place of documents
         self.plan: Plan | None = None
         self._state = state
         self._namespace = namespace
         self._query = query
         self._is_repeatable = False  # within `at_one_moment`
-        self._is_reported = False
         self._found = 0
         self._sort_key = query.compile_sort()
         self._skip = query.skip
@@ -138,21 +154,78 @@ class Matches:
             compile_plain = partial(compile_plain, filter=compile_filter(with_near(query.filter)[0], query.variables))
         return scored_projection(spec, self._query.filter, compile_plain) if uses_score(spec) else compile_plain(spec)
 
-    def plan_for(self, collection: Collection) -> Plan:
-        """How to read the documents. It needs a valid filter, as the constructor has checked. Raises DocumentError."""
+    def plans_for(self, collection: Collection) -> Sequence[Plan]:
+        """The ways to read the documents. They need a valid filter, as the constructor checks. Raises DocumentError."""
         collation = effective(self._given_collation, collection.collation)
         if collation != self._query.collation:
             self._query = self._query._replace(collation=collation)
             self._filter, self._sort_key = None, self._query.compile_sort()
         query = self._query
         if query.sample and not self._state.is_at_one_moment:
-            plan = Plan(Sampler(self._state, query.sample), is_exact=True, needs_filter=False)
-        else:
-            plan = make_plan(collection, query.filter, query.sort, query.hint, query.collation)
-        if self._state.reads is not None and not self._is_reported:
-            self._is_reported = True
-            self._state.reads.add_query(collection, plan.indexes, is_by_id=plan.is_by_id)
+            return [Plan(Sampler(self._state, query.sample), is_exact=True, needs_filter=False)]
+        spec = without_variables(query.filter, query.variables) if "$expr" in query.filter else query.filter
+        plans = make_plans(collection, spec, query.sort, query.hint, collation, has_limit=query.limit > 0)
+        if query.distinct and not query.hint:
+            plan = distinct_plan(collection, query.distinct, spec, collation, plans)
+            return plans if plan is None else [plan]
+        return plans
+
+    def choose(self, collection: Collection) -> Steps[None]:
+        """Set `plans`, and `plan` to the one with which a read would begin. Raises DocumentError."""
+        if self._list_plans(collection):
+            yield from self._open_contest(collection)
+
+    def covered_plan(self, collection: Collection) -> Steps[Plan | None]:
+        """Choose a plan that counts the matches by entries alone; None: there is none, or it costs more."""
+        plans = self.plans_for(collection)
+        covered = [plan for plan in plans if plan.is_covered]
+        if not covered:
+            return None
+        plan = covered[0]
+        if len(plans) > 1 and (plan := min(covered, key=lambda one: one.tests_entries)).tests_entries:
+            contest = Contest(self._state, collection, plans, self._goal())
+            if not (yield from self._probing(contest.is_cheapest_count(plan))):
+                return None
+        self.plans = plans
+        self._adopt(collection, plan)
         return plan
+
+    def _list_plans(self, collection: Collection) -> bool:
+        """Returns whether the plans need a contest."""
+        plans = self.plans = self.plans_for(collection)
+        if len(plans) > 1:
+            return True
+        self._contest = self._progress = None
+        self._adopt(collection, plans[0])
+        return False
+
+    def _open_contest(self, collection: Collection) -> Steps[None]:
+        self._contest = Contest(self._state, collection, self.plans, self._goal())
+        yield from self._probing(self._contest.open())
+        self._adopt(collection, self._contest.leader)
+
+    def _goal(self) -> Goal:
+        query = self._query
+        results = query.skip + query.limit if query.limit else inf
+        return Goal(query.filter, query.sort, results, lambda one: self.filter.matches(one.seen_by(self.filter)))
+
+    def _probing(self, steps: Steps[T]) -> Steps[T]:
+        """Do steps of the contest, so that neither a transaction nor the check of a moment sees their requests."""
+        state = self._state
+        is_checked = state.is_in_transaction or (self._is_repeatable and not state.is_on_snapshot)
+        probed = self._contest.documents if self._contest is not None else 0
+        result = yield from (with_requests(steps, Probing) if is_checked else steps)
+        if state.reads is not None and self._contest is not None:
+            state.reads.documents += self._contest.documents - probed
+        return result
+
+    def _adopt(self, collection: Collection, plan: Plan, *, is_change: bool = False) -> None:
+        self.plan, reads = plan, self._state.reads
+        if reads is not None and (is_change or not self._is_reported):
+            if self._names_command:
+                reads.plan = ""
+            self._is_reported, self._names_command = True, not reads.plan
+            reads.add_query(collection, plan.indexes, is_by_id=plan.is_by_id)
 
     def require_source(self, collection: Collection) -> Steps[None]:
         """For a writer of the documents: raise unless `collection` is the one that they were read from.
@@ -171,8 +244,14 @@ class Matches:
 
     @property
     def keys_examined(self) -> int:
-        """The index entries that were read."""
-        return self._opened.keys_examined if self._opened is not None else self.keys_counted
+        """The index entries that were read, also by probes."""
+        own = self._opened.keys_examined if self._opened is not None else self.keys_counted
+        return own + (self._contest.entries if self._contest is not None else 0)
+
+    @property
+    def documents_examined(self) -> int:
+        """The documents that were read, also by probes."""
+        return self._examined + (self._contest.documents if self._contest is not None else 0)
 
     @property
     def is_begun(self) -> bool:
@@ -212,8 +291,11 @@ class Matches:
             return [(yield from opened.checked_once(consume()))]
 
         def read(opened: OpenCollection) -> Steps[list[T]]:
-            self.plan = self.plan_for(opened.collection)
-            return at_one_moment(self._state, opened, partial(attempt, opened), kinds, self._needs_moment)
+            steps = at_one_moment(self._state, opened, partial(attempt, opened), kinds, self._needs_moment)
+            if not self._list_plans(opened.collection):
+                return steps
+            steps = self._after_opening(opened.collection, steps)
+            return steps if self._state.is_at_one_moment else without_probing(steps)
 
         nothing: list[T] = []
         self._is_repeatable = True
@@ -231,26 +313,53 @@ class Matches:
         self.is_finished, self.plan, self._opened = True, None, None
         return (yield from consume())
 
+    def _after_opening(self, collection: Collection, steps: Steps[T]) -> Steps[T]:
+        yield from self._open_contest(collection)
+        return (yield from steps)
+
     def _begin(self, opened: OpenCollection) -> None:
-        assert self.plan is not None
-        if any(index not in opened.collection.indexes for index in self.plan.indexes):
-            raise ChangedCollection  # during the attempt before
-        for index in self.plan.indexes:
-            require_readable(index)
-        recent = self._state.entries if self._wants_one else None
-        self._opened = opened
-        opened.indexes, opened.keys_examined, opened.passed = self.plan.indexes, 0, 0
-        self._source = self.plan.source(opened, self._sort_key, self._state.run_all, recent)
-        self.is_finished, self.examined, self._found, self._sorted = False, 0, 0, None
+        self._begin_plan(opened)
+        self._opened, opened.keys_examined, opened.passed = opened, 0, 0
+        self.is_finished, self._examined, self._found, self._sorted = False, 0, 0, None
         self._skip, self._left = self._query.skip, self._query.limit or None
         self._page_rows = limits.FIRST_PAGE_ROWS
+        if self._contest is not None:
+            self._contest.begin_again()
+            self._progress = Progress(self._sort_key)
+
+    def _begin_plan(self, opened: OpenCollection) -> None:
+        assert self.plan is not None
+        indexes = self.plan.indexes
+        for index in indexes:
+            if index not in opened.collection.indexes:
+                raise ChangedCollection  # during the attempt before
+            require_readable(index)
+        recent = self._state.entries if self._wants_one else None
+        opened.indexes = indexes
+        self._source = self.plan.source(opened, self._sort_key, self._state.run_all, recent)
+
+    def _review(self) -> Steps[bool]:
+        """Continue with another plan if the contest finds a cheaper one. Returns whether it did."""
+        contest, progress, opened = self._contest, self._progress, self._opened
+        assert contest is not None
+        assert progress is not None
+        assert opened is not None
+        if opened.is_in_key_order:  # the snapshot of `at_one_moment` keeps only the entries of the present plan
+            return False
+        if not contest.is_due or not progress.can_resume or not (yield from self._probing(contest.review())):
+            return False
+        self._adopt(opened.collection, contest.leader, is_change=True)
+        self._begin_plan(opened)
+        progress.resume()
+        self._page_rows = min(limits.TRIAL_RESULTS, limits.FIRST_PAGE_ROWS)
+        return True
 
     def _first_page(self, wanted: int | None) -> Steps[Sequence[Stored]]:
         """Read until there are enough documents, or the read is large."""
         goal = wanted or limits.MOMENT_ROWS
         found = page = yield from self.next_page(wanted)
         size = 0
-        while not self.is_finished and len(found) < goal and self.examined < limits.MOMENT_ROWS:
+        while not self.is_finished and len(found) < goal and self._examined < limits.MOMENT_ROWS:
             size += sum(map(len, as_page(page).contents))
             if size > limits.MOMENT_BYTES:
                 break
@@ -278,11 +387,19 @@ class Matches:
         return (yield from self._page(self._needed(wanted)))
 
     def _page(self, wanted: int) -> Steps[Sequence[Stored]]:
+        progress = self._progress
+        if progress is not None and self._sorted is None:
+            yield from self._review()
         assert self.plan is not None
         if self._sort_key is None or self.plan.is_sorted:
-            return (yield from self._filtered_page(wanted))
+            page = yield from self._filtered_page(wanted)
+            if progress is not None:
+                progress.add(page)
+            return page
         if self._sorted is None:
             self._sorted = yield from self._sort(self._sort_key)
+            if self._sorted is None:
+                return []
         page = self._sorted.take(wanted)
         self.is_finished = not self._sorted.left
         return page
@@ -295,22 +412,30 @@ class Matches:
             wanted = max(wanted, self._page_rows)
             self._page_rows = min(2 * self._page_rows, limits.PAGE_ROWS)
         assert self._opened is not None
+        contest, entries = self._contest, self._opened.keys_examined
+        if contest is not None:
+            wanted = min(wanted, contest.page_rows)
         steps = self._source.next_page(wanted)
         if self._state.is_in_transaction and self.plan.needs_filter:
             steps = searching(steps, self._query.filter, self.filter)
         found = yield from steps
         read, self._opened.passed = len(found) + self._opened.passed, 0
-        self.examined += read
+        self._examined += read
         if self._state.reads is not None:
             self._state.reads.documents += read
         if self.plan.needs_filter:
             found = matching(found, self.filter, filter_paths(self._query.filter) if len(found) > 1 else None)
         self.is_finished = self._source.is_finished
+        if contest is not None and self._progress is not None:
+            contest.add_page(read, self._opened.keys_examined - entries, len(found))
+            found = self._progress.new(found)
         return with_scores(found, self._search) if self._search is not None and self._search.adds_score else found
 
-    def _sort(self, sort_key: Callable[[Mapping[str, Any]], Any]) -> Steps[SortedDocuments]:
-        """Read all matching documents and sort them."""
+    def _sort(self, sort_key: Callable[[Mapping[str, Any]], Any]) -> Steps[SortedDocuments | None]:
+        """Read all matching documents and sort them. None: another plan has taken over."""
         found = SortedDocuments(sort_key, self._left + self._skip if self._left is not None else None, self._state.disk)
         while not self.is_finished:
             found.add((yield from self._filtered_page(limits.PAGE_ROWS)), sort_paths(self._query.sort))
+            if self._contest is not None and not self.is_finished and (yield from self._review()):
+                return None
         return found

@@ -23,7 +23,6 @@ from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.keys import (
     CATALOGUE,
-    COUNT,
     INDEXES,
     MARKERS,
     ORDER,
@@ -70,7 +69,7 @@ def at_one_moment(
             break
         record = _Record(state, opened, record.new_answers)
     cost_max = max(limits.SNAPSHOT_ROWS_MAX, limits.SNAPSHOT_FACTOR * record.cost)
-    if kinds is None or (yield from _documents_in(opened)) > cost_max:
+    if kinds is None or (yield from opened.documents()) > cost_max:
         return result
     with suppress(TooCostly):
         return (yield from _on_snapshot(state, opened, read, kinds, cost_max))
@@ -92,11 +91,6 @@ def _run(steps: Steps[T], answerer: Answerer) -> Steps[T]:
                 answer = (yield from answerer([request]))[0] if isinstance(request, KeyRequest) else (yield request)
         except ZkvError as error:
             answer = error
-
-
-def _documents_in(opened: OpenCollection) -> Steps[int]:
-    rows = yield requests.read_rows([prefix + COUNT for prefix in opened.collection.heads])
-    return opened.collection.earlier_count + sum(int(row.value) for row in rows.values() if row is not None)
 
 
 def _on_snapshot(

@@ -3,7 +3,7 @@
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
-from typing import Any, NamedTuple, TypeVar, cast
+from typing import Any, NamedTuple
 
 from zkv.documents.aggregation.stage import Item, Wait, waiting
 from zkv.documents.meter import Hold, tick
@@ -15,12 +15,11 @@ from zkv.documents.store.layout.bson_codec import Document, encode_result
 from zkv.documents.store.layout.exact_bson import exact_document
 from zkv.documents.store.layout.page_decoding import exact_page
 from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.reading.aside import with_requests
 from zkv.documents.store.reading.cursors import BATCH_BYTES_MAX
 from zkv.documents.store.reading.matches import Matches
 from zkv.documents.store.reading.sorting import failed_before
-from zkv.errors import ZkvError
 
-T = TypeVar("T")
 Keep = Callable[[bytes], bool]  # takes a result, and returns whether there are enough
 
 
@@ -53,7 +52,7 @@ class PipelineRun:
             yield from self._compute(self._start(()), keep, is_in_moment=False)
         else:
             attempts = self._matches.at_one_moment(partial(self._attempt, self._matches, keep, forget))
-            yield from _with_requests(attempts, lambda request: request.own if type(request) is _Aside else request)
+            yield from with_requests(attempts, lambda request: request.own if type(request) is _Aside else request)
         self._has_failed = False
 
     def _attempt(self, matches: Matches, keep: Keep, forget: Callable[[], None]) -> Steps[None]:
@@ -68,7 +67,7 @@ class PipelineRun:
                 if keep(encode_result(item)):
                     return
             elif is_in_moment and not item.is_of_source:
-                item.result = yield from _with_requests(item.steps, _Aside)
+                item.result = yield from with_requests(item.steps, _Aside)
             else:
                 item.result = yield from item.steps
         self.is_finished = True
@@ -78,20 +77,6 @@ class _Aside(NamedTuple):
     """A request that `at_one_moment` passes on without a check."""
 
     own: Any
-
-
-def _with_requests(steps: Steps[T], change: Callable[[Any], Any]) -> Steps[T]:
-    """Do the steps with other requests in place of theirs."""
-    answer: Any = None
-    while True:
-        try:
-            request = steps.throw(answer) if isinstance(answer, ZkvError) else steps.send(answer)
-        except StopIteration as end:
-            return cast(T, end.value)
-        try:
-            answer = yield change(request)
-        except ZkvError as error:
-            answer = error
 
 
 def _documents(matches: Matches, paths: Paths) -> Iterator[Item]:

@@ -1,12 +1,15 @@
 """A plan as the stages that `explain` shows."""
 
+from collections.abc import Mapping
+from typing import Any
+
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.planning.plan import Plan
 from zkv.documents.store.reading.matches import Query
 from zkv.documents.store.sources.sources import KeyRange, Scan
 
 
-def stages(plan: Plan, query: Query) -> Document:
+def stages(plan: Plan, query: Query, projection: Mapping[str, Any]) -> Document:
     """The stages from the last to the first, as MongoDB nests them."""
     stage = _reading(plan)
     if plan.needs_filter:
@@ -15,13 +18,17 @@ def stages(plan: Plan, query: Query) -> Document:
         stage = {"stage": "SORT", "sortPattern": dict(query.sort), "inputStage": stage}
     if query.skip:
         stage = {"stage": "SKIP", "skipAmount": query.skip, "inputStage": stage}
+    if projection:
+        is_simple = all("." not in path and isinstance(value, int | float) for path, value in projection.items())
+        name = "PROJECTION_SIMPLE" if is_simple else "PROJECTION_DEFAULT"
+        stage = {"stage": name, "transformBy": dict(projection), "inputStage": stage}
     return {"stage": "LIMIT", "limitAmount": query.limit, "inputStage": stage} if query.limit else stage
 
 
 def count_stages(plan: Plan, query: Query) -> Document:
     """The stages of a count. If the entries alone tell which documents match, none is fetched."""
     if not plan.is_covered:
-        return {"stage": "COUNT", "inputStage": stages(plan, query._replace(skip=0, limit=0))}
+        return {"stage": "COUNT", "inputStage": stages(plan, query._replace(skip=0, limit=0), {})}
     first, *others = inputs = [index_stage(scan) | {"stage": "COUNT_SCAN"} for scan in plan.scans]
     return {"stage": "COUNT", "inputStage": {"stage": "OR", "inputStages": inputs} if others else first}
 
@@ -49,7 +56,10 @@ def _reading(plan: Plan) -> Document:
     if plan.scans:
         inputs = [index_stage(scan, reverse=plan.reverse) for scan in plan.scans]
         joined = {"stage": "SORT_MERGE" if plan.is_sorted else "OR", "inputStages": inputs}
-        return {"stage": "FETCH", "inputStage": joined if len(inputs) > 1 else inputs[0]}
+        entries = joined if len(inputs) > 1 else inputs[0]
+        if plan.scans[0].skipped_fields:
+            entries = {"stage": "SORT", "inputStage": entries}
+        return {"stage": "FETCH", "inputStage": entries}
     if plan.ids is not None:
         return {"stage": "IDHACK" if len(plan.ids) == 1 else "FETCH", "indexName": "_id_"}
     direction = "backward" if plan.reverse else "forward"

@@ -45,7 +45,7 @@ def open_tail(
         if not (yield from read_totals(opened.collection)).documents:
             return nothing
         matches = Matches(state, namespace, query)
-        matches.plan_for(opened.collection)  # gives the filter the collation of the collection
+        matches.plans_for(opened.collection)  # gives the filter the collation of the collection
         project = matches.compile_projection(projection) if projection else None
 
         def content(stored: Stored) -> bytes | None:

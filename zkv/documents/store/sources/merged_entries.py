@@ -54,11 +54,13 @@ class MergedEntries(IndexSource):
     def next_ids(self, limit: int) -> Steps[list[bytes]]:
         """See IndexSource."""
         ids: list[bytes] = []
-        while self._streams and len(ids) < limit:
+        is_stalled = False  # all entries of a page have failed their test; the caller may prefer another plan
+        while self._streams and len(ids) < limit and not is_stalled:
             least = max(limits.MERGE_PAGE_ROWS, limit // len(self._streams))
             empty = [stream for stream in self._streams if not stream.entries][: limits.RANGES_AT_ONCE]
             if empty:
                 yield from self.run_all([stream.fill(least, limit) for stream in empty])
+                is_stalled = any(not stream.entries and not stream.source.is_finished for stream in empty)
             else:
                 self._merge_into(ids, limit)
             self._streams = [stream for stream in self._streams if stream.entries or not stream.source.is_finished]

@@ -14,6 +14,7 @@ from zkv.documents.store.catalogue.catalogue import Catalogue, is_current
 from zkv.documents.store.catalogue.state import attempts
 from zkv.documents.store.layout import requests
 from zkv.documents.store.layout.collection import Collection, Index, Namespace, index_row_keys
+from zkv.documents.store.layout.keys import COUNT
 from zkv.documents.store.layout.requests import Steps
 from zkv.errors import NoSuchTable
 
@@ -102,6 +103,11 @@ class OpenCollection:
         """A document is missing. The shard of its head may have replied first, before a drop that has deleted it."""
         if self.collection.has_heads:
             yield from self.check(buckets)
+
+    def documents(self) -> Steps[int]:
+        """About how many documents the collection has."""
+        rows = yield requests.read_rows([prefix + COUNT for prefix in self.collection.heads])
+        return self.collection.earlier_count + sum(int(row.value) for row in rows.values() if row is not None)
 
     def gone(self) -> DocumentError:
         """The error for a read that cannot go on."""

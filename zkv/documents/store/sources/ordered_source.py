@@ -88,7 +88,7 @@ class OrderedSource:
         indexes = {scan.by.number: scan.by for scan in self._scans}
         values = {number: entries_of(index, stored.document).values for number, index in indexes.items()}
         inside = [
-            one[scan.skipped :]
+            scan.order_part(one)
             for scan in self._scans
             for one in each(values[scan.by.number])
             if any(low <= one and (not high or one < high) for low, high in scan.ranges)

@@ -20,8 +20,10 @@ from zkv.documents.store.layout.pages import Page
 from zkv.documents.store.layout.parallel import RunAll
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored, document_key
+from zkv.documents.store.sources.entry_tests import EntryTest
 from zkv.documents.store.sources.open_collection import OpenCollection
 from zkv.documents.store.sources.raw_tests import RawTest
+from zkv.documents.values.keys import encoded_size
 
 _new_tuple: Final = tuple.__new__  # takes half the time of the constructor of a NamedTuple
 
@@ -37,11 +39,20 @@ class Scan(NamedTuple):
     """Ranges of the values of an index, ascending and without overlaps.
 
     `skipped`: the first bytes of the values, which are equal in all entries and do not count in a merge.
+    `test`: entries that fail it are left out. `skipped_fields`: the first fields, which do not count in a sort.
     """
 
     by: Index
     ranges: tuple[KeyRange, ...]
     skipped: int = 0
+    test: EntryTest | None = None
+    skipped_fields: int = 0
+
+    def order_part(self, values: bytes) -> bytes:
+        """The part of the encoded values of an entry that has the order of the query."""
+        for _, descending in self.by.fields[: self.skipped_fields]:
+            values = values[encoded_size(values, descending=descending) :]
+        return values[self.skipped :]
 
 
 class Source(Protocol):
@@ -64,7 +75,7 @@ class IdSource:
         self.is_finished = False
         self._opened = opened
         self._ids = ids
-        self._size = _ReadSize()
+        self._size = ReadSize()
 
     def next_page(self, limit: int) -> Steps[list[Stored]]:
         """See Source."""
@@ -151,10 +162,11 @@ class IndexSource:
         self._opened = opened
         self._bucket = bucket
         self._prefix = opened.collection.prefixes[bucket]
-        self._ranges = [(scan.by, one) for scan in scans for one in (scan.ranges[::-1] if reverse else scan.ranges)]
+        self._ranges = [(scan, one) for scan in scans for one in (scan.ranges[::-1] if reverse else scan.ranges)]
         self._position: bytes | None = None
-        self._size = _ReadSize()
+        self._size = ReadSize()
         self._seen: set[bytes] = set()
+        self._least_rows = 0  # of a page; they grow while entries fail their test
         self._entries: dict[bytes, tuple[bytes, int]] | None = {} if keeps_entries else None
 
     @property
@@ -165,8 +177,8 @@ class IndexSource:
     @property
     def lookup(self) -> tuple[bytes, bytes]:
         """The first range of keys."""
-        index, (low, high) = self._ranges[0]
-        return self._prefix + index.prefix + low, high
+        scan, (low, high) = self._ranges[0]
+        return self._prefix + scan.by.prefix + low, high
 
     def next_page(self, limit: int) -> Steps[list[Stored]]:
         """See Source."""
@@ -204,8 +216,9 @@ class IndexSource:
 
         Several ranges, such as those of `$in`, are read at once.
         """
+        rows = limit if limit > self._least_rows else self._least_rows
         reads = [
-            self._read_range(*one, self._position if place == 0 else None, limit)
+            self._read_range(*one, self._position if place == 0 else None, rows)
             for place, one in enumerate(self._ranges[: limits.RANGES_AT_ONCE])
         ]
         pages = yield from self.run_all(reads)
@@ -224,8 +237,8 @@ class IndexSource:
         values, version = self._entries.pop(encoded_id)
         return values, 0 if self._opened.collection.has_heads else version
 
-    def _read_range(self, index: Index, one: KeyRange, position: bytes | None, limit: int) -> Steps[ScanPage]:
-        prefix = self._prefix + index.prefix
+    def _read_range(self, scan: Scan, one: KeyRange, position: bytes | None, limit: int) -> Steps[ScanPage]:
+        prefix = self._prefix + scan.by.prefix
         end = prefix + one.high if one.high else after_prefix(prefix)
         page: ScanPage = yield requests.scan_page(
             prefix + one.low, end, limit=limit, reverse=self.reverse, position=position
@@ -233,13 +246,16 @@ class IndexSource:
         self._opened.keys_examined += len(page.rows)
         return page
 
-    def _new_ids(self, index: Index, page: ScanPage) -> list[bytes]:
+    def _new_ids(self, scan: Scan, page: ScanPage) -> list[bytes]:
         ids: list[bytes] = []
+        index, test = scan.by, scan.test
+        if test is not None:
+            self._least_rows = min(max(2 * self._least_rows, limits.FIRST_PAGE_ROWS), limits.PAGE_ROWS)
         start, is_unique = len(self._prefix) + len(index.prefix), index.is_unique
         for key, version, value in page.rows:
             end = len(key) if is_unique else start + int.from_bytes(value, "big")
             encoded = value if is_unique else key[end:]
-            if encoded in self._seen:
+            if encoded in self._seen or (test is not None and not test.passes(key[start:end], encoded)):
                 continue
             self._seen.add(encoded)
             ids.append(encoded)
@@ -302,7 +318,7 @@ def read_stored(opened: OpenCollection, wanted: Sequence[tuple[int, bytes]]) -> 
     return stored
 
 
-class _ReadSize:
+class ReadSize:
     """How many documents to read at once, by the sizes of those before."""
 
     def __init__(self) -> None:

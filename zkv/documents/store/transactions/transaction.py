@@ -22,6 +22,7 @@ from zkv.documents.store.changes.records import commit_fields
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.sessions import RetryId, Sessions
+from zkv.documents.store.reading.aside import Probing
 from zkv.documents.store.reading.searches import Searching, range_check, search_of
 from zkv.documents.store.transactions.outcomes import ABORTED, COMMITTED, read_outcome
 from zkv.documents.store.transactions.overlay import Overlay
@@ -151,6 +152,8 @@ class DocumentTransaction:
         """The result of a request as the transaction sees it. `filter`: see Searching."""
         if isinstance(request, Searching):
             return (yield from self._answer(request.request, request.filter))
+        if isinstance(request, Probing):
+            return (yield request.request)
         if isinstance(request, Together):
             answers = []
             for one in request.requests:

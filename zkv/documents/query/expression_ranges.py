@@ -1,0 +1,100 @@
+"""The comparisons of fields with constants in `$expr`, and the values that an index has for their matches.
+
+An expression compares whole values of all types, while an index has the elements of an array. So comparisons limit a
+path only if together they exclude all arrays: `$gt: ["$a", 5]` also holds for `[1]`.
+"""
+
+from collections.abc import Iterator, Mapping
+from typing import Any, Final, NamedTuple
+
+from bson import MaxKey, MinKey
+
+from zkv.documents.meter import each
+from zkv.documents.query.intervals import SCALAR_RANKS, Interval, has_value, intersection, point, union
+from zkv.documents.values import MISSING, sort_key
+from zkv.documents.values.order import is_string
+
+_MIRRORED: Final = {"$eq": "$eq", "$gt": "$lt", "$gte": "$lte", "$lt": "$gt", "$lte": "$gte"}
+
+
+class _Comparison(NamedTuple):
+    """`constant` is a scalar, or a list of them for `$in`."""
+
+    operator: str
+    path: str
+    constant: Any
+
+
+def constant_comparisons(expression: Any, variables: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a filter without variables that holds whenever the valid expression does. It can be empty."""
+    required = filter(None, _required(expression, variables))
+    found = [{one.operator: [f"${one.path}", {"$literal": one.constant}]} for one in required]
+    return {"$expr": {"$and": found}} if found else {}
+
+
+def only_compares(expression: Any) -> bool:
+    """Return whether the valid expression only compares fields with constants. So it needs no variables."""
+    return all(_required(expression, {}))
+
+
+def without_variables(spec: Mapping[str, Any], variables: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Return a filter that limits paths as this one does with these variables. It only serves to choose an index."""
+    return {**spec, "$expr": constant_comparisons(spec["$expr"], variables).get("$expr", True)}
+
+
+def expression_intervals(expression: Any) -> dict[str, list[Interval]]:
+    """Return by path the intervals that have the index value of each document for which the expression holds."""
+    found: dict[str, list[Interval]] = {}
+    for one in filter(None, _required(expression, {})):
+        found[one.path] = intersection(found[one.path], _values(one)) if one.path in found else _values(one)
+    return {
+        path: union([*values, point(None)]) if has_value(values, MISSING) else values
+        for path, values in each(found.items())
+        if path == "_id" or not has_value(values, [])  # no constant is an array, so they have all arrays or none
+    }
+
+
+def _values(comparison: _Comparison) -> list[Interval]:
+    name, _, constant = comparison
+    if name in ("$eq", "$in"):
+        return union(map(point, constant if name == "$in" else [constant]))
+    if name in ("$gt", "$gte"):
+        return [Interval(constant, MaxKey(), includes_low=name == "$gte")]
+    return [Interval(MinKey(), constant, includes_high=name == "$lte")]
+
+
+def _required(expression: Any, variables: Mapping[str, Any]) -> Iterator[_Comparison | None]:
+    """Yield the conditions that must hold for the expression to be true: comparisons, and None for each other one."""
+    is_operator = isinstance(expression, Mapping) and len(expression) == 1
+    name, operands = next(iter(expression.items())) if is_operator else ("", None)
+    if name == "$and" and isinstance(operands, list):
+        yield from (one for part in each(operands) for one in _required(part, variables))
+    elif (name in _MIRRORED or name == "$in") and isinstance(operands, list) and len(operands) == 2:
+        yield _comparison(name, operands[0], operands[1], variables)
+    else:
+        yield None
+
+
+def _comparison(name: str, field: Any, other: Any, variables: Mapping[str, Any]) -> _Comparison | None:
+    if name != "$in" and not _is_field(field):
+        name, field, other = _MIRRORED[name], other, field
+    constant = _constant(other, variables)
+    if not _is_field(field) or (name == "$in") != isinstance(constant, list):
+        return None
+    is_scalar = all(sort_key(item)[0] in SCALAR_RANKS for item in each(constant if name == "$in" else [constant]))
+    return _Comparison(name, field[1:], constant) if is_scalar else None
+
+
+def _is_field(operand: Any) -> bool:
+    return is_string(operand) and operand.startswith("$") and "$" not in operand[1:]
+
+
+def _constant(operand: Any, variables: Mapping[str, Any]) -> Any:
+    """Return the value of an operand; MISSING: it is not known without a document."""
+    if isinstance(operand, list):
+        return [_constant(item, variables) for item in each(operand)]
+    if isinstance(operand, Mapping):
+        return operand.get("$literal", MISSING)
+    if is_string(operand) and operand.startswith("$"):
+        return variables.get(operand[2:], MISSING) if operand.startswith("$$") else MISSING
+    return operand

@@ -1,0 +1,230 @@
+"""Finds the cheapest of several plans by measuring them.
+
+One plan leads, and the query reads by it. As long as most of its documents are results, no other plan can be much
+cheaper, and nothing is measured. Each time that its wasted reads have grown by half, the contest probes all plans, with
+an effort in proportion to that waste. It reads entries first, because they are cheap and a range that ends has a known
+cost. For a query with a limit, it also tests documents of the plan that could reach the limit first.
+
+Probes only choose the plan. No result depends on them, so they need not show the moment of the query.
+"""
+
+from collections.abc import Callable, Hashable, Mapping, Sequence
+from math import inf
+from typing import Any, NamedTuple
+
+from zkv.documents.errors import DocumentError
+from zkv.documents.meter import each
+from zkv.documents.store.catalogue.recent_plans import Winner
+from zkv.documents.store.catalogue.state import StoreState
+from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.collection import Collection
+from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.layout.stored_documents import Stored
+from zkv.documents.store.planning.plan import Plan
+from zkv.documents.store.planning.probes import Cost, Probe, cost_of
+from zkv.documents.store.sources.open_collection import ChangedCollection, OpenCollection
+from zkv.documents.store.sources.sources import IdSource
+
+
+class Goal(NamedTuple):
+    """What the query wants: so many `results`, with the skipped ones, among the documents that `matches` accepts."""
+
+    filter: Mapping[str, Any]
+    sort: Mapping[str, Any]
+    results: float
+    matches: Callable[[Stored], bool]
+
+
+class Contest:
+    """The plans of one query, of which the first is the best by its form. `documents`: those that probes have read."""
+
+    def __init__(self, state: StoreState, collection: Collection, plans: Sequence[Plan], goal: Goal) -> None:
+        self.documents = 0
+        self._state = state
+        self._opened = OpenCollection(collection)
+        self._plans = plans
+        self._goal = goal
+        self._probes: list[Probe] = []
+        self._verdicts: dict[bytes, bool] = {}
+        self._next_waste: float = limits.TRIAL_ROWS // 2
+        self._read = self._entries = self._found = 0  # by the leader
+        query = _shape(goal.filter), tuple(goal.sort), goal.results == inf
+        self._shape = collection.id, query, tuple([one.number for plan in plans for one in plan.indexes])
+        known = state.plans.find(self._shape)
+        self._known = known if known is not None and known.place < len(plans) else None
+        self._leader = self._known.place if self._known is not None else 0
+
+    @property
+    def leader(self) -> Plan:
+        """The plan by which the query reads."""
+        return self._plans[self._leader]
+
+    @property
+    def entries(self) -> int:
+        """The index entries that probes have read."""
+        return sum(probe.opened.keys_examined for probe in self._probes)
+
+    @property
+    def is_due(self) -> bool:
+        """Whether the leader has read so much in vain that it needs a `review`."""
+        return self._waste >= self._next_waste and 3 * self._waste >= self._spent
+
+    @property
+    def page_rows(self) -> int:
+        """The documents that the leader may read before the contest looks at it again."""
+        until_due = min(self._next_waste - self._waste, limits.PAGE_ROWS)
+        return int(max(until_due, self._found, self._spent // 4, 0 if self._spent else limits.TRIAL_ROWS, 1))
+
+    def open(self) -> Steps[None]:
+        """Choose the first leader. A transaction always probes, and further: all that its leader reads can conflict."""
+        if self._state.is_in_transaction:
+            yield from self._decide(max(limits.PAGE_ROWS, limits.TRIAL_ROWS), limits.TRIAL_ROWS)
+        elif self._known is None:
+            yield from self._decide(limits.TRIAL_ROWS, limits.TRIAL_ROWS)
+
+    def begin_again(self) -> None:
+        """The leader begins at its start."""
+        self._read = self._entries = self._found = 0
+
+    def add_page(self, documents: int, entries: int, found: int) -> None:
+        """The leader has read so many documents and entries, and `found` so many matches among them."""
+        self._read, self._entries, self._found = self._read + documents, self._entries + entries, self._found + found
+        if self._probes:
+            self._state.plans.learn(self._shape, Winner(self._leader, self._waste))
+        elif self._known is not None and self._waste > limits.REPLAN_FACTOR * (self._known.waste + 1):
+            self._state.plans.learn(self._shape, None)
+
+    def review(self) -> Steps[bool]:
+        """Measure the plans. Returns whether another one leads now."""
+        before, depth = self._leader, limits.PROBE_FACTOR * self._waste
+        self._next_waste = 3 * self._waste // 2 + 1 if self._waste < limits.CONTEST_ROWS_MAX else inf
+        yield from self._decide(depth, self._spent)
+        return self._leader != before
+
+    def is_cheapest_count(self, covered: Plan) -> Steps[bool]:
+        """Whether to count the entries of `covered`. If most of them fail their test, another plan can cost less."""
+        own = self._begin()[self._plans.index(covered)]
+        rivals = [probe for probe in self._probes if probe.is_by_entries and probe is not own]
+        depth = limits.TRIAL_ROWS
+        while rivals and not own.is_complete and own.documents < min(self._goal.results, limits.CONTEST_ROWS_MAX):
+            cost = own.opened.keys_examined // limits.ENTRIES_PER_DOCUMENT
+            cheaper = [probe for probe in rivals if len(probe.steps) <= cost]
+            if any(probe.is_complete for probe in cheaper):
+                return False
+            yield from self._state.run_all([probe.read_entries(depth) for probe in (own, *cheaper)])
+            depth = min(2 * depth, limits.PAGE_ROWS)
+        return True
+
+    @property
+    def _spent(self) -> int:
+        return cost_of(self._read, self._entries)
+
+    @property
+    def _waste(self) -> int:
+        return int(self._spent - min(self._found, self._goal.results))
+
+    def _begin(self) -> list[Probe]:
+        run_all, has_sort = self._state.run_all, bool(self._goal.sort)
+        self._probes = self._probes or [
+            Probe(plan, self._opened, run_all, streams=plan.is_sorted or not has_sort) for plan in self._plans
+        ]
+        return self._probes
+
+    def _decide(self, depth: int, stake: int) -> Steps[None]:
+        """Probe `depth` steps ahead. A plan that surely costs no more than `stake` beats a leader that may."""
+        self._begin()
+        try:
+            yield from self._read_entries(depth)
+            yield from self._read_documents(stake // 2)
+            costs = self._costs()
+            own, best = costs[self._leader], min(range(len(costs)), key=lambda place: costs[place].high)
+            if costs[best].high < max(own.low, min(own.high, stake + 1)):
+                if self._spent:
+                    yield from self._opened.check()  # the entries of a dropped index look like an empty range
+                self._leader = best
+                self.begin_again()
+        except ChangedCollection:
+            self._next_waste = inf
+
+    def _costs(self) -> list[Cost]:
+        """The leader goes on where it is. Each other plan would begin at its start."""
+        results = self._goal.results
+        return [
+            probe.cost(self._spent, self._found, max(1, results - self._found), self._verdict)
+            if place == self._leader
+            else probe.cost(0, 0, results, self._verdict)
+            for place, probe in enumerate(self._probes)
+        ]
+
+    def _read_entries(self, depth: float) -> Steps[None]:
+        """Read all plans side by side, but none beyond the cost of one that has ended."""
+        starts = [self._spent if place == self._leader else 0 for place in range(len(self._probes))]
+        while True:
+            ahead = [(probe, len(probe.steps) - start) for probe, start in zip(self._probes, starts, strict=True)]
+            depth = min([depth, *[steps for probe, steps in ahead if probe.is_complete]])
+            reads = [
+                probe.read_entries(int(depth - steps))
+                for probe, steps in ahead
+                if probe.is_by_entries and probe.has_more and steps < depth
+            ]
+            reads += [probe.read_size() for probe in self._probes if probe.lacks_size]
+            if not reads:
+                return
+            yield from self._state.run_all(reads)
+
+    def _read_documents(self, budget: int) -> Steps[None]:
+        """Test about `budget` documents, always of the rival that can be the cheapest."""
+        count = max(1, min(budget // 2, limits.PAGE_ROWS))
+        for _ in range(budget // count):
+            costs = self._costs()
+            least = min(cost.high for cost in costs)
+            rivals = [
+                (cost.low, place)
+                for place, (probe, cost) in enumerate(zip(self._probes, costs, strict=True))
+                if place != self._leader and cost.low < min(least, cost.high) and self._can_learn(probe)
+            ]
+            if not rivals or least <= budget:
+                return
+            page = yield from self._next_documents(self._probes[min(rivals)[1]], count)
+            self.documents += len(page)
+            self._verdicts |= {stored.encoded_id: self._matches(stored) for stored in each(page)}
+
+    def _can_learn(self, probe: Probe) -> bool:
+        if not probe.is_by_entries:
+            return probe.has_more
+        is_open = probe.streams and self._goal.results != inf and not probe.plan.is_exact
+        return is_open and bool(probe.unknown(1, self._verdict))
+
+    def _next_documents(self, probe: Probe, count: int) -> Steps[Sequence[Stored]]:
+        if not probe.is_by_entries:
+            return (yield from probe.read_documents(count))
+        ids = probe.unknown(count, self._verdict)
+        source = IdSource(self._opened, ids)
+        page = yield from source.next_page(count)
+        if source.is_finished:
+            self._verdicts |= dict.fromkeys(ids, False)  # also those that were deleted
+        return page
+
+    def _matches(self, stored: Stored) -> bool:
+        """A probe reports no error, and reads no pieces of a large document. Both count as a match."""
+        try:
+            return not stored.is_complete or self._goal.matches(stored)
+        except DocumentError:
+            return True
+
+    def _verdict(self, encoded_id: bytes) -> bool | None:
+        if any(probe.excludes(encoded_id) for probe in self._probes):
+            return False
+        return self._verdicts.get(encoded_id)
+
+
+def _shape(spec: Any) -> Hashable:
+    """The paths and operators of a filter, without its values."""
+    if not isinstance(spec, Mapping):
+        return None
+    return tuple(
+        [
+            (name, tuple(map(_shape, value)) if name in ("$and", "$or") and isinstance(value, list) else _shape(value))
+            for name, value in each(spec.items())
+        ]
+    )

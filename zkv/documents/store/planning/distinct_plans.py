@@ -1,0 +1,59 @@
+"""The plan of `distinct` by an index on its field. It reads one document for each value."""
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from zkv.documents.collation import Collation
+from zkv.documents.query.index_ranges import names_place
+from zkv.documents.store.catalogue.libraries import is_readable
+from zkv.documents.store.layout.bson_codec import Document
+from zkv.documents.store.layout.collection import Collection, Index
+from zkv.documents.store.layout.parallel import RunAll
+from zkv.documents.store.planning.kinds import Spec
+from zkv.documents.store.planning.plan import Plan
+from zkv.documents.store.sources.combined_source import CombinedSource
+from zkv.documents.store.sources.distinct_source import DistinctSource
+from zkv.documents.store.sources.large_documents import CompleteSource
+from zkv.documents.store.sources.open_collection import OpenCollection
+from zkv.documents.store.sources.sources import KeyRange, Scan, Source
+
+
+class _OneOfEach(NamedTuple):
+    """See Reader and DistinctSource."""
+
+    scan: Scan
+    place: int
+
+    @property
+    def indexes(self) -> Sequence[Index]:
+        return (self.scan.by,)
+
+    def source(self, opened: OpenCollection, run_all: RunAll) -> Source:
+        buckets = range(len(opened.collection.prefixes))
+        sources = [CompleteSource(opened, DistinctSource(opened, one, self.scan, self.place)) for one in buckets]
+        return CombinedSource(sources, None, run_all, is_one_by_one=opened.is_in_key_order)
+
+    def stage(self) -> Document:
+        by = self.scan.by
+        entries = {"stage": "DISTINCT_SCAN", "keyPattern": by.key_pattern, "indexName": by.name}
+        return {"stage": "FETCH", "inputStage": entries}
+
+
+def distinct_plan(
+    collection: Collection, path: str, spec: Spec, collation: Collation | None, plans: Sequence[Plan]
+) -> Plan | None:
+    """The plan for the values at the path; None: no index has them. `plans`: those for the filter `spec`.
+
+    With a filter, the ranges must have just the matches, and no arrays: their other elements would be left out.
+    """
+    if spec:
+        exact = [plan.scans[0] for plan in plans if plan.is_covered and len(plan.scans) == 1]
+        scans = [scan for scan in exact if scan.test is None and not scan.by.is_multikey]
+    else:
+        whole = [one for one in collection.ready_indexes if one.partial_filter is None and one.fields[0][0] == path]
+        scans = [Scan(one, (KeyRange(),)) for one in whole if not one.options.get("hidden") and is_readable(one)]
+    for scan in scans if not names_place(path) else ():
+        index, paths = scan.by, [name for name, _ in scan.by.fields]
+        if path in paths and not index.kind and not index.is_unique and index.collation == collation:
+            return Plan(_OneOfEach(scan, paths.index(path)), is_exact=True, needs_filter=bool(spec))
+    return None

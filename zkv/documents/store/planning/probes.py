@@ -1,0 +1,128 @@
+"""Reads ahead along one plan, to estimate its cost. The unit of all costs is the read of one document by an index."""
+
+from collections.abc import Callable, Sequence
+from itertools import chain, islice, zip_longest
+from math import inf
+from typing import NamedTuple
+
+from zkv.documents.meter import each
+from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.parallel import RunAll
+from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.layout.stored_documents import Stored
+from zkv.documents.store.planning.plan import Plan
+from zkv.documents.store.sources.open_collection import OpenCollection
+from zkv.documents.store.sources.sources import KeyRange, Source
+
+Verdict = Callable[[bytes], bool | None]  # whether the document with an encoded `_id` matches; None: unknown
+
+
+class Cost(NamedTuple):
+    """What a plan must still read: at least `low`, and probably no more than `high`."""
+
+    low: float
+    high: float
+
+
+def cost_of(documents: int, entries: int) -> int:
+    """The cost of documents, and of the entries that were read for them."""
+    return documents + max(0, entries - documents) // limits.ENTRIES_PER_DOCUMENT
+
+
+class Probe:
+    """The beginning of what a plan would read. `streams`: a query with this plan can end before the plan does.
+
+    `steps` has one item for each unit of cost: an encoded `_id`, or b"" for work that gives no document.
+    `is_by_entries`: the steps are known without documents. That is not so for a range of `_id`.
+    """
+
+    def __init__(self, plan: Plan, opened: OpenCollection, run_all: RunAll, *, streams: bool) -> None:
+        self.plan = plan
+        self.streams = streams
+        self.opened = OpenCollection(opened.collection)  # it counts the entries of this probe alone
+        parts = plan.parts or (plan,)
+        self.is_by_entries = all(part.scans or part.ids is not None for part in parts)
+        self.steps = [one for part in parts for one in part.ids or ()] if self.is_by_entries else []
+        self._ids = set(self.steps)
+        self._run_all = run_all
+        self._entries = [one for part in parts if part.scans for one in part.entries(self.opened, run_all)]
+        self._documents: Source | None = None
+        self._size = inf
+        self.is_complete = self.is_by_entries and not self._entries
+
+    @property
+    def has_more(self) -> bool:
+        """Whether the probe can read on. It keeps a bounded number of steps."""
+        return not self.is_complete and len(self.steps) < limits.CONTEST_ROWS_MAX
+
+    @property
+    def documents(self) -> int:
+        """The steps that have a document."""
+        return len(self._ids)
+
+    def excludes(self, encoded_id: bytes) -> bool:
+        """Whether the plan surely does not read the document. Then it does not match."""
+        return self.is_complete and encoded_id not in self._ids
+
+    def read_entries(self, count: int) -> Steps[None]:
+        """Add about `count` steps, in one round trip. The buckets take turns, as they do in a query."""
+        rows, before = min(count // len(self._entries) + 1, limits.PAGE_ROWS), self.opened.keys_examined
+        pages = yield from self._run_all([source.next_ids(rows) for source in self._entries])
+        ids = [one for one in chain.from_iterable(zip_longest(*pages)) if one is not None]
+        self._entries = [source for source in self._entries if not source.is_finished]
+        self.is_complete = not self._entries
+        cost = cost_of(len(ids), self.opened.keys_examined - before)
+        least = 0 if self.is_complete else min(count, limits.RANGES_AT_ONCE)  # empty ranges also take time
+        self._ids.update(ids)
+        self.steps += [b""] * (max(cost, least) - len(ids)) + ids
+
+    def read_documents(self, count: int) -> Steps[Sequence[Stored]]:
+        """Add about `count` steps of a plan that is not by entries, and return their documents."""
+        if self._documents is None:
+            plan = self.plan._replace(raw_test=None)
+            self._documents = plan.source(self.opened, None, self._run_all, None)
+        page = yield from self._documents.next_page(count)
+        self.is_complete = self._documents.is_finished
+        self._ids.update([stored.encoded_id for stored in page])
+        self.steps += [stored.encoded_id for stored in page] or [b""]
+        return page
+
+    @property
+    def lacks_size(self) -> bool:
+        """Whether the plan reads the whole collection, and `read_size` has not been done."""
+        return not self.is_by_entries and not self.plan.parts and self.plan.of_ids == KeyRange() and self._size == inf
+
+    def read_size(self) -> Steps[None]:
+        """Read the number of documents in the collection."""
+        self._size = yield from self.opened.documents()
+
+    def cost(self, start: int, found: int, wanted: float, verdict: Verdict) -> Cost:
+        """The cost of `wanted` further results, after `start` steps that have `found` some.
+
+        Many results cost as much each as the first.
+        """
+        known = max(0, len(self.steps) - start)
+        whole = Cost(known, known if self.is_complete else inf)
+        if self._size != inf:
+            whole = Cost(*[max(0, self._size - start) / limits.SCANNED_PER_DOCUMENT] * 2)
+        if not self.streams or wanted == inf:
+            return whole
+        if start and self._size != inf and not self.plan.is_sorted:  # no filter or sort is related to its order
+            return Cost(min(start * wanted / (found + 1) / limits.SCANNED_PER_DOCUMENT, whole.high), whole.high)
+        sample = min(wanted, limits.TRIAL_RESULTS)
+        possible = sure = before = 0  # `before`: the work that precedes the first document is needed only once
+        low = high = inf
+        for place, one in enumerate(each(self.steps[start:]), 1):
+            matches = (self.plan.is_exact or verdict(one)) if one else False
+            before += not one and before == place - 1
+            possible, sure = possible + (matches is not False), sure + (matches is True)
+            low = min(low, place) if possible >= wanted else inf
+            high = min(high, before + (place - before) * wanted / sample) if sure >= sample else inf
+            if max(low, high) < inf:
+                break
+        low = min(low, known + max(0, wanted - possible), whole.high)
+        return Cost(low, min(max(low, high), whole.high))
+
+    def unknown(self, count: int, verdict: Verdict) -> list[bytes]:
+        """The first `count` documents that may match and were not tested."""
+        return list(islice((one for one in each(self.steps) if one and verdict(one) is None), count))

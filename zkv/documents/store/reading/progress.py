@@ -1,0 +1,43 @@
+"""How far a query with several plans has come, so that another plan can continue it."""
+
+from collections.abc import Sequence
+
+from zkv.documents.meter import each
+from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.stored_documents import Stored
+from zkv.documents.store.sources.combined_source import SortKey
+
+
+class Progress:
+    """The matches that a query has passed on. `sort_key`: their order."""
+
+    def __init__(self, sort_key: SortKey | None) -> None:
+        self._sort_key = sort_key
+        self._passed: set[bytes] = set()
+        self._last: Stored | None = None
+        self._resumed_at: Stored | None = None
+
+    @property
+    def can_resume(self) -> bool:
+        """Whether all passed matches are known."""
+        return len(self._passed) <= limits.CONTEST_ROWS_MAX
+
+    def resume(self) -> None:
+        """Another plan begins at its start."""
+        self._resumed_at = self._last
+
+    def new(self, page: Sequence[Stored]) -> Sequence[Stored]:
+        """The matches that no earlier plan has passed on. In a sorted query, none may come before those."""
+        if self._resumed_at is None:
+            return page
+        page = [stored for stored in page if stored.encoded_id not in self._passed]
+        if self._sort_key is None:
+            return page
+        least = self._sort_key(self._resumed_at.document)
+        return [stored for stored in each(page) if not self._sort_key(stored.document) < least]
+
+    def add(self, page: Sequence[Stored]) -> None:
+        """Note matches that are passed on."""
+        if page and self.can_resume:
+            self._passed.update([stored.encoded_id for stored in page])
+            self._last = page[-1]

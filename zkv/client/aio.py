@@ -1,13 +1,15 @@
 """The asyncio client."""
 
 import asyncio
+import inspect
 from collections.abc import Awaitable, Callable, Coroutine, Generator
 from functools import partial
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Concatenate, Generic, Literal, ParamSpec, Self, TypeVar, Unpack, overload
+from typing import TYPE_CHECKING, Any, Concatenate, Generic, Literal, ParamSpec, Self, TypeVar, Unpack, cast, overload
 
 from zkv.client import guards
 from zkv.client.arguments import Given, KeyFile, deadline_after
+from zkv.client.async_batches import is_short, joined, key_slices, row_slices
 from zkv.client.async_io import AsyncIo, Call
 from zkv.client.async_locks import AsyncLock
 from zkv.client.async_queues import AsyncQueue
@@ -68,6 +70,29 @@ def _read(call: Callable[P, calls.ReadCall[T]]) -> Callable[Concatenate["AsyncCl
     return defined_by(call, method, calls.result_type(call))
 
 
+def _batch(call: Callable[P, calls.Call[T]]) -> Callable[Concatenate["AsyncClient", P], Coroutine[Any, Any, T]]:
+    """A method that prepares many rows or keys in slices."""
+    make: Callable[..., calls.ReadCall[T]] = cast(Any, call)
+    name = next(iter(inspect.signature(call).parameters))
+    has_rows, is_read = make is calls.mput, make is calls.mget
+
+    async def method(self: "AsyncClient", /, *args: Any, **kwargs: Any) -> T:
+        if not args and name in kwargs:
+            args = (kwargs.pop(name),)
+        if len(args) != 1 or is_short(args[0]):
+            request, timeout_s = make(*args, **kwargs)
+        else:
+            slices, timeout_s = row_slices(args[0]) if has_rows else key_slices(args[0]), kwargs.get("timeout_s")
+            request = await joined((make(some, **kwargs)[0] for some in slices), refuses_repetition=has_rows)
+        if is_read and self._cache.is_on and (found := self._cache.answer(request, timeout_s)) is not MISS:
+            if self._io.yields_after_hit():
+                await asyncio.sleep(0)
+            return found  # type: ignore[no-any-return]  # the type of the request determines it
+        return await self.ask(request, timeout_s=timeout_s)
+
+    return defined_by(call, method, calls.result_type(call))
+
+
 def _steps(
     call: Callable[Concatenate[calls.StepCalls, P], calls.StepsCall[T]],
 ) -> Callable[Concatenate["AsyncClient", P], Coroutine[Any, Any, T]]:
@@ -82,7 +107,7 @@ class AsyncClient:
     """A Client for one event loop; `connect_async` returns it. Calls are awaited; blocks and loops take `async`.
 
     It has no `pipeline`: concurrent requests are sent together, and a lone one at once. A cancelled call may still
-    take effect. A forked child can use the client in one new event loop.
+    take effect; a long batch sends no further round. A forked child can use the client in one new event loop.
     """
 
     _cache = NO_CACHE  # also in a subclass that shares the connections, and checks rights in `ask`
@@ -129,9 +154,9 @@ class AsyncClient:
     expire = _request(calls.expire)
     increment = _request(calls.increment)
     append = _request(calls.append)
-    mput = _request(calls.mput)
-    mget = _read(calls.mget)
-    mdelete = _request(calls.mdelete)
+    mput = _batch(calls.mput)
+    mget = _batch(calls.mget)
+    mdelete = _batch(calls.mdelete)
     receipt = _request(calls.receipt)
     drop_table = _request(calls.drop_table)
     set_quota = _request(calls.set_quota)

@@ -18,7 +18,7 @@ from typing import Any, Final, TypeVar
 from zkv.client import guards
 from zkv.client.cache import ClientCache
 from zkv.client.socket_loop import SocketLoop
-from zkv.core.client.request import KeyRequest, Request
+from zkv.core.client.request import KeyRequest, LongBatch, Request
 from zkv.core.client.results import Finished
 from zkv.core.client.short_calls import CALLS_MAX
 from zkv.errors import Forked, ZkvError
@@ -98,6 +98,8 @@ class AsyncIo:
                     self._set_short_timer(now)
             if is_sent:
                 return
+        if type(request) is LongBatch and isinstance(token, asyncio.Future):
+            token.add_done_callback(request.stop)
         self._inbox.append((request, token, deadline_ms, now))
         if self._sending is None:
             self._sending = self._loop.call_soon(self._send)

@@ -3,6 +3,7 @@
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from typing import Any, Generic, Protocol, TypeVar, overload
 
+from zkv.client.async_batches import all_keys, converted, is_short, merged, row_slices
 from zkv.client.async_transaction import AsyncTransaction
 from zkv.client.iterators import AsyncChangeIterator
 from zkv.client.scan_iterators import AsyncScanIterator
@@ -210,20 +211,24 @@ class AsyncTable(Generic[T]):
         ttl_s: Duration | None = None,
         timeout_s: Duration | None = None,
     ) -> dict[K, int]:
-        data = self._codec.encode_all(rows)
-        return as_given(data, await self._client.mput(data, table=self.name, w=w, ttl_s=ttl_s, timeout_s=timeout_s))
+        encode = self._codec.encode_all
+        data = encode(rows) if is_short(rows) else await merged(encode, row_slices(rows))
+        found = await self._client.mput(data, table=self.name, w=w, ttl_s=ttl_s, timeout_s=timeout_s)
+        return as_given(data, found) if is_short(data) else await converted(as_given, data, found)
 
     async def mget(
         self, keys: Iterable[K], *, r: str = "linearizable", timeout_s: Duration | None = None
     ) -> dict[K, T]:
-        wanted = all_of(keys, "keys")
-        return self._codec.values(wanted, await self._client.mget(wanted, table=self.name, r=r, timeout_s=timeout_s))
+        wanted, values = all_of(keys, "keys") if is_short(keys) else await all_keys(keys), self._codec.values
+        found = await self._client.mget(wanted, table=self.name, r=r, timeout_s=timeout_s)
+        return values(wanted, found) if is_short(wanted) else await converted(values, wanted, found)
 
     async def mdelete(
         self, keys: Iterable[K], *, w: Level = "majority", timeout_s: Duration | None = None
     ) -> dict[K, bool]:
-        wanted = all_of(keys, "keys")
-        return as_given(wanted, await self._client.mdelete(wanted, table=self.name, w=w, timeout_s=timeout_s))
+        wanted = all_of(keys, "keys") if is_short(keys) else await all_keys(keys)
+        found = await self._client.mdelete(wanted, table=self.name, w=w, timeout_s=timeout_s)
+        return as_given(wanted, found) if is_short(wanted) else await converted(as_given, wanted, found)
 
     async def delete_range(
         self,

@@ -32,7 +32,7 @@ from zkv.core.client.large_values.files import ValueReading, open_value
 from zkv.core.client.operations import Bytes, Level, Value
 from zkv.core.client.paging import Fetch
 from zkv.core.client.queues.settings import policy_of
-from zkv.core.client.request import KeyRequest, Request
+from zkv.core.client.request import KeyRequest, LongBatch, Request
 from zkv.core.client.scan import Scan
 from zkv.core.client.short_path import UNUSUAL
 from zkv.errors import Forked, InvalidRequest, ZkvError
@@ -85,7 +85,8 @@ class Client:
 
     Every call ends within `timeout_s` (default: that of the client), with a result or a ZkvError. The error's `effect`
     states whether a write took effect. Any call can raise Timeout, Unavailable, Overloaded, NoSuchTable,
-    AccessDeniedError, TooLarge and InvalidRequest. A value above 1 MiB is sent in pieces, each with this timeout.
+    AccessDeniedError, TooLarge and InvalidRequest. A value above 1 MiB is sent in pieces, and a long batch in
+    rounds, each with this timeout.
 
     In a forked child, the client and its databases and collections get their own connections at the first call.
     Unfinished futures, locks, leases, iterators, snapshots and transactions of the parent raise Forked there.
@@ -372,7 +373,12 @@ class Client:
         outcome = self._io.lanes.call(request, deadline_ms, now)
         if outcome is UNUSUAL:
             guards.check_may_wait()
-            return self.ask(request, timeout_s=timeout_s).result()
+            try:
+                return self.ask(request, timeout_s=timeout_s).result()
+            except BaseException:  # such as KeyboardInterrupt
+                if isinstance(request, LongBatch):
+                    request.stop()
+                raise
         if isinstance(outcome, ZkvError):
             raise outcome
         return outcome  # type: ignore[return-value]  # the type of the request determines it

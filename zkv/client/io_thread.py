@@ -60,7 +60,7 @@ class IoThread:
             self._process.check()
         if self._stopping:
             raise guards.closed()
-        is_write = type(request) is not KeyRequest or request.kind == WRITE
+        is_write = not isinstance(request, KeyRequest) or request.kind == WRITE
         future: ResultFuture[T] = ResultFuture(self.wakeups, deadline_ms, is_write=is_write)
         self._inbox.append((request, future, deadline_ms, now_ms))
         if self._is_sleeping and not self.wakeups:  # otherwise the last thread of the chain wakes the I/O thread

@@ -15,8 +15,7 @@ TOO_LARGE: dict[str, Callable[[], object]] = {
     "a key": lambda: ops.get(KEY + b"k"),
     "a key as text": lambda: ops.get("é" * (limits.KEY_BYTES_MAX // 2 + 1)),
     "a value": lambda: ops.put("k", bytes(limits.LARGE_VALUE_BYTES_MAX + 1)),
-    "a batch by number": lambda: ops.mget([b"%d" % number for number in range(limits.BATCH_OPERATIONS_MAX + 1)]),
-    "a batch by bytes": lambda: ops.mput({b"%d" % number: VALUE for number in range(5)}),
+    "the last key of a long batch": lambda: ops.mget([*map(str, range(limits.BATCH_OPERATIONS_MAX)), KEY + b"k"]),
     "a bound": lambda: Scan("default", prefix=KEY + b"k"),
 }
 INVALID: dict[str, Callable[[], object]] = {

@@ -111,6 +111,9 @@ def mput(
     """Store all rows, each on its own, and return key -> version.
 
     `ttl_s`: each row expires after this time. If some writes fail, the error has `.results`.
+
+    A batch has any size. All rows are checked first. Above 1,000 rows or 4 MiB, they are sent in rounds, each with the
+    whole timeout. After a round with a failure, the remaining rows are not sent, and their errors have no effect.
     """
     return ops.mput(rows, table=table, w=w, ttl_s=ttl_s), timeout_s
 
@@ -118,7 +121,10 @@ def mput(
 def mget(
     keys: Iterable[Bytes], *, table: str = "default", r: str = "linearizable", timeout_s: Duration | None = None
 ) -> ReadCall[dict[bytes, bytes | None]]:
-    """Read all keys, each on its own, and return key -> value or None. If some fail, the error has `.results`."""
+    """Read all keys, each on its own, and return key -> value or None.
+
+    If some fail, the error has `.results`. Many keys are read in rounds (see `mput`).
+    """
     return ops.mget(keys, table=table, r=r), timeout_s
 
 
@@ -128,6 +134,7 @@ def mdelete(
     """Remove all keys, each on its own, and return key -> whether there was a row.
 
     If some fail, the error has `.results`. With `w` below a majority, False can also mean unknown (see `delete`).
+    Many keys are removed in rounds (see `mput`).
     """
     return ops.mdelete(keys, table=table, w=w), timeout_s
 

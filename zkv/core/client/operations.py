@@ -22,6 +22,7 @@ from zkv.core.client.request import (
     AtomicRequest,
     Convert,
     KeyRequest,
+    LongBatch,
     Protocol4Request,
     ReplyInfo,
     SeparateBatches,
@@ -251,21 +252,25 @@ def mput(
         raise InvalidRequest(f"rows must be a mapping of keys to values, not {type(rows).__name__}")
     keys = _many(rows, 1, limits.KEY_BYTES_MAX, key_bytes)
     values = _many(rows.values(), 0, limits.VALUE_BYTES_MAX, value_bytes)
-    operations = tuple(map(Put, keys, values))
     size = sum(map(len, keys)) + sum(map(len, values))
-    if len(set(map(type, rows))) > 1 and len({put.key for put in operations}) != len(operations):
-        raise InvalidRequest("the batch has a key twice, as bytes and as str")
-    request: KeyRequest[dict[bytes, int]] = _batch(WRITE, table, copies_of(w), operations, _versions, size)
+    if len(set(map(type, rows))) > 1 and len(set(keys)) != len(keys):
+        raise key_twice()
     if ttl_s is None:
-        return request
+        return _batch(KeyRequest, WRITE, table, copies_of(w), tuple(map(Put, keys, values)), _versions, size)
     with_ttl = tuple(map(PutWithTtl, keys, values, repeat(ttl_ms(ttl_s))))
-    return SeparateBatches(WRITE, table, request.level, with_ttl, _versions, request.size, single=False)
+    return _batch(SeparateBatches, WRITE, table, copies_of(w), with_ttl, _versions, size)
+
+
+def key_twice() -> InvalidRequest:
+    """The error for two keys of an `mput` that are stored alike."""
+    return InvalidRequest("the batch has a key twice, as bytes and as str")
 
 
 def mdelete(keys: Iterable[Bytes], *, table: str = "default", w: Level = "majority") -> KeyRequest[dict[bytes, bool]]:
     """Remove all keys, each on its own (not atomic). The result is key -> the result of `delete`."""
     operations = tuple(map(Delete, dict.fromkeys(_many(keys, 1, limits.KEY_BYTES_MAX, key_bytes))))
-    return _batch(WRITE, table, copies_of(w), operations, _existences, sum([len(one.key) for one in operations]))
+    size = sum([len(one.key) for one in operations])
+    return _batch(KeyRequest, WRITE, table, copies_of(w), operations, _existences, size)
 
 
 def mget(
@@ -273,7 +278,7 @@ def mget(
 ) -> KeyRequest[dict[bytes, bytes | None]]:
     """Read all keys, each on its own. The result is key -> value or None."""
     wanted = tuple(dict.fromkeys(_many(keys, 1, limits.KEY_BYTES_MAX, key_bytes)))
-    return _batch(READ, table, read_level(r), wanted, _values, sum(map(len, wanted)))
+    return _batch(KeyRequest, READ, table, read_level(r), wanted, _values, sum(map(len, wanted)))
 
 
 def with_receipt(request: KeyRequest[T]) -> KeyRequest[Receipt[T]]:
@@ -307,10 +312,13 @@ def with_receipts(request: KeyRequest[dict[bytes, T]]) -> KeyRequest[dict[bytes,
             for raw, result in zip(raws, results, strict=True)
         ]
 
-    kind_of_request = cast(type[KeyRequest[dict[bytes, Receipt[T]]]], type(request))
-    changed = kind_of_request(
-        request.kind, request.table, request.level, request.items, convert, request.size, single=False
-    )
+    changed: KeyRequest[Any]
+    if isinstance(request, LongBatch):
+        changed = LongBatch(request.part_class, request.kind, request.table, request.level, request.rows, convert)
+    else:
+        changed = type(request)(
+            request.kind, request.table, request.level, request.items, convert, request.size, single=False
+        )
     changed.keeps_headers = request.keeps_headers
     return changed
 
@@ -427,13 +435,19 @@ def read_level(r: str) -> int:
 
 
 def _batch(
-    kind: int, table: str, level: int, items: tuple[object, ...], convert: Convert, size: int
+    make: type[KeyRequest[Any]],
+    kind: int,
+    table: str,
+    level: int,
+    items: tuple[object, ...],
+    convert: Convert,
+    size: int,
 ) -> KeyRequest[dict[bytes, T]]:
-    if len(items) > limits.BATCH_OPERATIONS_MAX:
-        raise TooLarge(f"the batch has {len(items)} operations; the maximum is {limits.BATCH_OPERATIONS_MAX}")
-    if size > limits.BATCH_BYTES_MAX and (in_rows := size - sum(map(pieces_bytes, items))) > limits.BATCH_BYTES_MAX:
-        raise TooLarge(f"the batch has {in_rows} bytes; the maximum is {limits.BATCH_BYTES_MAX}")
-    return KeyRequest(kind, table, level, items, convert, size + OPERATION_BYTES * len(items), single=False)
+    if len(items) > limits.BATCH_OPERATIONS_MAX or (
+        size > limits.BATCH_BYTES_MAX and size - sum(map(pieces_bytes, items)) > limits.BATCH_BYTES_MAX
+    ):
+        return LongBatch(make, kind, table, level, items, convert)
+    return make(kind, table, level, items, convert, size + OPERATION_BYTES * len(items), single=False)
 
 
 def _condition(if_version: int | None, *, if_absent: bool) -> int:

@@ -136,6 +136,33 @@ class KeyRequest(Request[T_co]):
         self.results: dict[bytes, object] = {}
 
 
+class LongBatch(KeyRequest[T_co]):
+    """A batch that does not fit one request. It has no `items`: `long_batches` sends its `rows` as `part_class`.
+
+    No two rows have the same key. `is_stopped`: the caller does not wait any more, so no further round is sent.
+    """
+
+    __slots__ = ("is_stopped", "part_class", "rows")
+
+    def __init__(
+        self,
+        part_class: type[KeyRequest[Any]],
+        kind: int,
+        table: object,
+        level: int,
+        rows: tuple[object, ...],
+        convert: Convert,
+    ) -> None:
+        super().__init__(kind, table, level, (), convert, 0, single=False)
+        self.part_class = part_class
+        self.rows = rows
+        self.is_stopped = False
+
+    def stop(self, _future: object = None) -> None:
+        """Any thread may call this, and so may a future when it is done."""
+        self.is_stopped = True
+
+
 class InnerToken:
     """The token of a request that is a step of another one. Its result does not go to the caller.
 

@@ -148,13 +148,23 @@ def batch_error(results: dict[bytes, object], *, writes: bool = True) -> ZkvErro
     `writes`: the keys that did not fail were written. Reads have no effect.
     """
     failures = [result for result in results.values() if isinstance(result, ZkvError)]
-    if not failures:
-        return None
+    return combined_error(results, failures, len(failures), writes=writes) if failures else None
+
+
+def not_sent(cause: ZkvError) -> ZkvError:
+    """The error for the rows that a batch does not send after this failure."""
+    error = type(cause)(f"not sent, because an earlier row has failed: {cause.what}")
+    error.advice = cause.advice if cause.effect == "none" else "send the row again"
+    return error
+
+
+def combined_error(results: dict[bytes, object], failures: list[ZkvError], failed: int, *, writes: bool) -> ZkvError:
+    """As `batch_error`. `failures`: each error of the results at least once. `failed`: the number of their keys."""
     worst = max(failures, key=lambda failure: failure.effect == "unknown")
-    in_part = f"{len(failures)} of {len(results)} keys failed (see `.results`): "
-    error = type(worst)(f"{in_part if len(failures) < len(results) else ''}{worst.what}")
+    in_part = f"{failed} of {len(results)} keys failed (see `.results`): "
+    error = type(worst)(f"{in_part if failed < len(results) else ''}{worst.what}")
     effects = {failure.effect for failure in failures}
-    if writes and len(failures) < len(results):
+    if writes and failed < len(results):
         effects.add("done")
     error.effect = effects.pop() if len(effects) == 1 else "unknown"
     error.advice = worst.advice

@@ -2,8 +2,8 @@
 
 The owner submits requests, passes in the messages that arrive, calls `tick`, sends what `take` returns, and passes
 finished requests to their callers. All requests of one turn for one node leave in one message; throughput depends on
-that. Nothing here reads a clock: `now_ms` is an argument. Every request ends by its deadline; for a large
-value, each piece has its own.
+that. Nothing here reads a clock: `now_ms` is an argument. Every request ends by its deadline; each piece of a
+large value and each round of a long batch has its own.
 """
 
 from typing import Final
@@ -18,7 +18,7 @@ from zkv.core.client.large_values.transfers import Transfers
 from zkv.core.client.large_values.whole_writes import needs_pieces
 from zkv.core.client.read_views.read_views import ReadViews
 from zkv.core.client.replies import ReplyHandler
-from zkv.core.client.request import AdminRequest, CommitRequest, KeyRequest, NewUploadId, Request
+from zkv.core.client.request import AdminRequest, CommitRequest, KeyRequest, LongBatch, NewUploadId, Request
 from zkv.core.client.results import Finished
 from zkv.core.client.routes import Routes, RouteSource
 from zkv.core.client.sending.batcher import Batcher
@@ -103,12 +103,14 @@ class Router:
         elif request.items:
             request.submitted_ms = now_ms
             self._routing.place(SubRequest(request, request.items, request.size), now_ms)
+        elif isinstance(request, LongBatch):
+            self.transfers.send_batch(request, now_ms)
         else:
             self._results.complete(token, {})
 
     @property
     def extended_ms(self) -> int:
-        """The latest deadline of a step. A call with pieces or parts can outlast its own."""
+        """The latest deadline of a step. A call with pieces, parts or rounds can outlast its own."""
         return max(self.transfers.until_ms, self._commits.until_ms)
 
     def _submit_other(self, request: Request[object], now_ms: int) -> None:
@@ -468,5 +470,6 @@ def _closed(result: object) -> object:
     if not isinstance(result, ZkvError):
         return result
     error = Unavailable(CLOSED, effect=result.effect)
-    error.results = {key: _closed(one) for key, one in result.results.items()}
+    closed = {one: _closed(one) for one in {one for one in result.results.values() if isinstance(one, ZkvError)}}
+    error.results = {key: closed[one] if isinstance(one, ZkvError) else one for key, one in result.results.items()}
     return error

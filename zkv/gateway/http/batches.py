@@ -7,11 +7,14 @@ from typing import Any, assert_never
 import msgspec
 
 from zkv.budget import Charge
+from zkv.client.aio import AsyncClient
 from zkv.core.client import operations as ops
 from zkv.core.client.request import Request as ClientRequest
+from zkv.core.client.retry_policy import is_temporary, not_sent
 from zkv.errors import InvalidRequest, ZkvError
 from zkv.gateway.http import arguments as a
 from zkv.gateway.http import large_bodies, rows
+from zkv.gateway.http.budget import Budget
 from zkv.gateway.http.call import Call
 from zkv.gateway.http.messages import Response, to_json
 from zkv.gateway.http.problems import members, status_of
@@ -34,15 +37,52 @@ async def batch(call: Call) -> Response:
     if b"idempotency-key" in call.request.headers:
         raise InvalidRequest("a batch takes no Idempotency-Key", advice="use /v1/transactions")
     operations = a.from_json(call.request.body, _batch_body).operations
-    client = open_tables(call, "batch", BATCH_OPERATIONS_MAX, operations)
-    requests = [_request(operation) for operation in operations]  # before the first is sent: one can be invalid
-    outcomes = deque(await asyncio.gather(*map(client.ask, requests), return_exceptions=True))
-    parts, budget = [b'{"results":['], call.budget()
-    for operation in operations:
-        outcome = outcomes.popleft()  # so that the memory of a value is free once it is encoded
-        refusal = budget.excess() if isinstance(outcome, ops.VersionedValue) else None
-        parts += [b"," if len(parts) > 1 else b"", await rows.encoded(_result(operation, refusal or outcome), budget)]
-    return Response(200, b"".join([*parts, b"]}\n"]))
+    client, charge = open_tables(call, operations), Charge()
+    rounds = [operations[at : at + BATCH_OPERATIONS_MAX] for at in range(0, len(operations), BATCH_OPERATIONS_MAX)]
+    try:
+        if len(rounds) > 1:
+            charge.require(large_bodies.ITEM_BYTES * len(operations))
+        for some in rounds[1:]:  # before the first is sent: one can be invalid
+            for operation in some:
+                _request(operation)
+            await asyncio.sleep(0)
+        running = _Batch(client, call.budget())
+        parts = [await running.results(some) for some in rounds]
+        return Response(200, b'{"results":[%b]}\n' % b",".join(parts))
+    finally:
+        charge.set(0)
+
+
+class _Batch:
+    """Sends one round of operations at a time. After a fault of the cluster, further rounds are not sent."""
+
+    def __init__(self, client: AsyncClient, budget: Budget) -> None:
+        self._client = client
+        self._budget = budget
+        self._unsent: ZkvError | None = None  # the error of further rounds
+
+    async def results(self, operations: list[rows.Operation]) -> bytes:
+        """Execute a round. Returns the JSON of its results, with commas between them."""
+        outcomes, budget, parts = await self._outcomes(operations), self._budget, []
+        for operation in operations:
+            outcome = outcomes.popleft()  # so that the memory of a value is free once it is encoded
+            refusal = budget.excess() if isinstance(outcome, ops.VersionedValue) else None
+            parts.append(await rows.encoded(_result(operation, refusal or outcome), budget))
+        return b",".join(parts)
+
+    async def _outcomes(self, operations: list[rows.Operation]) -> deque[object]:
+        if self._unsent is not None:
+            await asyncio.sleep(0)
+            return deque([self._unsent] * len(operations))
+        refusal = self._budget.excess()  # of the reads
+        requests = [_request(one) for one in operations if refusal is None or type(one) is not rows.Get]
+        if not requests:
+            await asyncio.sleep(0)
+        outcomes = await asyncio.gather(*map(self._client.ask, requests), return_exceptions=True)
+        if faults := [one for one in outcomes if isinstance(one, ZkvError) and is_temporary(one)]:
+            self._unsent = not_sent(faults[0])
+        sent = iter(outcomes)
+        return deque([refusal if refusal and type(one) is rows.Get else next(sent) for one in operations])
 
 
 async def transaction(call: Call) -> Response:

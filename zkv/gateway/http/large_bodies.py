@@ -20,7 +20,7 @@ from zkv.gateway.http import limits, rows
 from zkv.gateway.http.transactions import TransactionBody
 
 SLICE_BYTES: Final = 256 * 1024
-_ITEM_BYTES: Final = 500  # the memory of an item with its result, beside its key and value; also its share of a slice
+ITEM_BYTES: Final = 500  # the memory of an item with its result, beside its key and value; also its share of a slice
 _CHARACTER_BYTES_MAX: Final = 4  # in a str
 _SPACES: Final = re.compile(rb"[ \t\r\n]*+")
 _IN_STRING: Final = re.compile(rb'(?:[^"\\]++|\\.)*+', re.DOTALL)
@@ -94,7 +94,7 @@ class _Reader:
     async def name(self) -> str:
         """Read the name of a list."""
         await self.take(b'"')
-        self._pause_at -= _ITEM_BYTES
+        self._pause_at -= ITEM_BYTES
         end = self._text.find(b'"', self._at, self._at + _NAME_BYTES_MAX) + 1
         name = a.from_json(bytes(self._text[self._at - 1 : end]), _name) if end else ""
         if name not in _LISTS:
@@ -122,7 +122,7 @@ class _Reader:
 
     def _item(self, start: int, decoder: msgspec.json.Decoder[Any]) -> object:
         """A str with one wide character has four bytes for each of the others too."""
-        counted = self._charge.size + _ITEM_BYTES + self._at - start
+        counted = self._charge.size + ITEM_BYTES + self._at - start
         self._charge.require(counted)
         text = bytes(memoryview(self._text)[start : self._at])
         is_narrow = text.isascii() and b"\\u" not in text
@@ -130,7 +130,7 @@ class _Reader:
         item = a.from_json(text, decoder)
         if not is_narrow:
             self._charge.set(counted + sum(map(sys.getsizeof, filter(None, msgspec.structs.astuple(item)))))
-        self._pause_at -= _ITEM_BYTES
+        self._pause_at -= ITEM_BYTES
         return item
 
     async def _skip_object(self) -> None:

@@ -15,7 +15,7 @@ import msgspec
 from zkv.client.aio import AsyncClient
 from zkv.client.async_transaction import AsyncTransaction, transact
 from zkv.core.access.rules import Right
-from zkv.core.client.transactions.transaction import parts_s
+from zkv.core.client.transactions.transaction import parts_s, require_transaction_size
 from zkv.core.shard.large_values.messages import LargeValue
 from zkv.errors import ConditionFailed, InvalidRequest, NoSuchTable, TooLarge
 from zkv.gateway.http import limits, rows
@@ -24,7 +24,7 @@ from zkv.gateway.http.caller_client import uses_in
 from zkv.gateway.http.conditions import TAG_HEADERS
 from zkv.gateway.http.messages import Request
 from zkv.gateway.http.problems import KeyReused
-from zkv.limits import BATCH_OPERATIONS_MAX, TRANSACTION_OPERATIONS_MAX, VALUE_BYTES_MAX
+from zkv.limits import BATCH_OPERATIONS_MAX, VALUE_BYTES_MAX
 
 REQUESTS_TABLE: Final = "http-requests"  # by Idempotency-Key
 _HASHED_BYTES: Final = 1024 * 1024  # between two pauses
@@ -100,10 +100,8 @@ def _digest_of_head(request: Request) -> blake2b:
     return blake2b(b" ".join([request.target, *tags]) + b"\n", digest_size=16)
 
 
-def open_tables(call: Call, what: str, most: int, *lists: Sequence[rows.Operation | rows.Condition]) -> AsyncClient:
-    """A client for these operations. Raises TooLarge, and AccessDeniedError if one of them lacks its right."""
-    if (count := max(map(len, lists))) > most:
-        raise TooLarge(f"the {what} has {count} operations; the maximum is {most}")
+def open_tables(call: Call, *lists: Sequence[rows.Operation | rows.Condition]) -> AsyncClient:
+    """A client for these operations. Raises AccessDeniedError if one of them lacks its right."""
     reads = (rows.Get, rows.Condition)
     read = {one.table: None for one in chain(*lists) if type(one) in reads}
     return call.open_all(uses_in(read, {one.table: None for one in chain(*lists) if type(one) not in reads}))
@@ -112,7 +110,8 @@ def open_tables(call: Call, what: str, most: int, *lists: Sequence[rows.Operatio
 async def run(call: Call, body: TransactionBody, once: Once | None, body_bytes: int = 0) -> Result:
     """Execute the transaction; after a conflict with another write, again. Raises Conflict after the timeout."""
     parts: tuple[Sequence[rows.Operation | rows.Condition], ...] = (body.conditions, body.then, body.otherwise)
-    client = open_tables(call, "transaction", TRANSACTION_OPERATIONS_MAX, *parts)
+    require_transaction_size(max(map(len, parts)), 0)
+    client = open_tables(call, *parts)
     timeout_s = limits.TRANSACTION_S_MAX + parts_s(sum([len(some) for some in parts]), body_bytes)
     if once is not None and not any(call.may(Right.WRITE, table) for table in {one.table for one in chain(*parts)}):
         once = None  # the request changes nothing, and a reader must not fill the table of responses

@@ -1,6 +1,6 @@
-"""Runs the uploads and downloads of the requests of one router, so that its callers see only whole values.
+"""Runs the uploads, downloads and long batches of one router, so that its callers see only whole values and batches.
 
-The timeout of a request applies to each step of its transfer.
+The timeout of a request applies to each step of its transfer. After a Pause, a transfer continues in the next turn.
 """
 
 from collections.abc import Callable
@@ -11,9 +11,10 @@ from zkv.core.client.attempts import NEVER, SubRequest
 from zkv.core.client.large_values.uploads import Upload
 from zkv.core.client.large_values.whole_reads import read_part, read_snapshot_page
 from zkv.core.client.large_values.whole_writes import Write, write_in_pieces
-from zkv.core.client.request import Request
+from zkv.core.client.long_batches import in_rounds
+from zkv.core.client.request import KeyRequest, LongBatch, Request
 from zkv.core.client.state import ClientState
-from zkv.core.client.steps import Steps, Together
+from zkv.core.client.steps import Pause, Steps, Together
 from zkv.errors import Timeout, ZkvError
 
 Submit = Callable[[Request[object], object, int, int], None]  # `Router.submit`
@@ -50,7 +51,10 @@ class Transfers:
         self.running = 0
         self.until_ms = 0
         self._results, self._reads = state.results, state.reads_in_pieces
+        self._cache = state.cache
         self._ready: list[_Transfer] = []
+        self._paused: list[_Transfer] = []
+        self._now_ms = 0
 
     def write(self, request: Write, now_ms: int) -> None:
         """Start a write for which `needs_pieces` holds. `request.token` gets the result."""
@@ -64,9 +68,14 @@ class Transfers:
 
         self._start(write_in_pieces(request, unfinished), done, timeout_ms)
 
+    def send_batch(self, batch: LongBatch[object], now_ms: int) -> None:
+        """Start a long batch. `batch.token` gets the result."""
+        steps = in_rounds(batch, partial(self._cached, now_ms))
+        self._start(steps, partial(self._complete, batch), batch.deadline_ms - now_ms)
+
     def next_ms(self) -> int:
         """When `advance` is due, if no reply arrives before."""
-        return 0 if self._ready or self._reads else NEVER
+        return 0 if self._ready or self._reads else self._now_ms + 1 if self._paused else NEVER
 
     def take_answers(self) -> None:
         """Remove the results of the steps from those for the callers."""
@@ -86,9 +95,13 @@ class Transfers:
             if isinstance(read, SubRequest):
                 self._start(read_part(read), partial(self._part_read, read), timeout_ms)
             else:
-                self._start(read_snapshot_page(read), partial(self._page_read, read), timeout_ms)
+                self._start(read_snapshot_page(read), partial(self._complete, read), timeout_ms)
         self._reads.clear()
+        if self._paused:
+            self._ready += self._paused
+            self._paused = []
         while self.running:
+            self._now_ms = now_ms
             self.take_answers()
             ready, self._ready = self._ready, []
             if not ready:
@@ -110,6 +123,11 @@ class Transfers:
             return
         transfer.is_together = isinstance(step, Together)
         requests = step.requests if isinstance(step, Together) else [step]
+        if isinstance(step, Pause):
+            transfer.answers = [None]
+            self.until_ms = max(self.until_ms, now_ms + transfer.timeout_ms)
+            (self._paused if now_ms < NEVER else self._ready).append(transfer)
+            return
         if now_ms >= NEVER:
             transfer.answers = [Timeout("the client was closed") for _ in requests]
             self._ready.append(transfer)
@@ -119,13 +137,17 @@ class Transfers:
         for place, request in enumerate(requests):
             submit(request, _Token(transfer, place), now_ms + transfer.timeout_ms, now_ms)
 
+    def _cached(self, submitted_ms: int, request: KeyRequest[Any]) -> object:
+        """A turn can have read its clock before the call began."""
+        return self._cache.answer(request, max(self._now_ms, submitted_ms))
+
     def _part_read(self, part: SubRequest, results: object) -> None:
         if isinstance(results, ZkvError):
             self._results.part_done(part, results)
         else:
             self._results.items_done(part, cast(list[object], results))
 
-    def _page_read(self, request: Request[object], result: object) -> None:
+    def _complete(self, request: Request[object], result: object) -> None:
         self._results.complete(request.token, result)
 
 

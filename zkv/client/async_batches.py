@@ -1,0 +1,82 @@
+"""Prepares the argument and the result of a long batch in slices, so that other tasks run meanwhile."""
+
+import asyncio
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sized
+from itertools import islice
+from typing import Any, TypeVar
+
+from zkv import limits
+from zkv.core.client.operations import all_of, key_of, key_twice
+from zkv.core.client.request import KeyRequest, LongBatch
+
+K = TypeVar("K")
+V = TypeVar("V")
+T = TypeVar("T")
+
+
+def row_slices(rows: Mapping[K, V]) -> Iterator[Mapping[K, V]]:
+    """The rows as they are now, in at least one slice. What is no mapping is left to the check of the call."""
+    if not isinstance(rows, Mapping) or len(rows) <= limits.BATCH_OPERATIONS_MAX:
+        return iter([rows])
+    return map(dict, _slices(zip(list(rows), list(rows.values()), strict=True)))
+
+
+def key_slices(keys: Iterable[K]) -> Iterator[list[K]]:
+    """The keys as they are now, in at least one slice. A generator runs slice by slice. Raises InvalidRequest."""
+    return _slices(keys if isinstance(keys, Iterator) else iter(all_of(keys, "keys")))
+
+
+def is_short(given: object) -> bool:
+    """Whether a call can prepare these rows or keys at once."""
+    return isinstance(given, Sized) and len(given) <= limits.BATCH_OPERATIONS_MAX
+
+
+async def all_keys(keys: Iterable[K]) -> list[K]:
+    """As `all_of`."""
+    found: list[K] = []
+    for some in key_slices(keys):
+        if found:
+            await asyncio.sleep(0)
+        found += some
+    return found
+
+
+async def merged(convert: Callable[[T], dict[K, V]], slices: Iterator[T]) -> dict[K, V]:
+    """The results of `convert` for all slices."""
+    found = convert(next(slices))
+    for some in slices:
+        await asyncio.sleep(0)
+        found.update(convert(some))
+    return found
+
+
+async def converted(convert: Callable[[list[K], T], dict[K, V]], keys: Iterable[K], results: T) -> dict[K, V]:
+    """`convert(keys, results)`."""
+    return await merged(lambda some: convert(some, results), key_slices(keys))
+
+
+async def joined(requests: Iterator[KeyRequest[T]], *, refuses_repetition: bool) -> KeyRequest[T]:
+    """One batch with the rows of these, in which each key occurs once. Raises InvalidRequest and TooLarge."""
+    first = next(requests)
+    if (request := next(requests, None)) is None:
+        return first
+    rows = {key_of(row): row for row in _rows(first)}
+    while request is not None:
+        count = len(rows) + len(_rows(request))
+        rows.update({key_of(row): row for row in _rows(request)})
+        if refuses_repetition and len(rows) < count:
+            raise key_twice()
+        await asyncio.sleep(0)
+        request = next(requests, None)
+    part_class = first.part_class if isinstance(first, LongBatch) else type(first)
+    return LongBatch(part_class, first.kind, first.table, first.level, tuple(rows.values()), first.convert)
+
+
+def _rows(request: KeyRequest[Any]) -> tuple[object, ...]:
+    return request.rows if isinstance(request, LongBatch) else request.items
+
+
+def _slices(items: Iterator[T]) -> Iterator[list[T]]:
+    yield list(islice(items, limits.BATCH_OPERATIONS_MAX))
+    while some := list(islice(items, limits.BATCH_OPERATIONS_MAX)):
+        yield some

@@ -66,6 +66,7 @@ _WITH_ASYNCIO: Final = ("zkv/sim/gateways", "zkv/sim/crossed")  # they have or u
 _CALLED: Final = (
     "client/aio.py",
     "client/arguments.py",
+    "client/async_writes.py",  # it makes methods
     "client/async_metering.py",  # inherits from a class that is not compiled
     *("core/client/calls.py", "client/client.py", "client/documents.py", "client/twins.py"),  # they make methods
     *("client/leases.py", "client/locks.py", "client/async_locks.py", "client/renewal.py", "client/runners.py"),
@@ -81,6 +82,7 @@ _CALLED: Final = (
     "core/client/operations.py",
     "core/client/admin.py",
     "core/client/durations.py",
+    "core/client/value_parts.py",
     "core/client/changefeeds/cursor.py",
     *("core/client/paging.py", "core/client/read_views/reading.py"),  # their heirs are iterators
     "core/client/scan.py",

@@ -16,8 +16,10 @@ from prompt_toolkit.completion import CompleteEvent
 from prompt_toolkit.document import Document
 
 import zkv
-from zkv.cli.main import run
+from tests.client.fake_server import FakeServer
+from zkv.cli.main import SHELL_COMMANDS, run
 from zkv.cli.shell import FIXED_OPTIONS, OWN_COMMANDS
+from zkv.cli.shell_hints import EQUIVALENTS
 from zkv.cli.shell_prompt import History, Words
 from zkv.testing import Cluster
 
@@ -57,6 +59,30 @@ def test_the_history_is_private_and_has_no_passwords(tmp_path: Path) -> None:
     for line in [*secret, " put hidden 1", "", *kept]:
         History(path).add(line)
     assert (History(path).lines(), stat.S_IMODE(path.stat().st_mode)) == (kept, 0o600)
+
+
+@pytest.mark.parametrize(
+    ("line", "hint"),
+    [
+        ("set a 1", "; use `put KEY VALUE`"),
+        ("GET a", "; commands are in lower case: `get`"),
+        ("KEYS *", "; use `scan --prefix TEXT`"),
+        ("use orders", "; use `--table NAME` in each command"),
+        ("help del", "; use `delete KEY`"),
+        ("HSET a b 1", "; for the commands of Redis, connect `redis-cli` to a gateway"),
+        ("statsu", "; did you mean `status`?"),
+        ("hunter2", ""),  # the word can be a password
+    ],
+)
+def test_unknown_word_gets_a_hint(line: str, hint: str, monkeypatch, capsys) -> None:
+    monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(line.encode())))
+    with FakeServer() as server:
+        assert run(["shell", "--address", server.coordinator]) == 2
+    assert capsys.readouterr() == ("", f"zkv: the shell has no such command{hint} (see `help`)\n")
+
+
+def test_hints_name_commands_of_the_shell() -> None:
+    assert {line.split()[0] for line in EQUIVALENTS.values()} <= set(SHELL_COMMANDS)
 
 
 @pytest.fixture(scope="module")

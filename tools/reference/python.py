@@ -169,7 +169,7 @@ def _class(name: str, kind: type, shown: _Types) -> Iterator[str]:
 
 def _twin(name: str, twin: type, original: type, shown: _Types) -> Iterator[str]:
     members, originals = _members(twin), _members(original)
-    awaited = sorted(key for key in members.keys() & originals.keys() if inspect.iscoroutinefunction(members[key]))
+    awaited = sorted(key for key in members.keys() & originals.keys() if _is_awaited(members[key]))
     missing = sorted(originals.keys() - members.keys())
     yield f"### {name}"
     yield _docstring(twin)
@@ -193,3 +193,8 @@ def _module(name: str, module: types.ModuleType, shown: _Types) -> Iterator[str]
             if module is zkv.testing and not hasattr(one, "__dataclass_fields__"):  # users call this constructor
                 yield _python(shown.signature(key, one.__init__))
             yield from _class(key, one, shown)
+
+
+def _is_awaited(member: Any) -> bool:
+    """Whether the member is an `async def`, perhaps behind a decorator."""
+    return inspect.iscoroutinefunction(inspect.unwrap(member, stop=inspect.iscoroutinefunction))

@@ -17,6 +17,7 @@ import zkv
 from zkv.cli import options as o
 from zkv.cli.main import SHELL_COMMANDS, run
 from zkv.cli.render import data_input, is_terminal, note
+from zkv.cli.shell_hints import hint_for
 from zkv.cli.terminal import unescaped_output
 from zkv.errors import InvalidRequest
 
@@ -118,7 +119,8 @@ def _run_line(line: str) -> int:
         return 0
     words = [*words[1:], "--help"] if words[0] == "help" else words
     if words[0] not in SHELL_COMMANDS:
-        return _refuse("the shell has no such command (see `help`)")
+        hint = hint_for(words[0], (*SHELL_COMMANDS, *OWN_COMMANDS))
+        return _refuse(f"the shell has no such command{hint and f'; {hint}'} (see `help`)")
     if any(word.partition("=")[0] in FIXED_OPTIONS for word in takewhile(lambda word: word != "--", words)):
         return _refuse("the shell has one connection; for another address, user or key file, start another shell")
     try:

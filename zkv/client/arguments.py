@@ -12,6 +12,8 @@ from zkv.errors import InvalidRequest
 from zkv.net.keys import KeyFile as KeyFile  # for the clients
 
 Given = str | Iterable[str]  # "HOST:PORT", several of them separated by commas, or several strings
+LOCAL_ADDRESS: Final = "127.0.0.1:7400"  # of `zkv up`
+_GATEWAY_URL: Final = re.compile(r"(https?|rediss?|mongodb)://")
 _OF_LOGIN: Final = re.compile(r"[@/?=]")  # a comma in a password makes several addresses of it
 _WITHOUT_PASSWORD: Final = re.compile(r"(\[[^]]*\]|[^:]*)(:[0-9]{0,5})?")
 _TIMEOUT_S_MAX: Final = limits.DEADLINE_MS_MAX / 1_000
@@ -25,10 +27,7 @@ def parse_addresses(given: Iterable[Given]) -> tuple[str, ...]:
     addresses = tuple(dict.fromkeys(text.strip() for text in texts if text.strip()))
     for address in addresses:
         if (reason := invalid_listen_address(address)) is not None:
-            if any(map(_OF_LOGIN.search, addresses)) or not _WITHOUT_PASSWORD.fullmatch(address):
-                what = "an address is not HOST:PORT, and is not shown because it may have a password"
-                raise InvalidRequest(what, advice=f"give addresses, or one connection string: {FORM}")
-            raise InvalidRequest(f"an address is HOST:PORT, not {address!r}: it {reason}")
+            raise _address_error(address, reason, addresses)
     if not addresses:
         raise InvalidRequest("at least one address is required")
     return addresses
@@ -41,6 +40,22 @@ def deadline_after(timeout_s: Duration, now: int) -> int:
     if not 0 < timeout_s <= _TIMEOUT_S_MAX:
         raise InvalidRequest(f"timeout_s must be above 0 and at most {_TIMEOUT_S_MAX:g}, not {timeout_s:g}")
     return now + max(1, int(timeout_s * 1_000))
+
+
+def _address_error(address: str, reason: str, addresses: Iterable[str]) -> InvalidRequest:
+    """The error for one invalid address of `addresses`. It quotes nothing that can be a password."""
+    if url := _GATEWAY_URL.match(address):
+        what = f"an address is HOST:PORT, and {url[0]} is for the clients of a gateway"
+        return InvalidRequest(what, advice=f"give the address of a coordinator or node, such as {LOCAL_ADDRESS}")
+    if any(map(_OF_LOGIN.search, addresses)) or not _WITHOUT_PASSWORD.fullmatch(address):
+        what = "an address is not HOST:PORT, and is not shown because it may have a password"
+        return InvalidRequest(what, advice=f"give addresses, or one connection string: {FORM}")
+    what = f"an address is HOST:PORT, not {address!r}"
+    host, _, port = LOCAL_ADDRESS.partition(":")
+    for missing, completed in (("host", f"{host}:{address}"), ("port", f"{address}:{port}")):
+        if invalid_listen_address(completed) is None:
+            return InvalidRequest(f"{what}: it has no {missing}", advice=f"add it, as in {completed}")
+    return InvalidRequest(f"{what}: it {reason}")
 
 
 def _strings(given: Iterable[str]) -> list[str]:

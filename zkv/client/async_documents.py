@@ -7,6 +7,7 @@ from typing import Any, Concatenate, ParamSpec, Self, TypeVar
 
 from zkv.client.async_metering import run_metered
 from zkv.client.async_transaction import awaitable
+from zkv.client.async_writes import awaited_before_commit
 from zkv.client.documents import (
     Collection,
     CollectionAttributes,
@@ -22,6 +23,7 @@ from zkv.client.transaction import attempts_of
 from zkv.client.twins import twin_of
 from zkv.core.client.durations import Duration
 from zkv.core.client.steps import Steps
+from zkv.core.client.transactions.transaction import require_awaited
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.methods import CollectionMethods, CursorReader, Projection, QueryBuilder, SortSpec, Spec
 from zkv.documents.store.layout.collection import Namespace
@@ -74,10 +76,11 @@ class AsyncDatabase:
         for pause_s in attempts.pauses():
             await asyncio.sleep(pause_s)
             scope, transaction = self._scope.begin()
-            scope = scope._replace(running=asyncio.Lock())
+            scope = scope._replace(running=asyncio.Lock(), unawaited=[])
             with attempts.repeating(transaction.is_conflict):
                 result = await awaitable(change(AsyncDatabase(scope, self.name)))
                 async with scope.running:
+                    require_awaited(scope.unawaited)
                     await run(scope.ask, transaction.commit())
                 return result
         raise DocumentError("other writes interfered until the timeout", Code.WriteConflict)
@@ -92,20 +95,26 @@ def _awaited(
     return like(source, method)
 
 
+def _write(
+    source: Callable[Concatenate[CollectionMethods, P], Steps[T]],
+) -> Callable[Concatenate["AsyncCollection", P], Coroutine[Any, Any, T]]:
+    return awaited_before_commit("collection", lambda collection, *_: collection._scope.unawaited)(_awaited(source))
+
+
 @twin_of(Collection)
 class AsyncCollection(CollectionAttributes[AsyncAsk]):
     """A Collection for asyncio. The results of `find` and `aggregate` are read with `async for`; others are awaited."""
 
-    insert_one = _awaited(CollectionMethods.insert_one)
-    insert_many = _awaited(CollectionMethods.insert_many)
+    insert_one = _write(CollectionMethods.insert_one)
+    insert_many = _write(CollectionMethods.insert_many)
     find_one = _awaited(CollectionMethods.find_one)
-    update_one = _awaited(CollectionMethods.update_one)
-    update_many = _awaited(CollectionMethods.update_many)
-    replace_one = _awaited(CollectionMethods.replace_one)
-    delete_one = _awaited(CollectionMethods.delete_one)
-    delete_many = _awaited(CollectionMethods.delete_many)
-    find_one_and_update = _awaited(CollectionMethods.find_one_and_update)
-    find_one_and_delete = _awaited(CollectionMethods.find_one_and_delete)
+    update_one = _write(CollectionMethods.update_one)
+    update_many = _write(CollectionMethods.update_many)
+    replace_one = _write(CollectionMethods.replace_one)
+    delete_one = _write(CollectionMethods.delete_one)
+    delete_many = _write(CollectionMethods.delete_many)
+    find_one_and_update = _write(CollectionMethods.find_one_and_update)
+    find_one_and_delete = _write(CollectionMethods.find_one_and_delete)
     count_documents = _awaited(CollectionMethods.count_documents)
     distinct = _awaited(CollectionMethods.distinct)
     create_index = _awaited(CollectionMethods.create_index)

@@ -38,6 +38,7 @@ class AsyncIo:
     def __init__(self, sockets: SocketLoop) -> None:
         self._sockets = sockets
         self.cache = ClientCache(sockets.router.cache)
+        self.map_cache = sockets.router.map_cache
         self.shard_starts = sockets.router.shard_starts
         self._loop = asyncio.get_running_loop()
         self._process = guards.current_process()

@@ -6,6 +6,7 @@ from types import TracebackType
 from typing import Generic, Self, TypeVar
 
 from zkv.client.async_transaction import AsyncTransaction
+from zkv.client.async_writes import awaited_before_commit
 from zkv.client.open_blocks import require_no_transaction
 from zkv.client.queues import Job, JobAttributes, Queue, buffer_of, log_outage
 from zkv.client.renewal import AsyncRenewed
@@ -14,8 +15,13 @@ from zkv.client.twins import twin_of
 from zkv.core.client.durations import Duration
 from zkv.core.client.queues.held_job import HeldJob
 from zkv.core.client.queues.queue import DeadLetter, QueueCounts, WorkQueue
+from zkv.core.client.transactions.writes import TransactionWrites
 
 T = TypeVar("T")
+
+
+def _unawaited(*arguments: object) -> list[str] | None:
+    return next((one._buffer.unawaited for one in arguments if isinstance(one, TransactionWrites)), None)
 
 
 @twin_of(Job)
@@ -26,6 +32,7 @@ class AsyncJob(JobAttributes[T], AsyncRenewed):
         JobAttributes.__init__(self, queue, job)
         AsyncRenewed.__init__(self, ask, job)
 
+    @awaited_before_commit("job", _unawaited)
     async def ack(self, txn: AsyncTransaction | None = None) -> None:
         await run_async(self._ask, self._job.ack(buffer_of(txn)))
 
@@ -70,6 +77,7 @@ class AsyncQueue(Generic[T]):
         """The name of the queue."""
         return self._queue.name
 
+    @awaited_before_commit("queue", _unawaited)
     async def put(self, value: T, *, delay_s: Duration = 0, txn: AsyncTransaction | None = None) -> str:
         return await run_async(self._ask, self._queue.put(value, delay_s, buffer_of(txn)))
 

@@ -59,6 +59,7 @@ class Scope(NamedTuple, Generic[A]):
     store: Callable[[], DocumentStore]
     transaction: DocumentTransaction | None = None
     running: AbstractAsyncContextManager[None] = nullcontext()
+    unawaited: list[str] | None = None  # in a transaction of an asyncio client: the writes that have not ended yet
 
     def within(self, steps: Steps[T]) -> Steps[T]:
         """The operation as a part of the transaction, if there is one."""

@@ -10,6 +10,7 @@
 | `__del__` waits for a result in the I/O thread of a client | InvalidRequest; nothing is sent |
 | `__del__` waits for a result after the `atexit` handlers | InvalidRequest; nothing is sent |
 | the I/O thread of a client is blocked | Timeout soon after the deadline |
+| `scan` gets the name of a table in place of its first key | UserWarning; the scan runs as it was written |
 | a client was never closed | ResourceWarning; its connections are closed |
 """
 
@@ -17,6 +18,7 @@ import os
 import warnings
 import weakref
 from collections.abc import Callable
+from functools import wraps
 from threading import RLock, get_ident
 from typing import Any, Final, Generic, TypeVar, cast
 
@@ -183,6 +185,24 @@ class WeakTarget:
 def warn_unclosed() -> None:
     """Report that a client was garbage-collected without `close`."""
     warnings.warn("a zkv client was never closed: use `with`, or call `close`", ResourceWarning, stacklevel=2)
+
+
+def warning_of_table_name(scan: F) -> F:
+    """Decorates `scan` of a client: it warns of `scan("orders")`, which reads that table only on a snapshot.
+
+    A caller that writes `start=` or `table=` gets no warning. The check uses the client's map, and sends no request.
+    """
+
+    @wraps(scan)
+    def checked(client: Any, /, *args: Any, **kwargs: Any) -> Any:
+        if args and isinstance(name := args[0], str) and "table" not in kwargs:
+            shard_map = client._io.map_cache.map
+            if shard_map is not None and shard_map.table(name) is not None:
+                what = f"scan({name!r}) reads the table default from the key {name!r} on, but a table has this name"
+                warnings.warn(f"{what}: write `table={name!r}` to read it, or else `start={name!r}`", stacklevel=2)
+        return scan(client, *args, **kwargs)
+
+    return cast(F, checked)
 
 
 def _unless_forked(release: Callable[[], object], process: Process) -> None:

@@ -20,7 +20,10 @@ QUICK_MS: Final = 900  # between two failures: less than the time limit of a han
 NEEDS_KEYS: Final = "accepts only clients with keys: connect with `--keys FILE`, ZKV_KEYS or `keys=`"
 UNKNOWN_KEY: Final = "does not accept the key of this client: give the key file of this cluster"
 NO_KEYS: Final = "has no keys: connect without `--keys`, ZKV_KEYS and `keys=`"
-OTHER_KEYS: Final = "belongs to a cluster with other keys, or without: give the key file of this cluster"
+OTHER_KEYS: Final = (
+    "belongs to a cluster with other keys, or without, or is the port of another protocol: "
+    "give the key file of this cluster, and the address of a coordinator or node"
+)
 
 
 class Handshakes:

@@ -35,6 +35,7 @@ class IoThread:
         """Raises StartError, and closes `sockets`, if the system cannot start a thread."""
         self._sockets = sockets
         self.cache = ClientCache(sockets.router.cache)
+        self.map_cache = sockets.router.map_cache
         self.wakeups = WakeupChain(self._on_all_woken, self._withdraw)
         self._process = self.wakeups.process
         self._inbox: deque[Submitted] = deque()

@@ -12,7 +12,7 @@ from typing import Final
 
 import zmq
 
-from zkv.client.arguments import Given, parse_addresses
+from zkv.client.arguments import LOCAL_ADDRESS, Given, parse_addresses
 from zkv.client.cache import checked_capacity
 from zkv.client.guards import Collected
 from zkv.client.handshakes import NO_KEYS, OTHER_KEYS, SecuredPorts
@@ -32,7 +32,6 @@ from zkv.net.keys import PASSWORD_VARIABLE, PROCESS_KEYS, VARIABLE, KeyFile, Key
 from zkv.net.poller import Socket, Source, has_message
 from zkv.wire import codec
 
-LOCAL_ADDRESS: Final = "127.0.0.1:7400"  # of `zkv up`
 _EVENT: Final = struct.Struct("=hi")  # the first frame of a monitor: event and value; see zmq_socket_monitor(3)
 _IDLE_MS: Final = 1_000  # the maximum duration of a poll
 _RETRY_MS: Final = 500  # the delay after a socket could not be created
@@ -234,6 +233,8 @@ class SocketLoop:
             link.is_refused = True
             self.router.refused(link.address, reason)
             self._retry_ms = min(self._retry_ms, now + _RETRY_MS)
+        else:
+            self.router.endpoints.handshake_failed(link.address)
 
     def _leave_secured_port(self, link: Link, now: int) -> None:
         if reason := self._ports.leave(link.address, was_connected=link.handshakes.was_connected):

@@ -1,6 +1,7 @@
 """A codec returns a value as it was given, or refuses it."""
 
 import pickle
+from collections import OrderedDict
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from math import inf, isnan, nan
@@ -78,6 +79,41 @@ def test_value_is_kept(codec: Any, value: object, data: bytes) -> None:
 def test_value_that_would_change_is_refused(codec: Any, value: object) -> None:
     with pytest.raises(CodecError, match="key 'k' in table t cannot be encoded"):
         ValueCodec[object]("t", codec).encode("k", value)
+
+
+def nested_in_itself() -> list[object]:
+    items: list[object] = []
+    items.append(items)
+    return items
+
+
+@pytest.mark.parametrize(
+    ("codec", "value", "text"),
+    [
+        ("json", {"a": 1, "joined": datetime.min}, "JSON would return value['joined'] (datetime) as str"),
+        ("json", OrderedDict(joined=datetime.min), "JSON would return value['joined'] (datetime) as str"),
+        ("json", {"a": [1, {"b": (1,)}]}, "JSON would return value['a'][1]['b'] (tuple) as list"),
+        ("json", [0.5, nan], "JSON would return value[1] (float nan) as None"),
+        ("json", {"a": {"b": 1, 7: 2}}, "JSON would return a key of value['a'] (int) as str"),
+        ("json", {1}, "JSON would return value (set) as list"),
+        ("json", {"a": [1, object()]}, "JSON cannot hold value['a'][1] (object): "),
+        ("json", {"a": {(1, 2): 3}}, "JSON cannot hold value['a'] (dict): Only dicts with"),
+        ("json", nested_in_itself(), "JSON cannot hold value (list): "),
+        ("msgpack", {"a": [nan, 2**70]}, "MessagePack cannot hold value['a'][1] (int): "),
+        ("msgpack", [nan, User("a")], "MessagePack would return value[1] (User) as dict"),
+        (User, User(datetime.min), "JSON would return value.name (datetime) as str"),
+        (User, User("a", place=(1, object())), "JSON cannot hold value.place[1] (object): "),
+        (User, User(5), "this User could not be read back: Expected `str`, got `int` - at `$.name`"),
+        (User, Admin("a"), "JSON would return value (Admin) as User"),
+        (list[Event], [Event("2020-01-02T00:00:00Z")], "JSON would return value[0].at (str) as datetime"),
+        ("bytes", {}, 'expected bytes, got dict; nothing was written; convert the value, or give codec="json"'),
+        (Reversed(), 5, "'int' object has no attribute 'encode' (the type of the value is int)"),
+    ],
+)
+def test_error_names_the_type_and_the_place(codec: Any, value: object, text: str) -> None:
+    with pytest.raises(CodecError) as caught:
+        ValueCodec[object]("t", codec).encode("k", value)
+    assert f"cannot be encoded: {text}" in str(caught.value)
 
 
 def test_values_that_do_not_equal_themselves_are_kept() -> None:

@@ -372,7 +372,7 @@ class AdminCalls:
         reason = unreachable or call.detail or self._endpoints.no_coordinator_reason()
         if rejection is not None:
             return rejection
-        advice = NO_CLUSTER_ADVICE if unreachable else None
+        advice = (self._endpoints.wrong_port_advice() or NO_CLUSTER_ADVICE) if unreachable else None
         return Unavailable(f"no success within {waited}: {reason}", advice=advice)
 
     def _new_id(self) -> int:

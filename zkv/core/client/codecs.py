@@ -3,13 +3,12 @@
 The built-in codecs refuse a value that they would not return as it was given.
 """
 
-import dataclasses
 from collections.abc import Callable
-from math import isnan
 from typing import Any, Final, Generic, Literal, Protocol, TypeAlias, TypeVar, get_origin, runtime_checkable
 
 import msgspec
 
+from zkv.core.client.value_parts import ENCODING_ERRORS, changed_part, kind_of, refused_part
 from zkv.errors import CodecError, InvalidRequest
 
 T = TypeVar("T")
@@ -29,6 +28,10 @@ class Codec(Protocol[T]):
 AnyCodec: TypeAlias = Literal["bytes", "text", "json", "msgpack"] | type[Any] | Codec[Any]
 
 
+class _Refused(ValueError):
+    """A built-in codec refuses a value. The message names the type."""
+
+
 class ValueCodec(Generic[T]):
     """The codec of the values in one table. Its errors name the table and the key."""
 
@@ -37,6 +40,7 @@ class ValueCodec(Generic[T]):
             raise InvalidRequest(f"the table name must be a str, not {table!r}")
         self._table = table
         self._encode, self._decode = _functions(codec)
+        self._other_codec = 'give codec="json"' if codec in ("bytes", "text") else "use another codec"
         self._reads_counters = codec in ("bytes", "text", "json", int)
 
     def encode(self, key: bytes | str, value: T) -> bytes:
@@ -44,14 +48,17 @@ class ValueCodec(Generic[T]):
         try:
             return _bytes(self._encode(value))
         except Exception as error:
-            raise self._error(key, "encoded", error, "convert the value, or use another codec") from error
+            cause = (
+                str(error) if isinstance(error, _Refused) else f"{error} (the type of the value is {kind_of(value)})"
+            )
+            raise self._error(key, "encoded", cause, f"convert the value, or {self._other_codec}") from error
 
     def decode(self, key: bytes | str, data: bytes) -> T:
         """The value of the bytes under this key. Raises CodecError."""
         try:
             value: T = self._decode(data)
         except Exception as error:
-            raise self._error(key, "decoded", error, 'read it with the codec that wrote it, or "bytes"') from error
+            raise self._error(key, "decoded", str(error), 'read it with the codec that wrote it, or "bytes"') from error
         return value
 
     def require_counters(self) -> None:
@@ -60,7 +67,7 @@ class ValueCodec(Generic[T]):
             what = f"increment stores a decimal integer, which this codec of table {self._table} does not read"
             raise InvalidRequest(what, advice='use the codec int, "json", "text" or "bytes"')
 
-    def _error(self, key: bytes | str, verb: str, cause: Exception, advice: str) -> CodecError:
+    def _error(self, key: bytes | str, verb: str, cause: str, advice: str) -> CodecError:
         what = f"the value of key {key!r} in table {self._table} cannot be {verb}: {cause}"
         return CodecError(what, table=self._table, key=key, advice=advice)
 
@@ -85,43 +92,34 @@ def _functions(codec: AnyCodec) -> _Functions:
 
 def _checked(name: str, encode: Callable[[Any], bytes], decode: Callable[[bytes], Any]) -> _Functions:
     def encode_exactly(value: object) -> bytes:
-        data = encode(value)
-        if not _is_same(value, decode(data)):
-            examples = "as NaN in JSON, a tuple, a set, or a dict with keys that are no str"
-            raise ValueError(f"{name} would return another value for this {type(value).__name__} ({examples})")
+        try:
+            data = encode(value)
+        except RecursionError as error:
+            raise _Refused(
+                f"{name} cannot hold value ({kind_of(value)}): it is too deep, or contains itself"
+            ) from error
+        except ENCODING_ERRORS as error:
+            raise _Refused(f"{name} cannot hold {refused_part(value, encode)}: {error}") from error
+        try:
+            decoded = decode(data)
+        except msgspec.ValidationError as error:
+            raise _Refused(f"this {kind_of(value)} could not be read back: {error}") from error
+        if change := changed_part(value, decoded):
+            raise _Refused(f"{name} would return {change}")
         return data
 
     return encode_exactly, decode
 
 
-def _is_same(given: Any, decoded: Any) -> bool:
-    """Whether the values are equal. NaN equals NaN, and classes without `__eq__` are compared by their fields."""
-    if given == decoded:
-        return True
-    if type(given) is not type(decoded):
-        return False
-    if isinstance(given, float):
-        return isnan(given) and isnan(decoded)
-    if isinstance(given, list | tuple):
-        return len(given) == len(decoded) and all(map(_is_same, given, decoded))
-    if isinstance(given, dict):
-        return given.keys() == decoded.keys() and all(_is_same(value, decoded[key]) for key, value in given.items())
-    if isinstance(given, msgspec.Struct):
-        return _is_same(msgspec.structs.astuple(given), msgspec.structs.astuple(decoded))
-    return dataclasses.is_dataclass(given) and all(
-        _is_same(getattr(given, field.name), getattr(decoded, field.name)) for field in dataclasses.fields(given)
-    )
-
-
 def _bytes(value: object) -> bytes:
     if not isinstance(value, bytes | bytearray | memoryview):
-        raise TypeError(f"expected bytes, got {type(value).__name__}")
+        raise _Refused(f"expected bytes, got {type(value).__name__}")
     return bytes(value)
 
 
 def _text(value: object) -> bytes:
     if not isinstance(value, str):
-        raise TypeError(f"expected a str, got {type(value).__name__}")
+        raise _Refused(f"expected a str, got {type(value).__name__}")
     return value.encode()
 
 

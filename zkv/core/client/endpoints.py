@@ -27,6 +27,11 @@ FOREIGN: Final = "belongs to another cluster"
 FORWARD_MS: Final = 1_000
 GREET_AGAIN_MS: Final = 100  # a process that has not stated a cluster is asked again after this time
 SILENT_MS: Final = 3_000  # a connection without a reply for this long is replaced
+_OTHER_PROTOCOL: Final = "accepts connections, but does not answer as a coordinator or node"
+_OTHER_PROTOCOL_ADVICE: Final = (
+    "if it is the port of the console, Redis or MongoDB, give that of a coordinator or node (7400 with `zkv up`); "
+    "otherwise check that the process runs"
+)
 _WEIGHT_SLOWER: Final = 0.5  # of a new sample in the moving average of round trips
 _WEIGHT_FASTER: Final = 0.1
 
@@ -105,6 +110,7 @@ class Endpoints:
         self._next = 0  # round robin over followers
         self._down: set[str] = set()  # nodes that the map marks as down
         self._connecting_until_ms: dict[str, int] = {}  # addresses of a first use
+        self._without_handshake: set[str] = set()  # given addresses whose port was open, but a handshake failed
 
     def learn(
         self, nodes: Iterable[NodeInfo], coordinators: tuple[str, ...], publishers: tuple[str, ...], now_ms: int
@@ -189,6 +195,14 @@ class Endpoints:
         endpoint.fastest_ms = inf
         self.has_news = True
         self.to_reconnect.discard(endpoint.address)
+
+    def handshake_failed(self, address: str) -> None:
+        """The port is open, but a handshake failed without a reason.
+
+        The port can be one of another protocol. A paused process or a proxy looks the same, so only errors mention it.
+        """
+        if address in self.seed_addresses:
+            self._without_handshake.add(address)
 
     def suspect(self, address: str, now_ms: int) -> bool:
         """The address did not reply in time. True if it replied until now."""
@@ -299,7 +313,20 @@ class Endpoints:
         if any(endpoint.usable for endpoint in self.by_address.values()):
             return ""
         reasons = [f"{one.address} {one.reject_reason}" for one in self.by_address.values() if one.reject_reason]
-        return "; ".join(reasons) if reasons else "no answer from " + ", ".join(self.seed_addresses)
+        if reasons:
+            return "; ".join(reasons)
+        open_ports = self._perhaps_other_protocols()
+        silent = [address for address in self.seed_addresses if address not in open_ports]
+        reasons = [f"no answer from {', '.join(silent)}"] if silent else []
+        return "; ".join([*reasons, *[f"{address} {_OTHER_PROTOCOL}" for address in open_ports]])
+
+    def wrong_port_advice(self) -> str:
+        """What to do if a given address may be the port of another protocol; "" if nothing suggests that."""
+        return _OTHER_PROTOCOL_ADVICE if self._perhaps_other_protocols() else ""
+
+    def _perhaps_other_protocols(self) -> list[str]:
+        """The given addresses at which a handshake has failed, unless the client has ever reached its cluster."""
+        return [] if self.cluster else sorted(self._without_handshake)
 
     def forwarding_target(self) -> RequestTarget | None:
         """The destination of all requests if the client only uses the given addresses."""

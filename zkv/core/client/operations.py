@@ -371,7 +371,8 @@ def value_bytes(value: Value) -> bytes:
         except ValueError as error:  # a memoryview that was released
             raise InvalidRequest(f"the value cannot be read: {error}") from error
     else:
-        raise InvalidRequest(f"the value must be bytes or str, or a buffer, not {type(value).__name__}")
+        what = f"the value must be bytes or str, or a buffer, not {type(value).__name__}"
+        raise InvalidRequest(what, advice='to store other values, use `client.table(NAME, codec="json")`')
     check_value_size(len(value))
     return value
 

@@ -74,6 +74,7 @@ class TransactionBuffer:
         self._appended: dict[int, Appended] = {}  # by the place in `_writes`
         self._indexed = 0  # the writes that `_by_key` has
         self._size = 0  # of all checks and writes; summing them at the commit would stall an event loop
+        self.unawaited: list[str] = []  # names of asyncio calls that add writes, and have not ended yet
         self.is_finished = False
         self.may_have_effect = False  # the commit was sent, and was not refused
 
@@ -115,6 +116,9 @@ class TransactionBuffer:
     def run_commit(self) -> Steps[None]:
         """Write everything, or raise an error."""
         self._require_open()
+        if self.unawaited:
+            self.is_finished = True
+            require_awaited(self.unawaited)
         try:
             yield self.commit()
         except ZkvError as error:
@@ -329,6 +333,13 @@ def commit_request(
         return Conflict("a row that the transaction has read was changed") if place < len(reads) else ops.failed(cause)
 
     return CommitRequest(items, convert, size)
+
+
+def require_awaited(calls: list[str] | None) -> None:
+    """Raise InvalidRequest if a commit would lack the writes of these asyncio calls, which have not ended."""
+    if calls:
+        what = f"`{calls[0]}` was not awaited before the commit, so the transaction would lack its writes"
+        raise InvalidRequest(what, advice=f"write `await {calls[0]}(...)`")
 
 
 def parts_s(count: int, size: int) -> float:

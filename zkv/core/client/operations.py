@@ -316,7 +316,7 @@ def with_receipts(request: KeyRequest[dict[bytes, T]]) -> KeyRequest[dict[bytes,
     if isinstance(request, LongBatch):
         changed = LongBatch(request.part_class, request.kind, request.table, request.level, request.rows, convert)
     else:
-        changed = type(request)(
+        changed = cast(type[KeyRequest[Any]], type(request))(
             request.kind, request.table, request.level, request.items, convert, request.size, single=False
         )
     changed.keeps_headers = request.keeps_headers

@@ -62,7 +62,7 @@ _OF_TABLES = (
         "Add to a decimal integer. A missing entry counts as 0.",
         has_versions=True,
     ),
-    Route("POST", "/v1/batch", batches.batch, Right.WRITE, "Execute up to 1,000 operations, each on its own."),
+    Route("POST", "/v1/batch", batches.batch, Right.WRITE, "Execute many operations, each on its own."),
     Route(
         "POST",
         "/v1/transactions",

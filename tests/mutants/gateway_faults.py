@@ -154,6 +154,15 @@ FAULTS = (
         tests=("tests/documents/store/test_change_events.py",),
     ),
     Mutant(
+        "stream reads ahead past a later gate",
+        "65",
+        "the events of two collections with one name are mixed",
+        (Edit(_STORE + "change_streams/lanes.py", "gate.stamp < self._stamp", "True"),),
+        seeds=0,
+        why="no load watches a database across renames",
+        tests=("tests/documents/store/test_stream_order.py",),
+    ),
+    Mutant(
         "stream begins at a time beside a write without one",
         "65",
         "a change stream has events from before its time",

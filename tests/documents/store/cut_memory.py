@@ -6,16 +6,12 @@ from types import SimpleNamespace
 from typing import Any
 
 from tests.documents.store.memory import MemoryStore
-from zkv.core.client.changefeeds.changefeed import ChangePage
 from zkv.core.client.request import WATCH, CommitRequest, KeyRequest, Request
 from zkv.core.client.scan import ScanPage, ScanWindow, bounds
 from zkv.core.client.several_shards import SeveralShards
 from zkv.core.protocol.messages import SplitTable
 from zkv.core.shard.atomic_batch import ExtendTtl
-from zkv.core.shard.changefeed.records import position_of
 from zkv.core.shardmap.messages import Partitioner
-
-_CHANGES_MAX = 3  # of a page that is read without a changefeed
 
 
 class CutMemory(MemoryStore):
@@ -36,9 +32,8 @@ class CutMemory(MemoryStore):
         return answer
 
     def on_rows(self, request: Request[Any]) -> Any:
-        if isinstance(request, KeyRequest) and request.kind == WATCH:
-            return self._changes_page(*request.items[0][:4])
-        operations = request.items if isinstance(request, KeyRequest) and request.is_atomic else ()
+        is_batch = isinstance(request, KeyRequest) and request.is_atomic and request.kind != WATCH
+        operations = request.items if is_batch else ()
         if len({bisect_right(self.cuts, one.key) for one in operations}) > 1:
             raise SeveralShards("the keys lie in several shards")
         if isinstance(request, CommitRequest):  # nodes refuse that in several shards or parts
@@ -53,9 +48,3 @@ class CutMemory(MemoryStore):
         border = inside[-1] if window.reverse else inside[0]
         page = super().page(window._replace(start=border) if window.reverse else window._replace(end=border))
         return page._replace(position=page.position or border)
-
-    def _changes_page(self, start: bytes, end: bytes, prefix: bytes, position: bytes) -> ChangePage:
-        end = next((cut for cut in self.cuts if start < cut < end), end)
-        found = tuple(self.changes_of(prefix, start, end, position))
-        last = found[_CHANGES_MAX - 1][1] if len(found) > _CHANGES_MAX else self.version
-        return ChangePage(found[:_CHANGES_MAX], position_of(last + 1), end, 1, Partitioner.RANGE)

@@ -11,6 +11,7 @@ from zkv.core.client.request import (
     PIECE,
     READ,
     SCAN,
+    WATCH,
     AdminRequest,
     CommitRequest,
     KeyRequest,
@@ -53,6 +54,7 @@ T = TypeVar("T")
 REPLY = ReplyInfo(1, "memory")
 NOT_APPLIED = Failed(ConditionError.NOT_APPLIED, 0)
 PAGE_BYTES = 1024 * 1024
+_CHANGES_MAX = 3  # of a page that is read without a changefeed
 
 
 def _packed(version: int, value: StoredValue) -> bytes:
@@ -145,6 +147,8 @@ class MemoryStore:
         if request.kind == READ:
             raws = [_packed(*self.rows[key]) if key in self.rows else None for key in request.items]
             return dict(zip(request.items, request.convert(raws, REPLY), strict=True))
+        if request.kind == WATCH:
+            return self._changes_page(*request.items[0][:4])
         if request.kind == PIECE:
             key, upload, place = request.items[0]
             pieces = self.pieces.get((key, upload))
@@ -225,6 +229,12 @@ class MemoryStore:
         for place, page in pages if is_start else some or full or pages:
             feed.add_page(place, page)
         return feed.take_batch()
+
+    def _changes_page(self, start: bytes, end: bytes, prefix: bytes, position: bytes) -> ChangePage:
+        end = next((cut for cut in self.cuts if start < cut and (not end or cut < end)), end)
+        found = tuple(self.changes_of(prefix, start, end, position))
+        last = found[_CHANGES_MAX - 1][1] if len(found) > _CHANGES_MAX else self.version
+        return ChangePage(found[:_CHANGES_MAX], position_of(last + 1), end, 1, Partitioner.RANGE)
 
     def changes_of(
         self, prefix: bytes, start: bytes, end: bytes, position: bytes

@@ -17,6 +17,7 @@ from zkv.documents.store.layout.keys import (
     CATALOGUE_FAILURES,
     CATALOGUE_FORMER,
     CATALOGUE_LEASES,
+    CATALOGUE_SUCCESSION,
     CATALOGUE_UUIDS,
     NOTES,
     RENAMED,
@@ -132,7 +133,7 @@ def checked_content(shop: Shop) -> dict[str, tuple[list[str], list[dict[str, Any
                 for index in collection.indexes
                 for values in entries_of(index, document).values
             }
-    of_catalogue = (CATALOGUE_DROPPED, CATALOGUE_FAILURES, CATALOGUE_FORMER, CATALOGUE_UUIDS)
+    of_catalogue = (CATALOGUE_DROPPED, CATALOGUE_FAILURES, CATALOGUE_FORMER, CATALOGUE_SUCCESSION, CATALOGUE_UUIDS)
     expiring = {key for key in shop.memory.ttls if key.startswith(of_catalogue) or kind_of(key) in (NOTES, RENAMED)}
     assert set(shop.memory.keys) - expiring == expected
     return content

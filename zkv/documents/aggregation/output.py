@@ -30,6 +30,7 @@ class Output(NamedTuple):
     on: tuple[str, ...]
     combine: Callable[[Document, Document, Environment], Document]
     when_not_matched: str  # insert, discard or fail
+    when_matched: str = "replace"  # one of MongoDB's modes, or "pipeline"
 
     def result_for(self, old: Document | None, new: Document, environment: Environment) -> Document | None:
         """Return what to store for the result `new`, or None to leave the collection as it is.
@@ -87,7 +88,9 @@ def _compile_merge(spec: Any, variables: frozenset[str]) -> Output:
         message = f"Enumeration value '{otherwise}' for field '$merge.whenNotMatched' is not a valid value."
         raise DocumentError(message)
     paths = (on,) if isinstance(on, str) else tuple(on)
-    return Output(database, collection, False, paths, _combine(options, variables), otherwise)
+    combine, action = _combine(options, variables), options.get("whenMatched", "merge")
+    mode = "pipeline" if isinstance(action, list) else action
+    return Output(database, collection, False, paths, combine, otherwise, mode)
 
 
 def _combine(

@@ -14,7 +14,7 @@ right. Each write needs `find_to_write`, or a method here that changes the colle
 import re
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from typing import Any, Final, NamedTuple, cast
+from typing import Any, Final, cast
 
 from zkv.core.access.rules import Right
 from zkv.core.client.scan import ScanRow
@@ -29,9 +29,9 @@ from zkv.documents.store.catalogue.forgotten_collections import outdate_forgotte
 from zkv.documents.store.catalogue.libraries import id_index
 from zkv.documents.store.catalogue.validation import validation_of
 from zkv.documents.store.catalogue.view import VIEW_ON, IsView, View
-from zkv.documents.store.changes import notes
+from zkv.documents.store.changes import notes, succession
 from zkv.documents.store.changes.clock import Clock
-from zkv.documents.store.changes.records import DROP, describe_rename, describe_sharding
+from zkv.documents.store.changes.records import describe_rename, describe_sharding
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.collection import (
     ID_INDEX,
@@ -49,12 +49,10 @@ from zkv.documents.store.layout.keys import (
     CATALOGUE_DROPPED,
     CATALOGUE_GARBAGE,
     CATALOGUE_NAMES,
-    CATALOGUE_UUIDS,
     COUNT,
     DESCRIPTION,
     HAS_HEAD,
     INDEXES,
-    KEEP_CHANGES_S,
     RENAMED,
     SESSION_TTL_MS,
     bucket_prefixes,
@@ -73,14 +71,6 @@ _DATABASE_FORBIDDEN: Final = frozenset('/\\. "$*<>:|?\0')
 
 
 Requirement = Callable[[Collection | None], object]  # raises DocumentError if the collection does not suit a command
-
-
-class NameSpan(NamedTuple):
-    """The name of a collection at the versions [start, end) of one of its buckets."""
-
-    start: int
-    end: int
-    name: Namespace
 
 
 class Catalogue:
@@ -212,14 +202,15 @@ class Catalogue:
 
     def add_buckets(self, collection: Collection, empty: CheckVersion) -> Steps[bool]:
         """Replace a collection of one bucket by one with all. `empty`: its `empty_count`. See `change_indexes`."""
-        sharded = self._new_like(collection.namespace, collection)
+        sharded, stamp = self._new_like(collection.namespace, collection), self.stamp()
+        gate = notes.Gate(sharded.heads, collection.heads, [collection.namespace], stamp)
         operations: list[AtomicOperation] = [
             PutIf(name_key(*collection.namespace), encode_name_row(sharded), collection.name_versions[-1]),
             empty,
             Put(collection.heads[0] + DESCRIPTION, describe_sharding()),
-            *self._removal(collection),
+            *_removal(collection, stamp),
             *_head_marks(sharded),
-            *self._noted(sharded, [notes.sharding_note(sharded)]),
+            *notes.gated_notes(sharded, notes.sharding_note(sharded), gate),
             *index_rows(sharded),
         ]
         return (yield from self._change(collection, operations, losers=[collection]))
@@ -255,7 +246,7 @@ class Catalogue:
     def remove(self, collection: Collection, *, also: Sequence[AtomicOperation] = ()) -> Steps[bool]:
         """Drop the collection as it was read. See `change_indexes`."""
         # The versions of the index rows show that the collection still has this name.
-        operations = [Delete(name_key(*collection.namespace)), *self._removal(collection), *also]
+        operations = [Delete(name_key(*collection.namespace)), *_removal(collection, self.stamp()), *also]
         return (yield from self._change(collection, operations, losers=[collection]))
 
     def rename(self, source: Namespace, target: Namespace, *, replaces: bool) -> Steps[Collection | None]:
@@ -276,15 +267,18 @@ class Catalogue:
             if other is not None and not replaces:
                 raise DocumentError("target namespace exists", Code.NamespaceExists)
             value = encode_name_row(collection._replace(name_versions=()))
+            stamp = self.stamp()
+            gain = yield from succession.gain_rows(collection, target, other, stamp)
             operations: list[AtomicOperation] = [
                 Delete(name_key(*source), collection.name_versions[-1]),
                 PutIf(name_key(*target), value, other.name_versions[-1] if other is not None else 0),
                 *_loss_of_name(collection),
-                *self._noted(collection, [notes.rename_note(target, other)]),
+                succession.loss_row(collection, stamp),
+                *gain,
                 # The new versions show other clients that the collection has another name.
                 *index_rows(collection),
                 Put(collection.heads[0] + DESCRIPTION, describe_rename(source._asdict(), target._asdict())),
-                *(self._removal(other) if other is not None else ()),
+                *(_removal(other, stamp, collection) if other is not None else ()),
             ]
             losers = [collection] if other is None else [collection, other]
             if (yield from self._change(collection, operations, renames=True, losers=losers)):
@@ -335,7 +329,7 @@ class Catalogue:
         # In this order, a collection that is dropped in between is in both lists.
         found = {one.id: one.namespace for one in (yield from _listed(CATALOGUE_NAMES))}
         for key, _, value in (yield from rows_with_prefix(CATALOGUE_DROPPED)):
-            found[key.removeprefix(CATALOGUE_DROPPED)] = _name_in(value)
+            found[key.removeprefix(CATALOGUE_DROPPED)] = name_in(value)
         return found
 
     def write(self, operations: Sequence[AtomicOperation]) -> Steps[bool]:
@@ -348,15 +342,11 @@ class Catalogue:
         self.authority.require(Right.WRITE, collection.namespace)
         self.forget(collection.namespace)
         put = PutIf(name_key(*collection.namespace), encode_name_row(collection), 0)
-        note = self._noted(collection, [notes.creation_note(collection)])
-        return (yield from self.write([put, *_head_marks(collection), *note, *index_rows(collection)]))
+        gain = yield from succession.gain_rows(collection, collection.namespace, None, self.stamp())
+        return (yield from self.write([put, *_head_marks(collection), *gain, *index_rows(collection)]))
 
     def _noted(self, collection: Collection, some: Sequence[notes.Note]) -> list[AtomicOperation]:
         return [notes.collection_notes(collection, some, self.stamp())] if some else []
-
-    def _removal(self, collection: Collection) -> list[AtomicOperation]:
-        uuid = PutWithTtl(CATALOGUE_UUIDS + collection.id, collection.uuid, round(KEEP_CHANGES_S * 1_000))
-        return [*self._noted(collection, [notes.Note(DROP)]), *_removal(collection), uuid]
 
     def _change(
         self,
@@ -464,13 +454,13 @@ def _head_marks(collection: Collection) -> list[AtomicOperation]:
     return [Put(prefix + HAS_HEAD, b"") for prefix in collection.prefixes if collection.has_heads]
 
 
-def _removal(collection: Collection) -> list[AtomicOperation]:
+def _removal(collection: Collection, stamp: int, successor: Collection | None = None) -> list[AtomicOperation]:
     """Make the rows of a collection garbage. Writes of clients that still know it fail."""
     keys = index_row_keys(collection.heads)
     removed = [Delete(key, version) for key, version in zip(keys, collection.versions, strict=True)]
     name = "\0".join(collection.namespace).encode()
     marks = [Put(CATALOGUE_GARBAGE + collection.id, b""), Put(CATALOGUE_DROPPED + collection.id, name)]
-    return [*removed, *marks, *_loss_of_name(collection)]
+    return [*succession.drop_rows(collection, stamp, successor), *removed, *marks, *_loss_of_name(collection)]
 
 
 def _loss_of_name(collection: Collection) -> list[AtomicOperation]:
@@ -482,7 +472,7 @@ def _loss_of_name(collection: Collection) -> list[AtomicOperation]:
 
 def name_rows(collection: Collection, *, renames: bool = False) -> list[AtomicOperation]:
     """For a write of the index rows: the proof of the name since their last version, for change streams."""
-    if is_temporary(collection.namespace) or not (renames or collection.is_sharded):
+    if not renames and (is_temporary(collection.namespace) or not collection.is_sharded):
         return []
     name = "\0".join(collection.namespace).encode()
     return [
@@ -491,19 +481,8 @@ def name_rows(collection: Collection, *, renames: bool = False) -> list[AtomicOp
     ]
 
 
-def earlier_names(bucket: bytes) -> Steps[list[NameSpan]]:
-    """What `name_rows` has stored in this bucket."""
-    rows = yield from rows_with_prefix(bucket + RENAMED)
-    return [NameSpan(int.from_bytes(key[-8:], "big"), version, _name_in(value)) for key, version, value in rows]
-
-
-def dropped_name(collection_id: bytes) -> Steps[Namespace | None]:
-    """The last name of a collection that was dropped lately."""
-    row = yield from _read_row(CATALOGUE_DROPPED + collection_id)
-    return _name_in(row.value) if row is not None else None
-
-
-def _name_in(value: bytes) -> Namespace:
+def name_in(value: bytes) -> Namespace:
+    """The name that a row of a dropped or renamed collection has."""
     return Namespace(*value.decode().split("\0"))
 
 

@@ -11,7 +11,7 @@ the time a write without a stamp was.
 from contextlib import suppress
 from typing import Final
 
-from zkv.core.client.changefeeds.changefeed import Change, ChangeBatch, Changefeed
+from zkv.core.client.changefeeds.changefeed import Change
 from zkv.core.client.changefeeds.cursor import decode_cursor, encode_cursor
 from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.core.shard.changefeed.records import position_of
@@ -23,17 +23,17 @@ from zkv.documents.store.change_streams.options import Scope, history_lost
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken
 from zkv.documents.store.change_streams.row_events import Event, RowEvents
 from zkv.documents.store.changes.clock import is_reading_time, wall_ms
-from zkv.documents.store.changes.feed import RowFeed, advanced
+from zkv.documents.store.changes.feed import RowFeed, moved, present_position
 from zkv.documents.store.changes.records import DROP, RENAME, SHARD
+from zkv.documents.store.changes.succession import watch_row
 from zkv.documents.store.layout import requests
 from zkv.documents.store.layout.bson_codec import decode, encode
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.headers import as_bytes
-from zkv.documents.store.layout.keys import CATALOGUE_CHECKPOINTS, KEEP_CHANGES_S, SLASH, TABLE, group_of
+from zkv.documents.store.layout.keys import CATALOGUE_CHECKPOINTS, KEEP_CHANGES_S, SLASH, group_of
 from zkv.documents.store.layout.requests import Steps
 from zkv.errors import HistoryGone, NoSuchTable, TableExists, ZkvError
 
-Names = dict[bytes, Namespace]
 _STAMP_BYTES: Final = 8
 _AHEAD_MS_MAX: Final = 1_000  # of the clock of another gateway
 _TTL_MS: Final = round(KEEP_CHANGES_S * 1_000)
@@ -41,11 +41,9 @@ _TTL_MS: Final = round(KEEP_CHANGES_S * 1_000)
 
 def present_cursor(state: StoreState, prefix: bytes) -> Steps[str]:
     """The position before all future changes of these keys, which are kept from now on. It creates the table."""
-    feed = Changefeed(TABLE, prefix=prefix, keep_s=KEEP_CHANGES_S, after=None, headers=True)
     while True:
         try:
-            batch: ChangeBatch = yield feed.start_request()
-            return batch.cursor
+            return (yield from present_position(prefix))
         except NoSuchTable:
             with suppress(TableExists):
                 yield requests.create_table(state.environment().random)
@@ -67,7 +65,10 @@ def store_checkpoint(state: StoreState, scope: Scope, prefix: bytes, cursor: str
                 return
         value = encode({"prefix": prefix, "cursor": cursor})
         key = name + clock.stamp(state.environment().now_ms).to_bytes(_STAMP_BYTES, "big")
-        yield requests.write([PutWithTtl(key, value, _TTL_MS), PutWithTtl(CATALOGUE_CHECKPOINTS, b"", _TTL_MS)])
+        watched = [watch_row(prefix, state.environment().now_ms)] if prefix else []
+        yield requests.write(
+            [PutWithTtl(key, value, _TTL_MS), PutWithTtl(CATALOGUE_CHECKPOINTS, b"", _TTL_MS), *watched]
+        )
 
 
 def learn_of_streams(state: StoreState) -> Steps[None]:
@@ -77,8 +78,8 @@ def learn_of_streams(state: StoreState) -> Steps[None]:
     clock.is_wanted = row is not None or clock.has_checkpoint(state.environment().now_ms)
 
 
-def start_at(state: StoreState, scope: Scope, stamp: int) -> Steps[tuple[ResumeToken, Names]]:
-    """The token of this time, and the names that renamed collections had then. Raises DocumentError."""
+def start_at(state: StoreState, scope: Scope, stamp: int) -> Steps[ResumeToken]:
+    """The token of this time. Raises DocumentError."""
     if wall_ms(stamp) > state.environment().now_ms + _AHEAD_MS_MAX:
         raise DocumentError("startAtOperationTime in the future is not supported", Code.NotImplemented)
     if is_reading_time(stamp):
@@ -103,22 +104,21 @@ def start_at(state: StoreState, scope: Scope, stamp: int) -> Steps[tuple[ResumeT
         raise _untimed()
     if prefix in search.ended:
         raise history_lost(f"no change stream had run on the new collection {scope} by that time")
-    returned = encode_cursor(decode_cursor(cursor)[0], advanced(cursor, search.skipped))
-    return ResumeToken(cursor, prefix, str(scope), returned if returned != cursor else ""), search.names
+    returned = encode_cursor(decode_cursor(cursor)[0], moved(cursor, search.skipped, max))
+    return ResumeToken(cursor, prefix, str(scope), returned if returned != cursor else "")
 
 
 class _Search:
     """`skipped`: by bucket, the position after its events before the time. `ended`: the collections that had lost their
-    names by then. `names`: those of the collections that were renamed later.
+    names by then.
     """
 
     def __init__(self, state: StoreState, scope: Scope, stamp: int) -> None:
         self.skipped: dict[bytes, bytes] = {}
         self.ended: set[bytes] = set()
-        self.names: Names = {}
         self._state, self._scope, self._stamp = state, scope, stamp
         self._rows = RowEvents()
-        self._present: Names = {}
+        self._present: dict[bytes, Namespace] = {}
         self._read: dict[bytes, bytes] = {}  # as `skipped`, after all of their rows so far
         self._reached: set[bytes] = set()  # the buckets with an event from the time on
         self._untimed: set[bytes] = set()  # those whose last event has no stamp
@@ -134,8 +134,6 @@ class _Search:
         self._read[group] = position_of(change.version + 1)
         for event in self._rows.add(change.key, None if change.stored is None else as_bytes(change.stored)):
             is_before = 0 < event.stamp < self._stamp and group not in self._reached
-            if event.type == RENAME and not is_before:
-                self.names.setdefault(event.collection, Namespace(**event.record["ns"]))
             if is_before:
                 self._skip(event, group)
             elif event.stamp:

@@ -11,7 +11,7 @@ from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import each
 from zkv.documents.store.change_streams.options import FINAL, REQUIRED, StreamOptions
 from zkv.documents.store.change_streams.row_events import Event
-from zkv.documents.store.changes.records import DELETE, DROP_DATABASE, INSERT, RENAME, REPLACE, UPDATE, dotted
+from zkv.documents.store.changes.records import DELETE, DROP, DROP_DATABASE, INSERT, RENAME, REPLACE, UPDATE, dotted
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.exact_bson import exact_document
@@ -40,7 +40,7 @@ def collection_fields(event: Event, namespace: Namespace, options: StreamOptions
     fields: Document = {"ns": name_fields(namespace)}
     if event.type == RENAME:
         fields["to"] = name_fields(Namespace(**record["to"]))
-    return fields | record.get("fields", {}) if options.is_expanded else fields
+    return fields | record.get("fields", {}) if options.is_expanded and event.type != DROP else fields
 
 
 def name_fields(namespace: Namespace) -> Document:

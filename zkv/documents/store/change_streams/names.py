@@ -9,17 +9,19 @@ between two versions of that row. These prove which one it was:
   Only the first bucket records renames, so in the others this does not pass a version of the index row.
 """
 
-from typing import Final
+from typing import Final, NamedTuple
 
 from zkv.core.client.changefeeds.changefeed import Change
-from zkv.documents.store.catalogue.catalogue import NameSpan, dropped_name, earlier_names, is_temporary
+from zkv.documents.store.catalogue.catalogue import is_temporary, name_in, read_rows, rows_with_prefix
 from zkv.documents.store.changes.feed import RowFeed
 from zkv.documents.store.changes.records import RENAME, descriptions
 from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.keys import (
+    CATALOGUE_DROPPED,
     COLLECTION_ID_BYTES,
     DESCRIPTION,
     INDEXES,
+    RENAMED,
     SLASH,
     bucket_prefix_of,
     group_of,
@@ -28,6 +30,14 @@ from zkv.documents.store.layout.requests import Steps
 
 _NO_END: Final = 2**64
 _SEARCH_S: Final = 10.0  # without progress
+
+
+class NameSpan(NamedTuple):
+    """The name of a collection at the versions [start, end) of one of its buckets."""
+
+    start: int
+    end: int
+    name: Namespace
 
 
 class ProvenNames:
@@ -55,12 +65,30 @@ class ProvenNames:
         found = _span_at(spans, change.version)
         if found is None:
             if bucket not in self._stored:
-                self._stored[bucket] = yield from earlier_names(bucket)
+                self._stored[bucket] = yield from _earlier_names(bucket)
             spans += self._stored[bucket]
             found = _span_at(spans, change.version)
         if found is None and (found := (yield from _search(change, bucket, spans))) is not None:
             self._searched[bucket] = found
         return found.name if found is not None else None
+
+
+def earlier_name(bucket: bytes, version: int) -> Steps[Namespace | None]:
+    """The name at this version, if the bucket has recorded one since. It is a hint: release 0.2.0 records none."""
+    later = [span for span in (yield from _earlier_names(bucket)) if span.end > version]
+    return min(later, key=lambda span: span.end).name if later else None
+
+
+def _earlier_names(bucket: bytes) -> Steps[list[NameSpan]]:
+    """What `name_rows` has stored in this bucket."""
+    rows = yield from rows_with_prefix(bucket + RENAMED)
+    return [NameSpan(int.from_bytes(key[-8:], "big"), version, name_in(value)) for key, version, value in rows]
+
+
+def _dropped_name(collection_id: bytes) -> Steps[Namespace | None]:
+    """The last name of a collection that was dropped lately."""
+    row = (yield from read_rows([CATALOGUE_DROPPED + collection_id]))[CATALOGUE_DROPPED + collection_id]
+    return name_in(row.value) if row is not None else None
 
 
 def _span_at(spans: list[NameSpan], version: int) -> NameSpan | None:
@@ -81,7 +109,7 @@ def _search(change: Change, bucket: bytes, spans: list[NameSpan]) -> Steps[NameS
             if later.key == bucket + DESCRIPTION and (name := _renamed_from(later.value or b"")) is not None:
                 return NameSpan(change.version, later.version, name)
             if later.key == bucket + INDEXES and later.value is None:
-                name = yield from dropped_name(collection)
+                name = yield from _dropped_name(collection)
                 return NameSpan(change.version, later.version, name) if name is not None else None
             if later.key == bucket + INDEXES and not records_renames:
                 return None

@@ -4,13 +4,15 @@ The rows of an atomic batch can only be understood together. So a stream that en
 leaves out what it has returned. Shards are read side by side, so this is a position for each range of keys.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 from zkv.core.client.changefeeds.changefeed import Change
 from zkv.core.client.changefeeds.cursor import RangePosition, decode_cursor, encode_cursor
 from zkv.core.shard.changefeed.records import position_of
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken
 from zkv.documents.store.change_streams.row_events import Event
+from zkv.documents.store.changes.feed import moved
+from zkv.documents.store.layout.keys import SLASH, group_of
 
 
 class Progress:
@@ -20,23 +22,49 @@ class Progress:
         self.token = start._replace(is_end=False)
         self._restart: str | Change = start.cursor  # a place between two atomic batches
         self._last: str | Change = start.returned or start.cursor
-        self._table, self._returned = decode_cursor(start.returned) if start.returned else (0, ())
+        self._table = decode_cursor(start.cursor)[0]
+        self._returned: Sequence[RangePosition] = decode_cursor(start.returned)[1] if start.returned else ()
+        self._held: dict[bytes, int] = {}  # the versions of rows, by their keys
+
+    def is_new(self, change: Change) -> bool:
+        """Whether the stream has not passed the change before it was resumed, or on a detour."""
+        return not self._returned or _position(self._returned, change.key) <= position_of(change.version, change.key)
 
     def new_events(self, change: Change, events: Sequence[Event]) -> Sequence[Event]:
-        """The events of the change that the stream has not returned before it was resumed."""
-        if self._returned and _position(self._returned, change.key) > position_of(change.version, change.key):
-            return ()
-        if not self.token.part or change.key != self.token.key:
+        """Leave out the first events if the stream was resumed among those of this change."""
+        if not self.token.part or change.key != self.token.key or not self.is_new(change):
             return events
         part, self.token = self.token.part, self.token._replace(key=b"", part=0)
         return events[part:]
 
-    def after_event(self, change: Change, events_left: int, part: int, *, is_settled: bool) -> ResumeToken:
-        """The token after an event of the change. `part`: how many events of the change it makes."""
-        if events_left:
-            return self._token(_text(self._restart), _text(self._last))._replace(key=change.key, part=part)
+    def hold(self, change: Change, keys: Iterable[bytes]) -> None:
+        """Tokens stay before the rows with these keys: this change, or earlier ones.
+
+        Each is a row of a drop that has no event yet. The stream can have passed all its other rows before a resume.
+        """
+        self._held = {key: self._held.get(key, change.version) for key in keys}
+
+    def within(self, change: Change, part: int) -> ResumeToken:
+        """The token after the first `part` events of the change, which has more."""
+        return self._token(_text(self._restart), _text(self._last))._replace(key=change.key, part=part)
+
+    def after(self, change: Change, *, is_settled: bool) -> ResumeToken:
+        """The token after the last event of the change."""
         cursor = change.cursor
         return self._token(cursor if is_settled else _text(self._restart), cursor)
+
+    def begin_detour(self) -> str:
+        """The cursor from which a detour reads."""
+        self._returned = self._passed(_text(self._last))
+        return _text(self._restart)
+
+    def after_detour(self, change: Change) -> ResumeToken:
+        """As `after`, for a change of a detour."""
+        return self._token(_text(self._restart), encode_cursor(self._table, self._with(change)))
+
+    def advance_detour(self, change: Change) -> None:
+        """As `advance`, for a change of a detour."""
+        self._returned = self._with(change)
 
     def advance(self, change: Change, *, is_settled: bool) -> None:
         """All events of the change have their tokens."""
@@ -55,8 +83,20 @@ class Progress:
 
     def _token(self, cursor: str, returned: str) -> ResumeToken:
         if self._returned:
-            returned = encode_cursor(self._table, _furthest(self._returned, decode_cursor(returned)[1]))
-        return self.token._replace(cursor=cursor, returned=returned if returned != cursor else "", key=b"", part=0)
+            returned = encode_cursor(self._table, self._passed(returned))
+            if self._held:
+                held = {group_of(key) + SLASH: position_of(version) for key, version in self._held.items()}
+                returned = encode_cursor(self._table, moved(returned, held, min))
+        return self.token._replace(cursor=cursor, returned=returned if returned != cursor else "")
+
+    def _passed(self, cursor: str) -> Sequence[RangePosition]:
+        ranges = decode_cursor(cursor)[1]
+        return _furthest(self._returned, ranges) if self._returned else ranges
+
+    def _with(self, change: Change) -> Sequence[RangePosition]:
+        """The positions after the change, in its bucket alone."""
+        position = {group_of(change.key) + SLASH: position_of(change.version + 1)}
+        return moved(encode_cursor(self._table, self._returned), position, max)
 
 
 def _text(place: str | Change) -> str:

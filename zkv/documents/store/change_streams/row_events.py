@@ -5,6 +5,7 @@ from typing import Any, Final, NamedTuple
 
 from zkv.documents.store.changes.copies import copies_in
 from zkv.documents.store.changes.journal import undone
+from zkv.documents.store.changes.notes import GATE
 from zkv.documents.store.changes.records import DELETE, DROP, DROP_DATABASE, INSERT, RENAME, SHARD, descriptions
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.exact_bson import exact_form
@@ -47,7 +48,10 @@ class Event(NamedTuple):
 
 
 class RowEvents:
-    """The state between the rows of an atomic batch: descriptions come before their documents."""
+    """The state between the rows of an atomic batch: descriptions come before their documents.
+
+    `unreturned`: the key of a new row of each collection or database whose drop has not made its event yet.
+    """
 
     def __init__(self) -> None:
         self._described: dict[bytes, list[Document]] = {}  # by the key of the document
@@ -55,14 +59,32 @@ class RowEvents:
         self._dropped: dict[bytes, set[bytes]] = {}  # the buckets of sharded collections that are being dropped
         self._databases: dict[str, set[bytes]] = {}  # the dropped collections of databases that are being dropped
         self._moved: set[bytes] = set()
+        self.unreturned: dict[bytes | str, bytes] = {}
 
     @property
     def is_settled(self) -> bool:
         """Whether the next rows can be understood without those before."""
         return not (self._described or self._noted or self._dropped or self._databases or self._moved)
 
-    def add(self, key: bytes, value: bytes | None) -> list[Event]:
-        """The events that follow from a changed row, mostly none."""
+    def beside(self) -> "RowEvents":
+        """The state for a second reader of the same rows. The one that first has all rows of a drop makes its event."""
+        other = RowEvents()
+        other.unreturned = self.unreturned
+        return other
+
+    def add(self, key: bytes, value: bytes | None, *, is_new: bool = True) -> list[Event]:
+        """The events that follow from a changed row, mostly none. `is_new` False: the stream has passed it before.
+
+        A drop has rows in several shards, which a resumed stream reads in another order. It is new if any of them is.
+        """
+        events = self._events(key, value, is_new=is_new)
+        return (
+            events
+            if is_new
+            else [event for event in events if event.type in (DROP, DROP_DATABASE) and not event.is_note]
+        )
+
+    def _events(self, key: bytes, value: bytes | None, *, is_new: bool) -> list[Event]:
         group, _, rest = key.partition(SLASH)
         kind = rest[:1]
         if len(group) < COLLECTION_ID_BYTES:
@@ -73,11 +95,11 @@ class RowEvents:
         if kind == DOCUMENT:
             return self._document_changed(group[:COLLECTION_ID_BYTES], key, value)
         if kind == DESCRIPTION and value is not None:
-            return self._describe(group, value)
+            return self._describe(group, value, is_new=is_new)
         if kind == NOTES:
             return self._notes(group[:COLLECTION_ID_BYTES], value or b"")
         if kind == INDEXES and value is None:
-            return self._bucket_dropped(group)
+            return self._bucket_dropped(group, is_new=is_new)
         return []
 
     def _notes(self, collection: bytes, value: bytes) -> list[Event]:
@@ -85,11 +107,11 @@ class RowEvents:
         for note, _ in descriptions(value):
             if collection and note["type"] in (DROP, RENAME):
                 self._noted[collection] = note
-            else:
+            elif note["type"] != GATE:
                 events.append(Event(note["type"], collection, note, is_note=True))
         return events
 
-    def _describe(self, group: bytes, value: bytes) -> list[Event]:
+    def _describe(self, group: bytes, value: bytes, *, is_new: bool) -> list[Event]:
         events: list[Event] = []
         collection = group[:COLLECTION_ID_BYTES]
         shared: Document = {}
@@ -98,7 +120,7 @@ class RowEvents:
             if one["type"] == RENAME:
                 events.append(Event(RENAME, collection, self._noted.pop(collection, {}) | one))
             elif one["type"] == DROP_DATABASE:
-                events += self._database_dropped(collection, one)
+                events += self._database_dropped(group, one, is_new=is_new)
             elif one["type"] == SHARD:
                 self._moved.add(collection)
             else:
@@ -106,15 +128,17 @@ class RowEvents:
                 self._described.setdefault(key, []).append(exact_form(one, content) | shared)
         return events
 
-    def _database_dropped(self, collection: bytes, description: Document) -> list[Event]:
+    def _database_dropped(self, group: bytes, description: Document, *, is_new: bool) -> list[Event]:
         """The database is dropped when all of its collections are, which can be in different shards."""
-        name = description["database"]
+        name, collection = description["database"], group[:COLLECTION_ID_BYTES]
         seen = self._databases.setdefault(name, set())
         seen.add(collection)
+        if is_new:
+            self.unreturned[name] = group + SLASH + DESCRIPTION
         if len(seen) < len(description["collections"]):
             return []
         del self._databases[name]
-        return [Event(DROP_DATABASE, collection, description)]
+        return self._if_new(name, Event(DROP_DATABASE, collection, description))
 
     def _document_changed(self, collection: bytes, key: bytes, value: bytes | None) -> list[Event]:
         described = self._described.pop(key, [])
@@ -129,16 +153,21 @@ class RowEvents:
             return events  # without a description, a deleted row is one of a dropped collection
         return [*events, Event(INSERT, collection, {}, key, value)]
 
-    def _bucket_dropped(self, group: bytes) -> list[Event]:
+    def _bucket_dropped(self, group: bytes, *, is_new: bool) -> list[Event]:
         """The rows of the indexes are deleted last. A sharded collection has one in each bucket."""
         collection = group[:COLLECTION_ID_BYTES]
         if collection in self._moved:
             self._moved.discard(collection)
             return [Event(SHARD, collection, self._noted.pop(collection, {}))]
+        if is_new:
+            self.unreturned[collection] = group + SLASH + INDEXES
         if group.removesuffix(HEAD) != collection:
             buckets = self._dropped.setdefault(collection, set())
             buckets.add(group)
             if len(buckets) < BUCKETS:
                 return []
             del self._dropped[collection]
-        return [Event(DROP, collection, self._noted.pop(collection, {}))]
+        return self._if_new(collection, Event(DROP, collection, self._noted.pop(collection, {})))
+
+    def _if_new(self, dropped: bytes | str, event: Event) -> list[Event]:
+        return [event] if self.unreturned.pop(dropped, None) else []

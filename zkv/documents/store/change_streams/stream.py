@@ -17,20 +17,28 @@ from zkv.documents.store.catalogue.authority import ALL_DOCUMENTS
 from zkv.documents.store.catalogue.catalogue import read_rows
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.change_streams.checkpoints import present_cursor, start_at, store_checkpoint
-from zkv.documents.store.change_streams.contents import collection_fields, document_fields, transaction_fields
-from zkv.documents.store.change_streams.names import ProvenNames
+from zkv.documents.store.change_streams.contents import (
+    collection_fields,
+    document_fields,
+    name_fields,
+    transaction_fields,
+)
+from zkv.documents.store.change_streams.lanes import NO_LIMIT, Detour, Lane, detours_at
+from zkv.documents.store.change_streams.names import ProvenNames, earlier_name
 from zkv.documents.store.change_streams.options import FINAL, Scope, StreamOptions, history_lost
 from zkv.documents.store.change_streams.progress import Progress
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken, other_collection
 from zkv.documents.store.change_streams.row_events import Event, RowEvents
 from zkv.documents.store.changes.clock import reading_time, timestamp_of, wall_ms
 from zkv.documents.store.changes.feed import RowFeed
+from zkv.documents.store.changes.notes import gate_in
 from zkv.documents.store.changes.records import DROP, DROP_DATABASE, RENAME, SHARD
+from zkv.documents.store.changes.succession import successor_of
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.bson_codec import Document, encode_result
 from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.headers import as_bytes
-from zkv.documents.store.layout.keys import CATALOGUE_UUIDS
+from zkv.documents.store.layout.keys import CATALOGUE_UUIDS, COLLECTION_ID_BYTES, HEAD, RENAMED, SLASH, group_of
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.operations.foreign import Foreign
 from zkv.documents.store.reading.cursors import BATCH_BYTES_MAX
@@ -42,26 +50,22 @@ _INVALIDATE: Final = "invalidate"
 class ChangeStream:
     """See Cursor. It has no end, unless the collection is dropped or gets another name."""
 
-    def __init__(
-        self,
-        state: StoreState,
-        options: StreamOptions,
-        feed: RowFeed,
-        start: ResumeToken,
-        names: dict[bytes, Namespace],
-    ) -> None:
+    def __init__(self, state: StoreState, options: StreamOptions, start: ResumeToken) -> None:
         self.resume_token = start  # where the stream continues after what was returned
         self._state = state
         self._options = options
-        self._feed = feed
         self._prefix = start.prefix
-        self._names = names
-        self._rows = RowEvents()
         self._progress = Progress(start)
-        self._changes: deque[Change] = deque()
-        self._events: deque[Event] = deque()  # of the first change, if it has been begun
-        self._event_count = 0  # all of that change
-        self._behind = ""  # the cursor behind the changes
+        self._main = Lane(RowFeed(start.prefix, start.cursor), RowEvents())
+        self._behind = ""  # the cursor behind its changes
+        self._detours: list[Detour] = []  # the last one is read first
+        if start.part and start.key.startswith(start.prefix) and start.key.find(SLASH) >= COLLECTION_ID_BYTES:
+            self._detours.append(
+                Detour(self._main, [group_of(start.key) + SLASH], self._progress.begin_detour(), NO_LIMIT, start.key)
+            )
+        self._gates: set[tuple[bytes, int]] = set()  # the collections and stamps of those that have had their detours
+        self._last_names = {start.prefix: Namespace(*options.scope)} if start.prefix else {}  # by collection
+        self._names: dict[bytes, Namespace] = {}  # by key group, at the position of the stream
         self._ready: deque[tuple[bytes, ResumeToken]] = deque()
         self._ready_bytes = 0
         self._is_ended = False
@@ -82,7 +86,7 @@ class ChangeStream:
         until_ms = self._state.environment().now_ms + wait_ms
         while not self._is_ended and len(self._ready) < count and self._ready_bytes < byte_limit:
             left_ms = until_ms - self._state.environment().now_ms
-            if not self._changes and (self._ready or left_ms <= 0):
+            if not self._main.changes and (self._ready or left_ms <= 0):
                 break
             try:
                 yield from self._read(left_ms / 1_000)
@@ -101,56 +105,108 @@ class ChangeStream:
 
     def _read(self, timeout_s: float) -> Steps[None]:
         """Add the events of some changes. If there are none, wait for the next ones."""
-        if not self._changes:
-            batch = yield from self._feed.next_batch(timeout_s)
-            self._changes.extend(batch.changes)
-            self._behind = batch.cursor
+        lane = self._lane
+        if not lane.changes:
+            if not isinstance(lane, Detour):
+                batch = yield from lane.feed.next_batch(timeout_s)
+                lane.changes.extend(batch.changes)
+                self._behind = batch.cursor
+            elif not (yield from lane.read()):
+                self._detours.pop()
             self._readable.clear()
             self._proven.begin_batch()
-        for _ in range(min(limits.CHANGES_AT_ONCE, len(self._changes))):
-            yield from self._add_next()
-        if self._changes:
+        for _ in range(min(limits.CHANGES_AT_ONCE, len(lane.changes))):
+            if lane is self._lane and not self._is_ended and (lane.events or self._begin_change(lane)):
+                yield from self._add_next(lane)
+        if lane.changes or lane is not self._main:
             tick()
             return
-        self._progress.end_batch(self._behind, is_settled=self._rows.is_settled)
+        self._progress.end_batch(self._behind, is_settled=lane.rows.is_settled)
         if not self._ready and not self._is_ended:
             self.resume_token = self._shown(self._progress.token)
 
-    def _add_next(self) -> Steps[None]:
-        """Add the next event of the first change. One row of a transaction can make thousands."""
-        change = self._changes[0]
-        if not self._events:
-            events = self._rows.add(change.key, None if change.stored is None else as_bytes(change.stored))
-            self._events.extend(self._progress.new_events(change, events))
-            self._event_count = len(events)
-        is_settled = self._rows.is_settled
-        if self._events:
-            event, left = self._events[0], len(self._events) - 1
-            if not self._is_ended and (yield from self._concerns(event)) and (yield from self._permits(event, change)):
-                token = self._progress.after_event(change, left, self._event_count - left, is_settled=is_settled)
-                yield from self._add(event, token)
-            self._events.popleft()
-        if not self._events:
-            self._progress.advance(self._changes.popleft(), is_settled=is_settled)
+    @property
+    def _lane(self) -> Lane:
+        return self._detours[-1] if self._detours else self._main
 
-    def _concerns(self, event: Event) -> Steps[bool]:
-        """Whether the event is of a collection that the stream has."""
+    def _begin_change(self, lane: Lane) -> bool:
+        """Make the events of the first change. False: detours come first, or this detour does not have the change."""
+        change, progress = lane.changes[0], self._progress
+        gate, is_new = gate_in(change.key, change.stored), progress.is_new(change)
+        if isinstance(lane, Detour) and not lane.takes(change, gate):
+            lane.changes.popleft()
+            return False
+        is_shown = gate is not None and is_new and any(map(self._options.scope.has, gate.names))
+        if gate is not None and is_shown and (gate.collection, gate.stamp) not in self._gates:
+            self._gates.add((gate.collection, gate.stamp))
+            self._detours += reversed(detours_at(self._main, gate, self._prefix, progress.begin_detour()))
+            return False
+        events = lane.rows.add(change.key, None if change.stored is None else as_bytes(change.stored), is_new=is_new)
+        progress.hold(change, lane.rows.unreturned.values())
+        lane.events.extend(progress.new_events(change, events))
+        lane.event_count = len(events)
+        if isinstance(lane, Detour) and is_new and change.key == lane.row:
+            lane.end()
+        group, _, rest = change.key.partition(SLASH)
+        if rest.startswith(RENAMED) and len(group) >= COLLECTION_ID_BYTES:
+            self._forget_name(group)
+        return True
+
+    def _add_next(self, lane: Lane) -> Steps[None]:
+        """Add the next event of the first change. One row of a transaction can make thousands."""
+        change, progress, is_settled = lane.changes[0], self._progress, lane.rows.is_settled
+        if lane.events:
+            event, left = self._as_shown(lane.events[0]), len(lane.events) - 1
+            namespace = yield from self._name(event, change)
+            if self._concerns(event, namespace) and (yield from self._permits(event, change, namespace)):
+                if left:
+                    token = progress.within(change, lane.event_count - left)
+                else:
+                    token = (
+                        progress.after(change, is_settled=is_settled)
+                        if lane is self._main
+                        else progress.after_detour(change)
+                    )
+                yield from self._add(event, namespace, self._shown(token))
+            lane.events.popleft()
+        if not lane.events and lane is self._main:
+            progress.advance(lane.changes.popleft(), is_settled=is_settled)
+        elif not lane.events:
+            progress.advance_detour(lane.changes.popleft())
+
+    def _as_shown(self, event: Event) -> Event:
+        """A stream of a collection that a rename replaces does not read the source. Its drop stands for the rename."""
+        if not self._prefix or not self._is_replaced(event):
+            return event
+        record, fields = event.record, event.record["fields"]
+        dropped = {"to": name_fields(Namespace(**record["ns"])), "dropTarget": Binary(record["uuid"], UUID_SUBTYPE)}
+        renamed = {"ns": fields["source"], "to": record["ns"], "uuid": fields["uuid"], "at": record["at"]}
+        return Event(RENAME, event.collection, renamed | {"fields": {"operationDescription": dropped}, "is_end": True})
+
+    def _is_replaced(self, event: Event) -> bool:
+        """Whether this is the drop of the target of a rename, whose source the user may read."""
+        source = event.record.get("fields", {}).get("source") if event.type == DROP else None
+        return source is not None and self._may_read(Namespace(**source))
+
+    def _may_read(self, namespace: Namespace) -> bool:
+        return self._state.catalogue.authority.may(Right.READ, namespace)
+
+    def _concerns(self, event: Event, namespace: Namespace) -> bool:
+        """Whether the stream shows the event."""
+        scope = self._options.scope
         if event.is_note:
-            namespace = Namespace(**event.record["ns"])
-            is_shown = self._options.is_expanded and self._options.scope.has(namespace)
-            return is_shown and self._state.catalogue.authority.may(Right.READ, namespace)
-        namespace = yield from self._name(event.collection)
+            return self._options.is_expanded and scope.has(namespace) and self._may_read(namespace)
         if event.type == SHARD and self._prefix:
             what = f"{namespace} was sharded while it was empty: open the change stream again"
             raise DocumentError(what, Code.QueryPlanKilled, details=FINAL)
-        if event.type == RENAME:
-            self._names[event.collection] = Namespace(**event.record["to"])
-            namespace = Namespace(**event.record["ns"])
-        return event.type != SHARD and self._options.scope.has(namespace)
+        if event.type == RENAME and not scope.has(namespace):
+            has_target = "is_end" in event.record if self._prefix else scope.has(Namespace(**event.record["to"]))
+            return has_target and self._may_read(namespace)
+        if event.type == SHARD or (event.type == DROP_DATABASE and scope.collection) or self._is_replaced(event):
+            return False
+        return scope.has(namespace)
 
-    def _add(self, event: Event, token: ResumeToken) -> Steps[None]:
-        is_named = event.is_note or event.type == RENAME
-        namespace = Namespace(**event.record["ns"]) if is_named else self._names[event.collection]
+    def _add(self, event: Event, namespace: Namespace, token: ResumeToken) -> Steps[None]:
         if event.key:
             kind, fields = yield from document_fields(event, namespace, self._options)
         else:
@@ -158,21 +214,31 @@ class ChangeStream:
         if self._options.is_expanded and event.collection and event.type != DROP_DATABASE:
             uuid = event.record.get("uuid") or (yield from self._uuid(event.collection))
             fields = {"collectionUUID": Binary(uuid, UUID_SUBTYPE), **fields} if uuid else fields
-        self._emit(event, kind, fields, self._shown(token))
         scope = self._options.scope
-        if (event.type in (DROP, RENAME) and scope.collection) or (event.type == DROP_DATABASE and scope.database):
-            start = yield from present_cursor(self._state, b"")
-            self._emit(event, _INVALIDATE, {}, ResumeToken(start, b"", token.scope, is_end=True))
+        is_end = (event.type in (DROP, RENAME) and scope.collection) or (event.type == DROP_DATABASE and scope.database)
+        end = (yield from self._token_of_end(event, token)) if is_end else None
+        self._emit(event, kind, fields, token)
+        if end is not None:
+            self._emit(event, _INVALIDATE, {}, end)
             self._is_ended = True
+
+    def _token_of_end(self, event: Event, token: ResumeToken) -> Steps[ResumeToken]:
+        """Where `startAfter` continues. A stream of one collection has no position in the shards of the next one."""
+        if not self._prefix:
+            return token._replace(is_end=True)
+        # In this order, the cursor precedes a successor that is not found.
+        cursor = yield from present_cursor(self._state, b"")
+        cursor, prefix = (yield from successor_of(self._prefix, event.stamp)) or (cursor, b"")
+        return ResumeToken(cursor, prefix, token.scope, is_end=True)
 
     @property
     def _reads_all(self) -> bool:
-        return self._state.catalogue.authority.may(Right.READ, ALL_DOCUMENTS)
+        return self._may_read(ALL_DOCUMENTS)
 
     def _shown(self, token: ResumeToken) -> ResumeToken:
         return token if self._reads_all else token.without_keys()
 
-    def _permits(self, event: Event, change: Change) -> Steps[bool]:
+    def _permits(self, event: Event, change: Change, namespace: Namespace) -> Steps[bool]:
         """Whether the user may read the name that the collection had at the change.
 
         Raises AccessDeniedError if it may not read the present one, and DocumentError if that name is not proven.
@@ -181,7 +247,6 @@ class ChangeStream:
         """
         if not event.key or self._reads_all:
             return True
-        namespace = self._names[event.collection]
         if event.collection not in self._readable:
             is_readable, present = yield from _present(self._state, event.collection, namespace)
             if not is_readable:
@@ -190,12 +255,35 @@ class ChangeStream:
         name = yield from self._proven.at(change, self._readable[event.collection])
         if name is None:
             raise history_lost(f"it is not known which name {namespace} had at a change: open a new change stream")
-        return self._state.catalogue.authority.may(Right.READ, name)
+        return self._may_read(name)
 
-    def _name(self, collection: bytes) -> Steps[Namespace]:
-        if collection not in self._names:
-            self._names |= yield from self._state.catalogue.all_ids()
-        found = self._names.get(collection)
+    def _name(self, event: Event, change: Change) -> Steps[Namespace]:
+        """The name that the collection had at the event; for a rename, its source."""
+        group = group_of(change.key)
+        if event.type == RENAME:
+            self._names[group] = Namespace(**event.record["to"])
+        elif event.is_note and event.collection:
+            self._names[group] = Namespace(**event.record["ns"])
+        if "ns" in event.record:
+            return Namespace(**event.record["ns"])
+        if group not in self._names:
+            # In this order, a rename between the two reads has left the earlier name.
+            last = yield from self._last_name(event.collection)
+            self._names[group] = (yield from earlier_name(group + SLASH, change.version)) or last
+        return self._names[group]
+
+    def _forget_name(self, group: bytes) -> None:
+        """The collection can have got another name. Only its first bucket has the event of the rename."""
+        collection = group[:COLLECTION_ID_BYTES]
+        if not self._prefix:
+            self._last_names.pop(collection, None)
+        if group.replace(HEAD, b"") not in (collection, collection + b"0"):
+            self._names.pop(group, None)
+
+    def _last_name(self, collection: bytes) -> Steps[Namespace]:
+        if collection not in self._last_names:
+            self._last_names |= yield from self._state.catalogue.all_ids()
+        found = self._last_names.get(collection)
         if found is None:
             what = "a collection of the change stream was dropped too long ago"
             raise DocumentError(what, Code.ChangeStreamHistoryLost, details=FINAL)
@@ -235,7 +323,6 @@ def open_stream(state: StoreState, options: StreamOptions) -> Steps[ChangeStream
     """Begin a change stream. It has each change after this call, or after its resume token."""
     scope, start = options.scope, options.start
     state.catalogue.authority.require(Right.READ, scope.namespace)
-    names: dict[bytes, Namespace] = {}
     if start is None:
         prefix = yield from _prefix(state, scope)
         start = ResumeToken((yield from present_cursor(state, prefix)), prefix, str(scope))
@@ -243,13 +330,11 @@ def open_stream(state: StoreState, options: StreamOptions) -> Steps[ChangeStream
     else:
         if isinstance(start, int):
             yield from _prefix(state, scope)  # it refuses a view
-            start, names = yield from start_at(state, scope, start)
+            start = yield from start_at(state, scope, start)
         is_limited = start.prefix and not state.catalogue.authority.may(Right.READ, ALL_DOCUMENTS)
         if is_limited and not (yield from _present(state, start.prefix, scope.namespace))[0]:
             raise other_collection()
-    if start.prefix:
-        names[start.prefix] = Namespace(*scope)
-    return ChangeStream(state, options, RowFeed(start.prefix, start.cursor), start, names)
+    return ChangeStream(state, options, start)
 
 
 def _present(state: StoreState, collection: bytes, likely: Namespace) -> Steps[tuple[bool, Collection | None]]:

@@ -6,7 +6,7 @@ has not read them yet merges them by their versions.
 """
 
 from bisect import bisect_right
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
 from zkv.core.client.changefeeds.changefeed import (
@@ -152,17 +152,25 @@ class RowFeed:
         return ChangeBatch(changes, encode_cursor(table, _reached(ranges, bucket, end)))
 
 
-def _feed_after(prefix: bytes, cursor: str) -> Changefeed:
+def present_position(prefix: bytes) -> Steps[str]:
+    """The cursor before all future changes of these keys, which are kept from now on. Raises NoSuchTable."""
+    batch: ChangeBatch = yield _feed_after(prefix, None).start_request()
+    return batch.cursor
+
+
+def _feed_after(prefix: bytes, cursor: str | None) -> Changefeed:
     return Changefeed(TABLE, prefix=prefix, keep_s=KEEP_CHANGES_S, after=cursor, headers=True)
 
 
-def advanced(cursor: str, positions: Mapping[bytes, bytes]) -> Sequence[RangePosition]:
-    """The ranges of the cursor, with these later positions for the keys with these prefixes."""
+def moved(
+    cursor: str, positions: Mapping[bytes, bytes], choose: Callable[[bytes, bytes], bytes]
+) -> Sequence[RangePosition]:
+    """The ranges of the cursor, with these positions for the keys with these prefixes. `choose`: `max` or `min`."""
     ranges = [FeedRange(*one) for one in decode_cursor(cursor)[1]]
     for bucket, position in positions.items():
         first = _cut(ranges, bucket)
         for one in ranges[first : _cut(ranges, after_prefix(bucket))]:
-            one.position = max(one.position, position)
+            one.position = choose(one.position, position)
     return [RangePosition(one.start, one.end, one.position) for one in ranges]
 
 

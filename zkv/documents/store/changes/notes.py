@@ -2,6 +2,9 @@
 
 A note is written in the commit of its command, before the other rows. Most notes are events of `showExpandedEvents`.
 Those of a drop and a rename only add to the event that the following rows make, as they do for release 0.3.0.
+
+Where a collection gets a name, each of its buckets has a gate before the notes. It tells a stream which events of other
+buckets come first.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -9,19 +12,20 @@ from typing import Any, Final, NamedTuple
 
 from bson import Int64
 
-from zkv.core.shard.atomic_batch import PutWithTtl
+from zkv.core.shard.atomic_batch import AtomicOperation, PutWithTtl
 from zkv.documents.store.changes.copies import FURTHER_ROWS_MS
-from zkv.documents.store.changes.records import RENAME
+from zkv.documents.store.changes.records import DROP, RENAME, descriptions
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.bson_codec import Document, encode
 from zkv.documents.store.layout.collection import Collection, Index, Namespace
-from zkv.documents.store.layout.keys import CATALOGUE_NOTES, NOTES
+from zkv.documents.store.layout.keys import CATALOGUE_NOTES, COLLECTION_ID_BYTES, NOTES, SLASH
 
 CREATE: Final = "create"
 MODIFY: Final = "modify"
 CREATE_INDEXES: Final = "createIndexes"
 DROP_INDEXES: Final = "dropIndexes"
 SHARD_COLLECTION: Final = "shardCollection"
+GATE: Final = "gate"
 
 
 class Note(NamedTuple):
@@ -29,6 +33,20 @@ class Note(NamedTuple):
 
     type: str
     fields: Mapping[str, Any] = {}
+
+
+class Gate(NamedTuple):
+    """The collection with these heads gets the last of `names`. `after`: the heads of the one that had it before."""
+
+    heads: Sequence[bytes]
+    after: Sequence[bytes]
+    names: Sequence[Namespace]
+    stamp: int
+
+    @property
+    def collection(self) -> bytes:
+        """The id of the collection."""
+        return self.heads[0][:COLLECTION_ID_BYTES]
 
 
 def described(kind: str, description: Mapping[str, Any], **further: Any) -> Note:
@@ -71,6 +89,31 @@ def rename_note(target: Namespace, replaced: Collection | None) -> Note:
     """What a rename adds to its event."""
     dropped = {"dropTarget": replaced.uuid_value} if replaced is not None else {}
     return described(RENAME, {"to": {"db": target.database, "coll": target.collection}, **dropped})
+
+
+def drop_note(successor: Collection | None) -> Note:
+    """What a drop adds to its event. If a rename replaces the collection, that is the source of the rename."""
+    return Note(DROP, {"source": successor.namespace._asdict(), "uuid": successor.uuid} if successor else {})
+
+
+def gated_notes(collection: Collection, note: Note, gate: Gate) -> list[AtomicOperation]:
+    """The rows with the note of a collection that gets a name."""
+    first = collection_notes(collection, [note], gate.stamp)
+    if not gate.after and len(gate.heads) == 1:
+        return [first]
+    value = encode({"type": GATE, **gate._replace(stamp=Int64(gate.stamp))._asdict()})
+    others = [PutWithTtl(head + NOTES, value, FURTHER_ROWS_MS) for head in gate.heads[1:]]
+    return [PutWithTtl(first.key, value + first.value, FURTHER_ROWS_MS), *others]
+
+
+def gate_in(key: bytes, value: object) -> Gate | None:
+    """The gate that this row has."""
+    if not key.endswith(NOTES) or key.partition(SLASH)[2] != NOTES or not isinstance(value, bytes):
+        return None
+    first, _ = next(descriptions(value))
+    if first["type"] != GATE:
+        return None
+    return Gate(first["heads"], first["after"], [Namespace(*name) for name in first["names"]], first["stamp"])
 
 
 def collection_notes(collection: Collection, notes: Iterable[Note], stamp: int) -> PutWithTtl:

@@ -28,6 +28,9 @@ are in one shard, and an atomic batch on them costs one log entry:
     catalogue/ d ID                        the name of a dropped collection, while change streams can need it
     catalogue/ f ID BUILD                  why another client has rolled a build back; it expires
     catalogue/ g ID                        a dropped collection or index with rows that must still be deleted
+    catalogue/ h n DATABASE NUL COLLECTION the last collection that has lost this name, for change streams; it expires
+    catalogue/ h s ID STAMP                where the changes of its successor begin; it expires
+    catalogue/ h w ID                      a change stream of only this collection has run lately; it expires
     catalogue/ j                           what was last done to a view, for change streams; it expires
     catalogue/ l NAME                      the lease on a build or on a temporary collection; it expires
     catalogue/ p DATABASE NUL COLLECTION   the collections that had this name before; it expires
@@ -59,6 +62,7 @@ CATALOGUE_GARBAGE: Final = b"catalogue/g"
 CATALOGUE_FAILURES: Final = b"catalogue/f"
 CATALOGUE_LEASES: Final = b"catalogue/l"
 CATALOGUE_FORMER: Final = b"catalogue/p"
+CATALOGUE_SUCCESSION: Final = b"catalogue/h"
 CATALOGUE_NOTES: Final = b"catalogue/j"
 CATALOGUE_CHECKPOINTS: Final = b"catalogue/t"
 CATALOGUE_UUIDS: Final = b"catalogue/u"

@@ -16,6 +16,7 @@ from zkv.documents.aggregation.stage import Batch
 from zkv.documents.collation import Collation, effective
 from zkv.documents.environment import Environment
 from zkv.documents.errors import FAILURES, Code, DocumentError, after_writes
+from zkv.documents.meter import ordered
 from zkv.documents.store.capped.options import cap_of
 from zkv.documents.store.catalogue.authority import StandIn
 from zkv.documents.store.catalogue.catalogue import TEMPORARY, is_temporary, random_bytes
@@ -34,6 +35,9 @@ from zkv.documents.store.spreading.cuts import spread_at_once
 from zkv.documents.store.writing.effects import Effect, Modification
 from zkv.documents.store.writing.first_match import modify
 from zkv.documents.store.writing.insert import insert
+from zkv.documents.updates.modifiers import Modifier
+from zkv.documents.updates.paths import order_of_fields
+from zkv.documents.updates.update import Targets
 from zkv.documents.values import lookup, sort_key
 from zkv.errors import ZkvError
 
@@ -175,7 +179,11 @@ class _MergedResult(NamedTuple):
     output: Output
     result: Document
     pattern: Mapping[str, Any]
-    is_replacement: bool = True
+
+    @property
+    def is_replacement(self) -> bool:
+        """See Updating."""
+        return self.output.when_matched == "replace"
 
     def apply(
         self, document: Document, environment: Environment, *, position: int | None = None, is_insert: bool = False
@@ -195,8 +203,11 @@ class _MergedResult(NamedTuple):
             raise DocumentError(what, Code.ImmutableField)
         return merged
 
-    def targets(self, document: Document, position: int | None) -> None:
-        """See Updating."""
+    def targets(self, document: Document, position: int | None) -> Targets | None:
+        """See Updating. The mode `merge` counts as a `$set` of each field."""
+        if self.output.when_matched != "merge":
+            return None
+        return Targets(dict.fromkeys(ordered(self.result, order_of_fields), Modifier(lambda value, *_: value)))
 
 
 def _changed(effect: Effect) -> Answer:

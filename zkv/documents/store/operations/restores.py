@@ -18,6 +18,7 @@ from zkv.documents.store.layout.keys import (
     CATALOGUE_CHECKPOINTS,
     CATALOGUE_NAMES,
     CATALOGUE_NOTES,
+    CATALOGUE_SUCCESSION,
     COLLECTION_ID_BYTES,
     COPIES,
     HAS_HEAD,
@@ -30,7 +31,7 @@ from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.views.definitions import drop_name
 
 _CATALOGUE: Final = group_of(CATALOGUE_NAMES) + SLASH
-_OF_STREAMS: Final = (CATALOGUE_NOTES, CATALOGUE_CHECKPOINTS)
+_OF_STREAMS: Final = (CATALOGUE_NOTES, CATALOGUE_CHECKPOINTS, CATALOGUE_SUCCESSION)
 
 
 class SavedRow(NamedTuple):

@@ -163,7 +163,9 @@ class Overlay:
             else:
                 writes[key] = Delete(key, version) if written is None else PutIf(key, written.value, version)
         for key, written in each(self._written.items()):
-            if key not in self._read:
+            if key not in self._read and written is not None and key in self._ttls:
+                writes[key] = PutWithTtl(key, written.value, self._ttls[key])
+            elif key not in self._read:
                 writes[key] = Delete(key) if written is None else Put(key, written.value)
         operations: list[AtomicOperation] = [*self._notes.values()]
         operations += [Increment(key, by) for key, by in self._increments.items() if by]

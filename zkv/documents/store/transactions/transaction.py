@@ -8,6 +8,7 @@ checked too. So a transaction never sees a part of another one.
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
+from zkv.core.client.changefeeds.changefeed import ChangesRequest
 from zkv.core.client.request import PIECE, READ, SCAN, AdminRequest, CommitRequest, KeyRequest, ReplyInfo, Request
 from zkv.core.client.scan import ScanPage, ScanWindow
 from zkv.core.client.steps import Together, result_of
@@ -159,7 +160,7 @@ class DocumentTransaction:
             for one in request.requests:
                 answers.append((yield from self._answer_or_error(one, filter)))
             return answers
-        if isinstance(request, AdminRequest):
+        if isinstance(request, AdminRequest | ChangesRequest):
             return (yield request)
         if isinstance(request, CommitRequest):
             return (yield from self._write([operation for _, operation in request.items], request.convert))

@@ -1,0 +1,80 @@
+"""The changes that a stream turns into events next: those of its changefeed, or some that must come earlier.
+
+Shards are read side by side, so their changes arrive in any order. A detour reads some buckets ahead. The stream later
+meets the same changes in its own feed, and leaves out their events, as it does after a resume. It takes detours in two
+cases:
+
+- At a gate, where a collection gets a name. The events of the name's last collection come first, then the earlier ones
+  of all buckets, then the event of the first bucket. A detour never passes a later gate, so detours can be nested.
+- After a resume token within the events of one row. A token can say that of one row only, so this row comes first.
+"""
+
+from collections import deque
+from collections.abc import Sequence
+
+from zkv.core.client.changefeeds.changefeed import Change
+from zkv.documents.store.catalogue.catalogue import read_rows
+from zkv.documents.store.change_streams.row_events import Event, RowEvents
+from zkv.documents.store.changes.feed import RowFeed, present_position
+from zkv.documents.store.changes.notes import Gate
+from zkv.documents.store.layout.keys import COLLECTION_ID_BYTES, INDEXES, bucket_prefix_of, kind_of
+from zkv.documents.store.layout.requests import Steps
+
+NO_LIMIT = 2**64
+
+
+class Lane:
+    """The changes that have arrived. `events`: those left of the first one, which has made `event_count`."""
+
+    def __init__(self, feed: RowFeed, rows: RowEvents) -> None:
+        self.feed = feed
+        self.rows = rows
+        self.changes: deque[Change] = deque()
+        self.events: deque[Event] = deque()
+        self.event_count = 0
+
+
+class Detour(Lane):
+    """Reads the buckets with these heads from a cursor on: up to a gate with `stamp` or later, a drop, or the present.
+
+    `row`: it also ends as soon as the stream has reached the row with this key.
+    """
+
+    def __init__(self, main: Lane, heads: Sequence[bytes], cursor: str, stamp: int, row: bytes = b"") -> None:
+        # The changes of a bucket from before it got its head have another prefix.
+        self._prefix = heads[0] if row else heads[0][:COLLECTION_ID_BYTES]
+        super().__init__(RowFeed(self._prefix, cursor), main.rows.beside())
+        self.row = row
+        self._heads, self._stamp = heads, stamp
+        self._open = set(map(bucket_prefix_of, heads))
+        self._end = ""
+
+    def read(self) -> Steps[bool]:
+        """Add the next changes. The result: whether the detour goes on."""
+        if not self._end:
+            yield from read_rows([head + INDEXES for head in self._heads])  # waits until a commit has reached all
+            self._end = yield from present_position(self._prefix)
+        batch = (yield from self.feed.batch_before(self._end)) if self._open else None
+        self.changes.extend(batch.changes if batch is not None else ())
+        return batch is not None
+
+    def takes(self, change: Change, gate: Gate | None) -> bool:
+        """Whether the next change belongs to the detour. `gate`: the one that it has."""
+        bucket = bucket_prefix_of(change.key)
+        is_taken = bucket in self._open and (gate is None or gate.stamp < self._stamp)
+        if not is_taken or (kind_of(change.key) == INDEXES and change.stored is None):
+            self._open.discard(bucket)
+        return is_taken
+
+    def end(self) -> None:
+        """Take no further change."""
+        self._open.clear()
+
+
+def detours_at(main: Lane, gate: Gate, prefix: bytes, cursor: str) -> list[Detour]:
+    """The detours before a gate in their order, for a stream of the keys with this prefix."""
+    is_other = gate.after and not prefix and not gate.after[0].startswith(gate.collection)
+    found = [Detour(main, gate.after, cursor, gate.stamp)] if is_other else []
+    if len(gate.heads) > 1:
+        found += [Detour(main, gate.heads, cursor, gate.stamp), Detour(main, gate.heads[:1], cursor, gate.stamp + 1)]
+    return found

@@ -1,0 +1,87 @@
+"""Connects the collections that have one name after each other, because their rows are in different shards.
+
+A collection that loses a name leaves a row under it. The next one reads that row, and names its predecessor in the
+gates of its note: see `notes`. A stream of the predecessor has not kept the changes of other shards. So if one has run,
+the successor keeps its own from the start, and stores that position for `startAfter`.
+
+Release 0.3.0 writes none of these rows. Its collections then count as unrelated.
+"""
+
+from typing import Final
+
+from bson import Int64
+
+from zkv.core.shard.atomic_batch import AtomicOperation, PutWithTtl
+from zkv.documents.store.changes import notes
+from zkv.documents.store.changes.clock import wall_ms
+from zkv.documents.store.changes.feed import present_position
+from zkv.documents.store.layout import requests
+from zkv.documents.store.layout.bson_codec import decode, encode
+from zkv.documents.store.layout.collection import Collection, Namespace
+from zkv.documents.store.layout.keys import CATALOGUE_SUCCESSION, CATALOGUE_UUIDS, COLLECTION_ID_BYTES, KEEP_CHANGES_S
+from zkv.documents.store.layout.requests import Steps
+from zkv.errors import NoSuchTable
+
+_TTL_MS: Final = round(KEEP_CHANGES_S * 1_000)
+
+
+def loss_row(collection: Collection, stamp: int) -> PutWithTtl:
+    """The row for the commit in which the collection loses its name."""
+    value = encode({"heads": list(collection.heads), "at": Int64(stamp)})
+    return PutWithTtl(_loss_key(collection.namespace), value, _TTL_MS)
+
+
+def drop_rows(collection: Collection, stamp: int, successor: Collection | None) -> list[AtomicOperation]:
+    """What streams need of a collection that is dropped, or replaced by the rename of another."""
+    uuid = PutWithTtl(CATALOGUE_UUIDS + collection.id, collection.uuid, _TTL_MS)
+    return [notes.collection_notes(collection, [notes.drop_note(successor)], stamp), uuid, loss_row(collection, stamp)]
+
+
+def gain_rows(
+    collection: Collection, name: Namespace, replaced: Collection | None, stamp: int
+) -> Steps[list[AtomicOperation]]:
+    """The rows for the commit that creates the collection, or that renames it if it has another name."""
+    value = loss_row(replaced, stamp).value if replaced is not None else (yield from _read(_loss_key(name)))
+    loss = decode(value) if value else {"heads": []}
+    note = notes.creation_note(collection) if name == collection.namespace else notes.rename_note(name, replaced)
+    gate = notes.Gate(collection.heads, loss["heads"], [collection.namespace, name], stamp)
+    rows = notes.gated_notes(collection, note, gate)
+    if gate.after:
+        former, now_ms = gate.after[0][:COLLECTION_ID_BYTES], wall_ms(stamp)
+        until = yield from _read(_watch_key(former))
+        if until and int(until) > now_ms:
+            start = encode({"prefix": collection.id, "cursor": (yield from present_position(collection.id))})
+            rows.append(PutWithTtl(_successor_key(former, loss["at"]), start, _TTL_MS))
+            rows.append(PutWithTtl(_watch_key(collection.id), until, int(until) - now_ms))
+    return rows
+
+
+def watch_row(collection: bytes, now_ms: int) -> PutWithTtl:
+    """The row which says that a stream reads only this collection. Its value is the time at which it expires."""
+    return PutWithTtl(_watch_key(collection), b"%d" % (now_ms + _TTL_MS), _TTL_MS)
+
+
+def successor_of(collection: bytes, stamp: int) -> Steps[tuple[str, bytes] | None]:
+    """A cursor before the changes of the collection that has got the name after this loss, and its id."""
+    value = yield from _read(_successor_key(collection, stamp))
+    return (decode(value)["cursor"], decode(value)["prefix"]) if value else None
+
+
+def _read(key: bytes) -> Steps[bytes]:
+    try:
+        row = (yield requests.read_rows([key]))[key]
+    except NoSuchTable:
+        return b""
+    return row.value if row is not None else b""
+
+
+def _loss_key(namespace: Namespace) -> bytes:
+    return CATALOGUE_SUCCESSION + b"n" + "\0".join(namespace).encode()
+
+
+def _watch_key(collection: bytes) -> bytes:
+    return CATALOGUE_SUCCESSION + b"w" + collection
+
+
+def _successor_key(collection: bytes, stamp: int) -> bytes:
+    return b"%bs%b%d" % (CATALOGUE_SUCCESSION, collection, stamp)

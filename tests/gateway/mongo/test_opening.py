@@ -19,8 +19,9 @@ from zkv.core.shard.changefeed.records import position_after, position_of
 from zkv.documents.errors import Code
 from zkv.documents.store.catalogue import catalogue
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken, parse_token
+from zkv.documents.store.changes.succession import watch_row
 from zkv.documents.store.layout.collection import decode_name_row
-from zkv.documents.store.layout.keys import CATALOGUE_NAMES, name_key
+from zkv.documents.store.layout.keys import CATALOGUE_CHECKPOINTS, CATALOGUE_NAMES, name_key
 
 SECRET = "of-another-database"
 UNKNOWN_FIELD = 40415
@@ -279,11 +280,13 @@ def test_no_command_reaches_rows_beyond_the_grant(secured: Secured, user: str) -
     ids = [decode_name_row(None, memory.rows[name_key("shop", name)][1], 0).id for name in ("people", "orders")]
     own = (*ids, name_key("shop", ""), b"catalogue/pshop\0")
     requests: list[Any] = []
-    memory.before, version = requests.append, memory.version
+    memory.before, earlier = requests.append, len(memory.writes)
     for _ in range(1_000):
         reply = secured.loop.run_until_complete(secured.send(user, random_frame(source)))
         assert SECRET not in str(reply)
-    assert memory.version == version
+    written = {one.key for write in memory.writes[earlier:] for one in write}
+    of_streams = (CATALOGUE_CHECKPOINTS, *(watch_row(one, 0).key for one in ids))  # their positions
+    assert not [key for key in written if not key.startswith(of_streams)]
     assert bool(requests) == (user == "browser")
     reads = [one for one in requests if isinstance(one, KeyRequest) and one.kind in (READ, SCAN)]
     keys = {item if one.kind == READ else item.start for one in reads for item in one.items}

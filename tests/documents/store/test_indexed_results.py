@@ -1,8 +1,9 @@
-"""An index changes no result: random queries on a collection with indexes, and on a copy without any."""
+"""An index changes no result: random queries and writes on a collection with indexes, and on a copy without any."""
 
 import random
+from collections.abc import Callable
 from datetime import datetime
-from typing import Any
+from typing import Any, Literal
 
 import bson
 import pytest
@@ -12,10 +13,16 @@ from tests.documents.store.raw_bson import FIELDS, document, element
 from tests.documents.store.shop import USERS, Shop
 from tests.documents.store.stepping import all_of
 from zkv.documents.query import compile_sort
+from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.layout.requests import Steps
 from zkv.documents.values import sort_key
 
+Write = Callable[[DocumentStore, Namespace], Steps[dict[str, Any]]]
+Writes = Literal["none", "alone", "in a transaction"]
+
+LET = {"one": 1}
 COPY = Namespace("shop", "copy")
 NAN = float("nan")
 SCALARS: list[Any] = [
@@ -76,40 +83,76 @@ def random_filter(source: random.Random, values: list[Any]) -> dict[str, Any]:
     return {path: {"$elemMatch": source.choice((condition, {"x": condition}))} if kind == 9 else condition}
 
 
-def results(shop: Shop, name: Namespace, spec: dict[str, Any], options: dict[str, Any], path: str) -> list[Any]:
-    client, let = shop.client, {"one": 1}
-    found = shop.run(all_of(client.find(name, filter=spec, let=let, **options), batch=7))
+def random_query(source: random.Random, values: list[Any]) -> dict[str, Any]:
+    parts = [random_filter(source, values) for _ in range(source.choice((1, 1, 2, 2, 3)))]
+    return parts[0] if len(parts) == 1 else {source.choice(("$and", "$and", "$or")): parts}
+
+
+def results(
+    client: DocumentStore, name: Namespace, spec: dict[str, Any], options: dict[str, Any], path: str
+) -> Steps[list[Any]]:
+    found = yield from all_of(client.find(name, filter=spec, let=LET, **options), batch=7)
     keys = list(map(compile_sort(options["sort"]), found)) if options["sort"] else len(found)
     ids = sorted(one["_id"] for one in found)
     assert len(set(ids)) == len(ids)
     # After `$replaceWith`, the stage tests the documents of the copy, so that no interval has a part in the result.
     stages = [*([{"$replaceWith": "$$ROOT"}] if name == COPY else []), {"$match": spec}]
-    piped = sorted(one["_id"] for one in shop.run(all_of(client.aggregate(name, stages, let=let))))
+    piped = sorted(one["_id"] for one in (yield from all_of(client.aggregate(name, stages, let=LET))))
     if "$$one" in str(spec):
         return [keys, options["limit"] or ids, piped]
-    values = [list(map(sort_key, shop.run(client.distinct(name, path, one)))) for one in (spec, {})]
-    return [keys, options["limit"] or ids, piped, values, shop.run(client.count(name, spec))]
+    values = (yield from client.distinct(name, path, spec)), (yield from client.distinct(name, path, {}))
+    count = yield from client.count(name, spec)
+    return [keys, options["limit"] or ids, piped, [list(map(sort_key, one)) for one in values], count]
 
 
-def compare(kind: str, data: str, seed: int, queries: int, *, is_sharded: bool = False) -> None:
+def random_write(source: random.Random, values: list[Any], number: int) -> Write:
+    """An update moves its documents within the indexes. Some writes store the first array of a field."""
+    spec, kind = random_query(source, values), source.randrange(6)
+    if kind == 0:
+        statement = {"q": {"$and": [spec, {"c": number % 3}]}, "limit": 0}
+        return lambda client, name: client.delete(name, [statement], let=LET)
+    if kind < 3:
+        change = {"$set": {"a": source.choice(values + SEVERAL)}, "$inc": {"c": 1}}
+        statement = {"q": {"$and": [spec, {"c": number % 3}]}, "u": change, "multi": True}
+        return lambda client, name: client.update(name, [statement], let=LET)
+    documents = [random_document(source, 3 * number + one, values + SEVERAL) for one in range(3)]
+    return lambda client, name: client.insert(name, documents)
+
+
+def compare(
+    kind: str, data: str, seed: int, queries: int, *, is_sharded: bool = False, writes: Writes = "none"
+) -> None:
     source, shop, values = random.Random(f"{kind} {data} {seed}"), Shop(), SCALARS + DATA[data]
     documents = [random_document(source, number, values) for number in range(40)]
     shop.run(shop.client.create_collection(USERS, is_sharded=is_sharded))
     shop.run(shop.client.create_indexes(USERS, INDEXES[kind]))
     for name in (USERS, COPY):
         assert shop.run(shop.client.insert(name, documents)) == {"n": len(documents)}
-    plain = shop.client
-    for _ in range(queries):
-        parts = [random_filter(source, values) for _ in range(source.choice((1, 1, 2, 2, 3)))]
-        spec = parts[0] if len(parts) == 1 else {source.choice(("$and", "$and", "$or")): parts}
+    transaction = shop.client.begin_transaction() if writes == "in a transaction" else None
+    plain = shop.client if transaction is None else transaction.store
+
+    def run(steps: Steps[Any]) -> Any:
+        return shop.run(steps if transaction is None else transaction.within(steps))
+
+    for number in range(queries):
+        spec = random_query(source, values)
         sort = dict.fromkeys(source.choice(([], [], ["a"], ["b"], ["c", "b"], ["_id"])), source.choice((1, -1)))
         options = {"sort": sort, "limit": source.choice((0, 0, 1, 6)), "skip": 0}
         is_collated = kind == "collated" and source.random() < 0.5
-        shop.client = plain.with_collation(INDEXES[kind][0]["collation"]) if is_collated else plain
+        client = plain.with_collation(INDEXES[kind][0]["collation"]) if is_collated else plain
         options |= {"sort": {}} if is_collated else {}
         path = source.choice(("c", "_id") if is_collated else PATHS)
-        indexed, copied = (results(shop, name, spec, options, path) for name in (USERS, COPY))
-        assert indexed == copied, (spec, options, path, is_collated, list(map(bson.decode, documents)))
+        indexed, copied = (run(results(client, name, spec, options, path)) for name in (USERS, COPY))
+        assert indexed == copied, (number, spec, options, path, is_collated)
+        if writes != "none" and number % 2:
+            write = random_write(source, values, len(documents) + number)
+            indexed, copied = (run(write(client, name)) for name in (USERS, COPY))
+            assert indexed == copied, number
+            assert "writeErrors" not in indexed
+    if transaction is not None:
+        shop.run(transaction.commit())
+    indexed, copied = (shop.run(all_of(shop.client.find(name, sort={"_id": 1}))) for name in (USERS, COPY))
+    assert list(map(bson.encode, indexed)) == list(map(bson.encode, copied))
 
 
 @pytest.fixture(autouse=True)
@@ -135,3 +178,10 @@ def test_many_queries_have_the_same_results(kind: str, data: str) -> None:
 @pytest.mark.parametrize("kind", ["plain", "compound"])
 def test_the_results_of_a_sharded_collection_are_the_same(kind: str) -> None:
     compare(kind, "single", 2, 40, is_sharded=True)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("writes", ["alone", "in a transaction"])
+@pytest.mark.parametrize("kind", INDEXES)
+def test_writes_change_the_same_documents_and_later_queries_see_them(kind: str, writes: Writes) -> None:
+    compare(kind, "scalars", 3, 40, writes=writes)

@@ -103,6 +103,11 @@ def test_up_serves_starts_killed_node_and_keeps_data(start: Callable[..., Up], b
     text = "".join(up.lines)
     assert "Wrote 'greeting' (version 1) through node1; read 'hello from zkv' through node2." in text
     assert f"zkv status --address 127.0.0.1:{base_port}" in text
+    assert [line for line in up.lines if line.strip()][1:4] == [
+        "The cluster serves:\n",
+        f"  Python client and zkv  127.0.0.1:{base_port}\n",
+        f"  Console and HTTP       http://127.0.0.1:{base_port + 80}/\n",
+    ]
     url = f"http://127.0.0.1:{base_port + 80}/v1/tables/default/keys/greeting"
     assert f"  curl {url}\n" in up.lines
     with urlopen(url) as response:
@@ -121,7 +126,9 @@ def test_up_serves_starts_killed_node_and_keeps_data(start: Callable[..., Up], b
     assert up.stop(signal.SIGINT) == 0
     assert [name for name, pid in pids.items() if is_running(pid)] == []
     assert "Traceback" not in "".join(up.lines)
-    assert "cannot report the stop" not in "".join(up.lines)
+    log = (up.data / "up.log").read_text()
+    assert ("joined at" in log, "SIGKILL; it stays down" in log, "cannot report the stop" in log) == (True, True, False)
+    assert " INFO " not in "".join(up.lines)
     second_run = start(base_port)
     second_run.wait_until_serving()
     assert "Found 'greeting' (version 2) through node1; read 'mine' through node2." in "".join(second_run.lines)
@@ -225,7 +232,7 @@ def test_signal_during_start_stops_all_processes(tmp_path: Path) -> None:
         from pathlib import Path
         from zkv.local.procfile import Processes
         commands = {"first": "kill -TERM $PPID; exec sleep 600", "second": ["sleep", "600"]}
-        processes = Processes(commands, Path(), {"PATH": "/usr/bin:/bin"})
+        processes = Processes(commands, Path(), {"PATH": "/usr/bin:/bin"}, Path())
         signals = []
         signal.signal(signal.SIGTERM, lambda number, frame: signals.append(number))
         with processes:
@@ -253,7 +260,7 @@ def test_killed_up_leaves_no_process(start: Callable[[int], Up], base_port: int)
 def test_closed_stdout_stops_cluster(tmp_path: Path, base_port: int) -> None:
     up = run_up(tmp_path, base_port)
     assert up.stdout is not None
-    next(line for line in up.stdout if "joined at" in line)  # like `bin/up | grep -m1 joined`, with more output to come
+    up.stdout.readline()  # like `bin/up | head -1`, with more output to come
     up.stdout.close()
     assert up.wait(WITHIN_S) == 1
     pids = [int(file.read_text()) for file in tmp_path.glob("*/lock")]

@@ -13,6 +13,7 @@ def mode_after_start(data: Path) -> int:
 def test_only_a_directory_of_zkv_becomes_private(tmp_path: Path) -> None:
     data = tmp_path / "data"
     assert mode_after_start(data) == 0o700
+    (data / "up.log").touch()
     (data / "node1").mkdir()
     (data / "node1" / "identity.json").touch()
     data.chmod(0o755)

@@ -1,4 +1,4 @@
-"""`zkv up`: check ports and data directory, run the processes, print the cluster when it serves, and stop it."""
+"""`zkv up`: check ports and data directory, run the processes, print its addresses when it serves, and stop it."""
 
 import logging
 import os
@@ -24,8 +24,9 @@ from zkv.cli.terminal import escaping_output
 from zkv.cli.up_nodes import change_node
 from zkv.errors import ConditionFailed, InvalidRequest, NotPossible, StartError, ZkvError
 from zkv.local.cluster import HOST, LocalCluster
+from zkv.local.cluster_log import LOG_FILE
 from zkv.local.data_dir import lock_data_dir
-from zkv.local.gateway import EXAMPLES, GATEWAY, LocalGateway
+from zkv.local.gateway import ADDRESSES, EXAMPLES, GATEWAY, LocalGateway
 from zkv.local.health import serves
 from zkv.local.nodes import LocalNodes, added_nodes
 from zkv.local.orders import Action, Done, Order, drop_orders, execute_orders
@@ -74,6 +75,7 @@ def up(
     All listen on 127.0.0.1. The coordinator has the ports BASE and BASE+1, and the nodes BASE+10, +20 and +30. --ha
     adds BASE+2 to +5, +40 and +50. A gateway serves HTTP at BASE+80. Where the ports are free, it serves Redis at 6379,
     MongoDB at 27017 to 27019, a mongos at 27020, and the course's routes from 5001. A crashed process is restarted.
+    The terminal shows warnings and errors. The whole log is `up.log` in the data directory.
 
     In a second shell, ACTION changes a node. `add` starts a further one, up to node7, which later runs start, too.
     `stop` sends SIGTERM, and `kill` SIGKILL. After these signals from any sender, a node stays down until `start`.
@@ -163,7 +165,7 @@ class _Run:
         if self._keys is not None:
             environment[VARIABLE] = str(data / NODE_FILE)
         optional = cluster.nodes if has_own_nodes else ()
-        self._processes = Processes(commands, directory, environment, optional, stopped_first=[GATEWAY])
+        self._processes = Processes(commands, directory, environment, data, optional, stopped_first=[GATEWAY])
         course_port = self._gateway.course_port if self._gateway is not None else 0
         self._execute = LocalNodes(cluster, data, self._processes, course_port).execute if has_own_nodes else _refuse
         for number in (signal.SIGINT, signal.SIGTERM):
@@ -175,16 +177,19 @@ class _Run:
 
     def run(self) -> int:
         queue_stderr(logging.Formatter("zkv: %(message)s"))
+        log = _from_here(self._data / LOG_FILE)
         with self._processes:
-            if self._wait_until_serving():
-                with redirect_stdout(self._processes.stdout()), escaping_output():
+            with redirect_stdout(self._processes.stdout()), escaping_output():
+                print(f"Starting the cluster. Its log is {log}; warnings and errors also appear here.", flush=True)
+                if self._wait_until_serving():
                     self._print_cluster()
+            self._processes.show_warnings()
             while not self._stopping and not self._processes.stop_reason():
                 execute_orders(self._data, self._execute)
                 time.sleep(_POLL_S)
             reason = self._processes.stop_reason()
         if not self._stopping:
-            raise StartError(f"all processes were stopped: {reason}", advice="see the last lines of the log")
+            raise StartError(f"all processes were stopped: {reason}", advice=f"see the last lines of {log}")
         note("stopped; the data is kept")
         return 0
 
@@ -198,6 +203,7 @@ class _Run:
                 return True
             if time.monotonic() > warn_at:
                 warn_at += _WARNING_S
+                self._processes.show_warnings()
                 note(f"zkv: still waiting for the cluster to serve: {problem}")
             time.sleep(_POLL_S)
         return False
@@ -211,7 +217,7 @@ class _Run:
             return error.what
 
     def _print_cluster(self) -> None:
-        """Print the nodes and shards, write a key through one node and read it through another."""
+        """Write a key through one node and read it through another. Print the addresses, next steps and nodes."""
         try:
             with zkv.connect(*self._coordinators, keys=self._keys) as client:
                 view = load_cluster_view(client)
@@ -221,24 +227,30 @@ class _Run:
             note(f"zkv: the cluster serves, but the first write and read failed: {error}")
             return
         served = self._gateway.served(lambda: self._stopping) if self._gateway is not None else {}
-        print("\nThe cluster serves.\n")
-        names = ["id", "state", "address", "leaders", "shards"]
+        self._print_addresses(served)
+        self._print_next_commands(served, has_table=has_table)
+        names = ["id", "state", "address", "shards"]
         show_table(names, [[row[name] for name in names] for row in view.node_rows()])
-        print()
-        names = ["shard", "table", "range", "leader", "replicas"]
-        show_table(names, [[row[name] for name in names] for row in view.shard_rows()])
-        print(f"\n{text} Next commands to try:\n")
+        print(f"\n{text}\nPress Ctrl-C to stop the cluster. The data is kept.\n", flush=True)
+
+    def _print_addresses(self, served: Mapping[str, int]) -> None:
+        addresses = {"Python client and zkv": ",".join(self._coordinators)}
+        addresses |= {ADDRESSES[name][0]: ADDRESSES[name][1].format(port=port) for name, port in served.items()}
+        print("\nThe cluster serves:\n")
+        for title, address in addresses.items():
+            print(f"  {title:<{max(map(len, addresses))}}  {address}")
+
+    def _print_next_commands(self, served: Mapping[str, int], *, has_table: bool) -> None:
         is_default = self._cluster.port == _PORT and not self._cluster.ha
         option = "" if is_default else f" --address {','.join(self._coordinators)}"
         option += f" --keys {shlex.quote(str(_from_here(self._keys)))}" if self._keys is not None else ""
         commands = ("get greeting", "locate greeting", "status") if has_table else (f"table create {TABLE}", "status")
+        print("\nNext commands to try:\n")
         for command in commands:
             print(f"  {_own_command('zkv')} {command}{option}")
         for name, port in served.items():
             print(f"  {EXAMPLES[name].format(port=port, python=_own_command('python'))}")
-        if "http" in served:
-            print(f"\nDashboard: http://{HOST}:{served['http']}/")
-        print("\nPress Ctrl-C to stop the cluster. The data is kept.\n", flush=True)
+        print()
 
     def _write_and_read(self) -> str:
         """Write the key through node1 if it does not exist, and read it through node2."""

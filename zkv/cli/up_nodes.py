@@ -9,6 +9,7 @@ from typing import Final
 import zkv
 from zkv.core.shardmap.messages import NodeState
 from zkv.errors import InvalidRequest, Timeout, Unavailable
+from zkv.local.cluster_log import LOG_FILE
 from zkv.local.orders import Action, Order, give_order
 from zkv.local.ports import is_free
 from zkv.net.keys import ADMIN_FILE
@@ -38,7 +39,7 @@ def change_node(data: Path, action: Action, node: str | None) -> None:
 
     if not _wait(has_state, _STATE_S, _STAYS_UP_S if runs else 0.0):
         what = f"the coordinator has not marked {done.node} {state} within {_STATE_S:g} s"
-        raise Timeout(what, advice="see the log of `zkv up`", effect="unknown")
+        raise Timeout(what, advice=f"see {data / LOG_FILE}", effect="unknown")
     has_port = done.course_port and _wait(lambda: is_free(done.course_port) != runs, _PORT_S)
     print(f"{done.node} is {state}" + (f"; course port {done.course_port}" if has_port and runs else ""))
 

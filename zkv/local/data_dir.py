@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import TextIO
 
 from zkv.errors import StartError
+from zkv.local.cluster_log import LOG_FILE, OLDER_LOG_FILE
 from zkv.storage.data_dir import make_private
 
 
@@ -46,5 +47,5 @@ def is_locked(data: Path) -> bool:
 def _is_of_cluster(path: Path) -> bool:
     """Whether `zkv up` or one of its processes has made the file or directory."""
     marks = ("identity.json", "up.lock")
-    is_own = path.name in ("up.lock", "up.nodes") or path.suffix == ".keys"
+    is_own = path.name in ("up.lock", "up.nodes", LOG_FILE, OLDER_LOG_FILE) or path.suffix == ".keys"
     return is_own or any(os.access(path / name, os.F_OK) for name in marks)

@@ -14,6 +14,13 @@ _COURSE_PORT: Final = 5001  # of the first node
 _HOSTS: Final = {"mongo": "localhost", "mongos": "localhost"}  # as MongoDB's clients know their servers
 _START_S: Final = 10.0
 _POLL_S: Final = 0.05
+ADDRESSES: Final = {  # what a user calls each protocol, and where its clients connect
+    "http": ("Console and HTTP", "http://127.0.0.1:{port}/"),
+    "redis": ("Redis", "redis://127.0.0.1:{port}"),
+    "mongo": ("MongoDB", "mongodb://localhost:{port}"),
+    "mongos": ("MongoDB as mongos", "mongodb://localhost:{port}"),
+    "course": ("Routes of the course", "http://localhost:{port}/"),
+}
 EXAMPLES: Final = {  # a command to try with each protocol
     "http": "curl http://127.0.0.1:{port}/v1/tables/default/keys/greeting",
     "redis": "redis-cli -p {port} set greeting hello",

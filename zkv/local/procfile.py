@@ -1,4 +1,4 @@
-"""Runs several processes, such as those of a Procfile. Prefixes each line of output with the name of its process.
+"""Runs several processes, such as those of a Procfile. Logs each line of output after the name of its process.
 
 All processes end with this one: after a signal during the start, after a closed stdout, and after `kill -9` of this
 process (see `ProcessReaper`). A stdout that is not read stops none of them: lines are dropped and counted instead.
@@ -13,6 +13,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import IO, Final, Self, TextIO
 
+from zkv.local.cluster_log import ClusterLog
 from zkv.local.process_reaper import ProcessReaper
 from zkv.server.line_writer import LineWriter, queued_stream, write_all
 
@@ -39,13 +40,15 @@ class Processes:
         commands: Mapping[str, Command],
         directory: Path,
         environment: Mapping[str, str],
+        data: Path,
         optional: Collection[str] = (),
         stopped_first: Collection[str] = (),
     ) -> None:
         """`commands`: by process name. They run in `directory`. `optional`: the others go on if these exit.
 
-        `stopped_first`: these need the others to finish their work.
+        `data`: the directory of the log. `stopped_first`: these need the others to finish their work.
         """
+        self._data = data
         self._stopped_first = stopped_first
         self._commands = commands
         self._needed = [name for name in commands if name not in optional]
@@ -67,6 +70,10 @@ class Processes:
         """A stream that prints between the lines of the processes, and likewise never waits for a reader."""
         return queued_stream(self._output, self._stdout) if self._stdout is not None else None
 
+    def show_warnings(self) -> None:
+        """End the start, during which the warnings of the processes are held back."""
+        self._log.show_warnings()
+
     def start(self, name: str, command: Command) -> None:
         """Start an optional process, unless it runs."""
         if name not in self._running or self._running[name].poll() is not None:
@@ -82,8 +89,9 @@ class Processes:
         return True
 
     def __enter__(self) -> Self:
-        self._reaper = ProcessReaper(None)
         self._output = LineWriter(self._print, _gap_line)
+        self._log = ClusterLog(self._data, self._output.put)
+        self._reaper = ProcessReaper(None)
         for name, command in self._commands.items():
             self._launch(name, command)
         return self
@@ -98,6 +106,7 @@ class Processes:
             process.wait()
         for reader in self._readers:
             reader.join(_READ_S)
+        self._log.close()
         self._output.close()
 
     def _launch(self, name: str, command: Command) -> None:
@@ -116,12 +125,12 @@ class Processes:
         self._readers[-1].start()
 
     def _read(self, name: str, number: int, source: IO[bytes]) -> None:
-        label = f"{name:<{max(map(len, self._commands))}} | "
+        label = shown = f"{name:<{max(map(len, self._commands))}} | "
         if self._stdout is not None and self._stdout.isatty():
-            label = f"\033[{31 + number % _COLOURS}m{label}\033[0m"
+            shown = f"\033[{31 + number % _COLOURS}m{label}\033[0m"
         with source:
             for line in source:
-                self._output.put(label.encode() + line.removesuffix(b"\n") + b"\n")
+                self._log.put(line.removesuffix(b"\n") + b"\n", label.encode(), shown.encode())
 
     def _print(self, lines: bytes) -> None:
         """Print past `sys.stdout`: a blocked write would hold its lock forever."""

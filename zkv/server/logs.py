@@ -8,6 +8,7 @@ import atexit
 import json
 import logging
 import os
+import re
 import sys
 from collections.abc import Iterable
 from datetime import UTC, datetime
@@ -21,6 +22,7 @@ LogLevel = Literal["debug", "info", "warning", "error"]
 LogFormat = Literal["text", "json"]
 LEVEL_VARIABLE: Final = "ZKV_LOG_LEVEL"
 FORMAT_VARIABLE: Final = "ZKV_LOG_FORMAT"
+_LEVEL_OF_LINE: Final = re.compile(rb'(?:[-\d]+T[:.\d]+Z |\{"time": "[^"]*", "level": ")([A-Z]+)[ "]')
 
 log = logging.getLogger("zkv")
 _stderr: LineWriter | None = None
@@ -78,6 +80,12 @@ def log_lines(lines: Iterable[str]) -> None:
     """Log the lines that the core has returned, each at its level."""
     for line in lines:
         log.log(logging.WARNING if is_warning(line) else logging.INFO, "%s", line)
+
+
+def level_of(line: bytes) -> int:
+    """The level of a line that a process has written, as text or JSON. Other output, such as a traceback, is ERROR."""
+    found = _LEVEL_OF_LINE.match(line)
+    return logging.getLevelNamesMapping().get(found[1].decode() if found else "", logging.ERROR)
 
 
 def one_line(text: str) -> str:

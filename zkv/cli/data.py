@@ -12,6 +12,7 @@ import typer
 import zkv
 from zkv import limits
 from zkv.cli import options as o
+from zkv.cli.batch_failures import reporting_keys
 from zkv.cli.render import data_input, data_output, note, print_bytes, print_json, row_json
 from zkv.core.client import operations
 from zkv.core.client.scan import VersionedRow
@@ -155,13 +156,14 @@ def delete(
     with o.connected(address, timeout) as client:
         if len(names) > 1:
             batch = operations.with_receipts(operations.mdelete(names, table=table, w=w))
-            receipts = client.ask(batch).result()
+            with reporting_keys("deleted", _deletion_json if as_json else None):
+                receipts = client.ask(batch).result()
         else:
             request = operations.delete(names[0], table=table, if_version=if_version, w=w)
             receipts = {names[0]: client.receipt(request)}
-    deleted = {key: receipt.result if receipt.committed else None for key, receipt in receipts.items()}
+    deleted = {key: _existed(receipt) for key, receipt in receipts.items()}
     if as_json and len(names) > 1:
-        print_json([json_field("key", key) | {"deleted": existed} for key, existed in deleted.items()])
+        print_json([_deletion_json(key, receipt) for key, receipt in receipts.items()])
     elif as_json:
         print_json({"deleted": deleted[names[0]]})
     missing = [key for key, existed in deleted.items() if existed is False]
@@ -199,7 +201,10 @@ def mput(
 ) -> None:
     """Set several keys and print their number.
 
-    The batch is not atomic. If a key or value begins with -, put `--` before the first key.
+    The batch can have any size, and is not atomic. If it fails in part, the error counts the keys of each outcome, and
+    --json prints each key with its version, or with its "error" and "effect". So do `mget` and `delete`.
+
+    If a key or value begins with -, put `--` before the first key. `zkv import` reads rows from a file.
 
     Example: zkv mput user:42 Ada user:43 Grace
     Example: zkv mput -- balance -5 limit 100
@@ -208,10 +213,10 @@ def mput(
         raise InvalidRequest(f"the last key {pairs[-1]!r} has no value")
     words = [o.argument_bytes(word) for word in pairs]
     rows = dict(zip(words[::2], words[1::2], strict=True))
-    with o.connected(address, timeout) as client:
+    with o.connected(address, timeout) as client, reporting_keys("written", _version_json if as_json else None):
         versions = client.mput(rows, table=table, w=w)
     if as_json:
-        print_json([json_field("key", key) | {"version": version} for key, version in versions.items()])
+        print_json([_version_json(key, version) for key, version in versions.items()])
     else:
         print(len(versions))
 
@@ -230,7 +235,7 @@ def mget(
 
     Example: zkv mget user:42 user:43
     """
-    with o.connected(address, timeout) as client:
+    with o.connected(address, timeout) as client, reporting_keys("read", row_json if as_json else None):
         rows = client.mget([o.argument_bytes(key) for key in keys], table=table, r=r)
     missing = [key for key, value in rows.items() if value is None]
     if as_json:
@@ -255,8 +260,7 @@ def scan(
     as_json: o.JsonOption = False,
     versions: Annotated[bool, typer.Option("--versions", help="Print key, version, value.")] = False,
     page_size: Annotated[
-        int | None,
-        typer.Option(help="Maximum number of rows in one reply.", metavar="N", min=1, max=limits.SCAN_PAGE_ROWS_MAX),
+        int | None, typer.Option(help="Maximum number of rows in one reply.", metavar="N", min=1)
     ] = None,
 ) -> None:
     """Print the rows of a table.
@@ -290,6 +294,19 @@ def _versioned_line(row: VersionedRow, *, as_json: bool) -> bytes:
     if as_json:
         return json.dumps(row_json(row.key, row.value) | {"version": row.version}, ensure_ascii=False).encode() + b"\n"
     return write_tsv(row.key, b"%d\t%b" % (row.version, row.value))
+
+
+def _version_json(key: bytes, version: int) -> dict[str, object]:
+    return {**json_field("key", key), "version": version}
+
+
+def _deletion_json(key: bytes, receipt: operations.Receipt[bool]) -> dict[str, object]:
+    return {**json_field("key", key), "deleted": _existed(receipt)}
+
+
+def _existed(receipt: operations.Receipt[bool]) -> bool | None:
+    """Whether the deleted key had a row. None: the reply came before the commit, and does not say."""
+    return receipt.result if receipt.committed else None
 
 
 def _no_such_key(missing: list[bytes]) -> typer.Exit:

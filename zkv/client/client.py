@@ -219,7 +219,7 @@ class Client:
         A range table returns its rows in key order (`reverse`: descending), a hash table in no useful order. Each row
         is returned once. Each page is a separate read. The iterator's `cursor` resumes an equal scan.
         Its `with_versions()` iterates over (key, value, version). `page_size`: the maximum number of rows in one reply,
-        1 to 1000. It warns if its first argument is the name of a table, and `table` is not given.
+        which never has more than 1,000. The call warns if it has no `table`, and its first argument names a table.
         """
         bounds: dict[str, Any] = {"start": start, "end": end, "prefix": prefix}
         scan = Scan(table, **bounds, limit=limit, reverse=reverse, r=r, cursor=cursor, page_size=page_size)

@@ -134,9 +134,16 @@ def test_page_size_limits_rows_of_each_reply(bound: bytes | None) -> None:
     assert {group.limit for _, group in cluster.groups(ScanGroup)} <= {7, 3}  # type: ignore[attr-defined]
 
 
-@pytest.mark.parametrize("size", [0, -1, limits.SCAN_PAGE_ROWS_MAX + 1, "5", True])
+def test_page_size_above_that_of_a_reply_is_accepted() -> None:
+    cluster = FakeCluster(shards=2)
+    fill(cluster)
+    assert sorted(rows(cluster, Scan("default", page_size=1_000_000))) == KEYS
+    assert {group.limit for _, group in cluster.groups(ScanGroup)} == {limits.SCAN_PAGE_ROWS_MAX}  # type: ignore[attr-defined]
+
+
+@pytest.mark.parametrize("size", [0, -1, "5", True])
 def test_invalid_page_size_is_rejected(size: int) -> None:
-    with pytest.raises(errors.InvalidRequest, match="page_size must be 1 to 1000"):
+    with pytest.raises(errors.InvalidRequest, match="page_size must be a number of rows, at least 1"):
         Scan("default", page_size=size)
 
 

@@ -134,15 +134,14 @@ class Scan:
         """`headers`: the rows have a LargeValue in place of each large value."""
         if limit is not None and (type(limit) is not int or limit < 0):
             raise InvalidRequest(f"limit must be a number of rows, not {limit!r}")
-        most = limits.SCAN_PAGE_ROWS_MAX
-        if page_size is not None and (type(page_size) is not int or not 1 <= page_size <= most):
-            raise InvalidRequest(f"page_size must be 1 to {most}, not {page_size!r}")
+        if page_size is not None and (type(page_size) is not int or page_size < 1):
+            raise InvalidRequest(f"page_size must be a number of rows, at least 1, not {page_size!r}")
         self._table = table
         self._headers = headers
         self._level = read_level(r)
         self._bounds = (_bound(start, "start"), _bound(end, "end"), _bound(prefix, "prefix"))
         self._reverse = reverse
-        self._page_size = page_size or most
+        self._page_size = min(page_size or limits.SCAN_PAGE_ROWS_MAX, limits.SCAN_PAGE_ROWS_MAX)
         self._unrequested = limit  # rows that no request covers yet; None: no limit
         self._position = _decode_cursor(cursor, reverse=reverse) if cursor is not None else None
         self._returned = self._position  # after the last row that the caller has

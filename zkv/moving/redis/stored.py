@@ -15,7 +15,6 @@ from zkv.gateway.redis.model.rdb.files import Record
 from zkv.gateway.redis.model.store import RowAddress
 from zkv.gateway.redis.model.stored_pages import StoredPages
 from zkv.gateway.redis.model.tables import DATABASES, table_name
-from zkv.limits import BATCH_OPERATIONS_MAX
 from zkv.moving.redis.comparison import shown
 
 
@@ -56,8 +55,7 @@ def read_records(client: Client, database: int, keys: Sequence[bytes]) -> list[R
     table, heads, now_ms = table_name(database), [r.head_key(key) for key in keys], r.now_ms()
     rows: dict[bytes, bytes | None] = {}
     with suppress(NoSuchTable):
-        for start in range(0, len(heads), BATCH_OPERATIONS_MAX):
-            rows |= client.mget(heads[start : start + BATCH_OPERATIONS_MAX], table=table)
+        rows = client.mget(heads, table=table)
 
     def load(prefix: bytes) -> dict[bytes, bytes]:
         return dict(client.scan(prefix=prefix, table=table))

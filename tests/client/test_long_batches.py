@@ -1,6 +1,7 @@
 """Long batches through the clients: generators, invalid rows, other tasks, cancellation."""
 
 import asyncio
+import threading
 from collections.abc import Iterator
 from typing import Any
 
@@ -77,9 +78,12 @@ def test_cancelled_batch_sends_no_further_round(server: FakeServer) -> None:
     async def work() -> None:
         async with await zkv.connect_async(server.coordinator) as client:
             loop, task = asyncio.get_running_loop(), asyncio.create_task(client.mput(ROWS))
+            ended = threading.Event()
+            task.add_done_callback(lambda _: ended.set())
 
             def cancel(address: str, group: Group) -> None:
                 loop.call_soon_threadsafe(task.cancel)
+                ended.wait(20)  # an earlier reply could start the next round before the task has ended
 
             server.fault = cancel
             await asyncio.wait([task])

@@ -153,6 +153,14 @@ HOLDERS_PER_SHARD_MAX = 64  # caches that have keys of one shard
 GRANTS_PER_HOLDER_MAX = 100_000  # keys that one cache has from one node
 GRANT_BYTES_PER_NODE_MAX = 64 * 1024 * 1024  # of a node's records of cached keys, with 128 for each key
 
+# Reservations, by which a repeated transaction delays other writes. Above a limit, it runs without one.
+RESERVATION_MS = 1_000  # the longest time of a reservation, and the longest wait of a write for reservations
+RESERVATION_WAIT_MS = 3_000  # the longest wait of a transaction for its turn
+RESERVED_KEYS_MAX = 10_000  # that one attempt of a transaction reserves
+RESERVED_RANGES_MAX = 16  # of one request to a shard; more become one range that covers them
+RESERVATIONS_PER_SHARD_MAX = 1_024  # held or asked for; the same limit holds for their ranges
+RESERVATION_BYTES_PER_NODE_MAX = 32 * 1024 * 1024  # of a node's records of reserved keys, with 128 for each key
+
 # Moving replicas.
 MOVES_PER_NODE_MAX = 64  # the highest setting for replicas that move to or from one node at a time
 REPAIRS_PER_NODE_MAX = 8  # lost replicas rebuilt on one node at a time, whatever the limit on moves

@@ -66,7 +66,7 @@ FAULTS = (
     ),
     _tested(
         "write overtakes a waiting one of its session",
-        Edit(_SHARD, "if earlier is None and not is_granted:", "if not is_granted:"),
+        Edit(_SHARD, "if line is not None or is_granted or is_reserved:", "if is_granted or is_reserved:"),
         _UNSEEDED,
         "the writes of a pipeline change their order",
     ),

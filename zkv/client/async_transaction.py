@@ -13,7 +13,9 @@ from zkv.client.transaction import Transaction, attempts_of
 from zkv.client.twins import twin_of
 from zkv.core.client.durations import Duration
 from zkv.core.client.operations import Bytes
-from zkv.core.client.transactions.transaction import scan_range
+from zkv.core.client.transactions.repeated import repeat
+from zkv.core.client.transactions.reservation import Reservation
+from zkv.core.client.transactions.transaction import TransactionBuffer, scan_range
 from zkv.core.client.transactions.writes import TransactionWrites
 from zkv.errors import InvalidRequest
 
@@ -69,13 +71,33 @@ class AsyncTransaction(TransactionWrites):
 async def transact(ask: AsyncAsk, function: Callable[[AsyncTransaction], Awaitable[T]], timeout_s: Duration) -> T:
     """See `zkv.client.transaction.transact`."""
     attempts = attempts_of(function, timeout_s)
+    last: TransactionBuffer | None = None
     for pause_s in attempts.pauses():
         await asyncio.sleep(pause_s)
-        transaction = AsyncTransaction(ask, timeout_s=attempts.left_s)
-        with attempts.repeating(transaction._buffer.is_conflict):
+        transaction, reservation = AsyncTransaction(ask, timeout_s=attempts.left_s), attempts.reservation()
+        buffer = transaction._buffer
+        buffer.gives_way = True
+        with attempts.repeating(buffer.is_conflict):
+            if last is not None and reservation is not None:
+                return await _repeated(transaction, function, last, reservation)
             async with transaction:
                 return await awaitable(function(transaction))
+        last = buffer
     raise attempts.conflict
+
+
+async def _repeated(
+    transaction: AsyncTransaction,
+    function: Callable[[AsyncTransaction], Awaitable[T]],
+    last: TransactionBuffer,
+    reservation: Reservation,
+) -> T:
+    try:
+        async with transaction:
+            await run_async(transaction._ask, repeat(transaction._buffer, last, reservation), transaction._timeout_s)
+            return await awaitable(function(transaction))
+    finally:
+        await run_async(transaction._ask, reservation.release())
 
 
 def awaitable(result: Awaitable[T]) -> Awaitable[T]:

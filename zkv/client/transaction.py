@@ -13,7 +13,9 @@ from zkv.client.runners import Ask, run
 from zkv.core.client.durations import Duration, seconds
 from zkv.core.client.operations import Bytes
 from zkv.core.client.transactions.attempts import Attempts
-from zkv.core.client.transactions.transaction import scan_range
+from zkv.core.client.transactions.repeated import repeat
+from zkv.core.client.transactions.reservation import Reservation
+from zkv.core.client.transactions.transaction import TransactionBuffer, scan_range
 from zkv.core.client.transactions.writes import TransactionWrites
 from zkv.errors import InvalidRequest
 from zkv.net import machine
@@ -82,12 +84,30 @@ class Transaction(TransactionWrites):
 def transact(ask: Ask, function: Callable[[Transaction], T], timeout_s: Duration) -> T:
     """Call the function with a new transaction and commit it; repeat both after a Conflict until `timeout_s`."""
     attempts = attempts_of(function, timeout_s)
+    last: TransactionBuffer | None = None
     for pause_s in attempts.pauses():
         time.sleep(pause_s)
-        transaction = Transaction(ask, timeout_s=attempts.left_s)
-        with attempts.repeating(transaction._buffer.is_conflict), transaction:
-            return finished(function(transaction))
+        transaction, reservation = Transaction(ask, timeout_s=attempts.left_s), attempts.reservation()
+        buffer = transaction._buffer
+        buffer.gives_way = True
+        with attempts.repeating(buffer.is_conflict):
+            if last is not None and reservation is not None:
+                return _repeated(transaction, function, last, reservation)
+            with transaction:
+                return finished(function(transaction))
+        last = buffer
     raise attempts.conflict
+
+
+def _repeated(
+    transaction: Transaction, function: Callable[[Transaction], T], last: TransactionBuffer, reservation: Reservation
+) -> T:
+    try:
+        with transaction:
+            run(transaction._ask, repeat(transaction._buffer, last, reservation), transaction._timeout_s)
+            return finished(function(transaction))
+    finally:
+        run(transaction._ask, reservation.release())
 
 
 def attempts_of(function: Callable[..., Any], timeout_s: Duration) -> Attempts:

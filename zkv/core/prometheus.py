@@ -47,6 +47,27 @@ FIELDS: Final = (
     _Field("cache_invalidations", "zkv_cache_invalidations_total", "counter", "Keys that a cache had to release."),
     _Field("cache_waiting_writes", "zkv_cache_waiting_writes", "gauge", "Writes that wait for a read cache."),
     _Field("cache_waited_writes", "zkv_cache_waited_writes_total", "counter", "Writes that met a cached key."),
+    _Field("reservations", "zkv_reservations", "gauge", "Reservations that repeated transactions hold."),
+    _Field("reservations_waiting", "zkv_reservations_waiting", "gauge", "Requests that wait for a reservation."),
+    _Field("reservation_bytes", "zkv_reservation_bytes", "gauge", "Memory of the records of reservations."),
+    _Field("reservations_given", "zkv_reservations_total", "counter", "Requests that got a reservation."),
+    _Field("reservations_denied", "zkv_reservations_denied_total", "counter", "Requests that got no reservation."),
+    _Field("reservations_expired", "zkv_reservations_expired_total", "counter", "Reservations held for too long."),
+    _Field(
+        "reservation_refused_commits",
+        "zkv_reservation_refused_commits_total",
+        "counter",
+        "Commits that met a reserved key.",
+    ),
+    _Field(
+        "reservation_waited_writes", "zkv_reservation_waited_writes_total", "counter", "Writes that met a reserved key."
+    ),
+    _Field(
+        "reservation_waited_s",
+        "zkv_reservation_wait_seconds_total",
+        "counter",
+        "Time for which writes waited for reservations.",
+    ),
     _Field("disk_free_bytes", "zkv_disk_free_bytes", "gauge", "Free space on the disk of the data directory."),
     _Field("disk_total_bytes", "zkv_disk_size_bytes", "gauge", "Size of the disk of the data directory."),
     _Field("disk_full", "zkv_disk_full", "gauge", "1 if the node refuses writes because its disk is full."),

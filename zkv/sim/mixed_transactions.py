@@ -12,7 +12,8 @@ from zkv.checkers.serializability import Key, ReadRange, ReadRow, Transaction, v
 from zkv.core.client import operations as op
 from zkv.core.client.operations import Receipt
 from zkv.core.client.scan import Scan, ScanPage
-from zkv.core.client.transactions.transaction import ReadValue, TransactionBuffer
+from zkv.core.client.transactions.reads import ReadValue
+from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.core.shard.commands import Put, PutIf
 from zkv.errors import ZkvError
 from zkv.sim.environment.world import MS, World

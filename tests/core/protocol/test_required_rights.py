@@ -27,6 +27,7 @@ from zkv.core.shard.atomic_batch import CheckVersion, EndUpload, PartGroup, PutP
 from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import GetWithTtl, Put, ReadGroup, ScanGroup, WriteGroup
 from zkv.core.shard.grants.messages import CachedRead, ReleaseGrants, RenewLease
+from zkv.core.shard.grants.reservations import EndReservation, Reserve
 from zkv.core.shard.groups import Group
 from zkv.core.shard.key_counts import CountKeys
 from zkv.core.shard.key_reads import ReadKeys, ScanKeys
@@ -141,6 +142,9 @@ GROUP_REQUESTS += [
     (ReadPiece(*GROUP, False, (b"k",), 1, 0), READERS),
     (CachedRead(*GROUP, False, (b"k",), ID, 1), READERS),
     (RenewLease(*GROUP, ID), READERS),
+    (Reserve(*GROUP, 1, 0, (b"k",), (), ()), READERS),
+    (Reserve(*GROUP, 1, 0, (b"k",), (b"k",), ()), WRITERS),
+    (EndReservation(*GROUP, 1), READERS),
     (ReleaseGrants(*GROUP, ID, 1, ()), READERS),
     (atomic_group(*GROUP, bytes(16), 1, 1, -1, False, (PutPiece(b"k", 1, 0, b"v"),)), WRITERS),
     (atomic_group(*GROUP, bytes(16), 1, 1, -1, False, (EndUpload(b"k", 1),)), WRITERS),

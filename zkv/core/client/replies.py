@@ -8,7 +8,7 @@ from zkv.core.client.changefeeds.changefeed import ChangeWindow
 from zkv.core.client.changefeeds.polls import change_page
 from zkv.core.client.endpoints import FOREIGN
 from zkv.core.client.read_views.read_views import ReadViews
-from zkv.core.client.request import PIECE, READ, SCAN, WAIT, WATCH, WRITE, AtomicRequest, ReplyInfo
+from zkv.core.client.request import PIECE, READ, SCAN, WAIT, WATCH, WRITE, AtomicRequest, InnerToken, ReplyInfo
 from zkv.core.client.retry_policy import (
     REDIRECTS_MAX,
     RULES,
@@ -21,6 +21,7 @@ from zkv.core.client.retry_policy import (
 from zkv.core.client.scan import ScanWindow, page_of
 from zkv.core.client.shard_lookup import restart
 from zkv.core.client.state import ClientState
+from zkv.core.client.transactions.reservation_calls import ReservationCalls
 from zkv.core.protocol.frames import ReplyFrame
 from zkv.core.shard.changefeed.messages import Changes
 from zkv.core.shard.commands import (
@@ -36,12 +37,13 @@ from zkv.core.shard.commands import (
     Values,
     Written,
 )
+from zkv.core.shard.grants.reservations import RESERVED
 from zkv.core.shard.groups import GroupReply
 from zkv.core.shard.large_values.read_groups import IN_PIECES
 from zkv.core.shard.large_values.rows import has_header
 from zkv.core.shard.waiting.messages import Changed
 from zkv.core.shardmap.messages import Partitioner
-from zkv.errors import NoSuchTable, QuotaExceeded
+from zkv.errors import Conflict, NoSuchTable, QuotaExceeded
 
 _LAST_WAIT_MS: Final = 300  # less time is not worth another request
 _DIVIDED_PARTS_MAX: Final = 16  # a refused group with more reads probably has many small rows, and stays together
@@ -50,8 +52,8 @@ _DIVIDED_PARTS_MAX: Final = 16  # a refused group with more reads probably has m
 class ReplyHandler:
     """Handles the replies for one router. `unexpected` counts those that match no attempt and no snapshot."""
 
-    def __init__(self, state: ClientState, read_views: ReadViews) -> None:
-        self._read_views = read_views
+    def __init__(self, state: ClientState, read_views: ReadViews, reservations: ReservationCalls) -> None:
+        self._read_views, self._reservations = read_views, reservations
         self._map_cache, self._endpoints, self._routing = state.map_cache, state.endpoints, state.routing
         self._in_flight, self._backoff = state.in_flight, state.backoff
         self._results, self._sessions = state.results, state.sessions
@@ -65,7 +67,9 @@ class ReplyHandler:
         sent_ms, of_holder = now_ms, 0
         for reply in message.replies:
             attempt = attempts.get(reply.id)
-            if attempt is None and self._holder.receive(address, message.node, reply, now_ms):
+            if attempt is None and (
+                self._reservations.receive(reply) or self._holder.receive(address, message.node, reply, now_ms)
+            ):
                 of_holder += 1
                 continue
             if attempt is None and self._read_views.receive(reply, now_ms):
@@ -188,10 +192,22 @@ class ReplyHandler:
             if is_in_pieces:
                 self._read_in_pieces(part, now_ms)
                 continue
+            if rejection.detail.startswith(RESERVED):
+                self._met_reservation(part, now_ms, shared=shared)
+                continue
             action = rule.action
             if action is RetryAction.REROUTE and not (learnt or rule.refresh_map or self._has_other_leader(attempt)):
                 action = RetryAction.PAUSE
             self._follow(part, action, rule, rejection, now_ms, shared=shared)
+
+    def _met_reservation(self, part: SubRequest, now_ms: int, *, shared: bool) -> None:
+        """The commit gives way, or is sent again and then waits. In a shared group, another one may be the cause."""
+        token = part.request.token
+        if isinstance(token, InnerToken) and token.gives_way and not (shared or part.outcome_unknown):
+            self._results.part_done(part, Conflict(f"{part.detail} of table {part.request.table}"))
+        else:
+            part.alone = True
+            self._redirect(part, now_ms)
 
     def _read_in_pieces(self, part: SubRequest, now_ms: int) -> None:
         """A row of the group has a large value. The part asks for its header, or a transfer does that."""

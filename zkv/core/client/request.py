@@ -18,7 +18,7 @@ from zkv.core.protocol.versions import INCREMENT_TTL_SINCE, LARGE_VALUES_SINCE, 
 from zkv.core.shard.atomic_batch import OF_PROTOCOL_4, AtomicOperation, ReleaseLocks
 from zkv.core.shard.transactions.records import CommitShard, Participant
 from zkv.errors import InvalidRequest
-from zkv.ids import TableId
+from zkv.ids import ShardId, TableId
 
 T_co = TypeVar("T_co", covariant=True)  # a Request[int] is also a Request[object]
 
@@ -179,6 +179,11 @@ class InnerToken:
         self.must_restart = False
         self.table_id = TableId(0)
 
+    @property
+    def gives_way(self) -> bool:
+        """Whether the step fails with Conflict if it meets a reservation. Otherwise it waits."""
+        return False
+
 
 class BatchRole(IntEnum):
     """What an atomic batch does for its transaction: all of it, or one step in one shard."""
@@ -268,14 +273,31 @@ def atomic_class(operations: Iterable[AtomicOperation]) -> type[AtomicRequest[An
     return AtomicRequest if OF_PROTOCOL_4.isdisjoint(map(type, operations)) else Protocol4Request
 
 
+class Holding:
+    """What the router keeps of a Reservation. It sets `holder` and `began_ms` for the first request.
+
+    `shards`: those that may have the reservation. `is_held`: each request so far has got its keys.
+    """
+
+    def __init__(self, age_ms: int) -> None:
+        self.age_ms = age_ms
+        self.holder = self.began_ms = 0
+        self.shards: dict[ShardId, None] = {}
+        self.is_held = True
+
+
 class CommitRequest(Request[T_co]):
     """A transaction: operations on any tables, with the conditions on what it has read first.
 
     `items`: (table, operation). `convert` gets all results in the order of the items.
     `extension_ms`: by how much `extend` can still postpone the deadline.
+    `reservation`: that of the attempt. The commit passes it, and ends it.
+    `gives_way`: fail with Conflict if another transaction has reserved a written key, because the caller will repeat
+    the transaction with a reservation. Others wait. A commit whose reservation is held gives way in the first second
+    of its transaction. Later it waits too, so a holder that claims to be older cannot refuse it for ever.
     """
 
-    __slots__ = ("convert", "extension_ms", "items", "size", "submitted_ms", "timeout_ms")
+    __slots__ = ("convert", "extension_ms", "gives_way", "items", "reservation", "size", "submitted_ms", "timeout_ms")
 
     def __init__(self, items: tuple[tuple[str, AtomicOperation], ...], convert: Convert, size: int) -> None:
         super().__init__()
@@ -284,6 +306,8 @@ class CommitRequest(Request[T_co]):
         self.size = size
         self.submitted_ms = self.timeout_ms = 0
         self.extension_ms = limits.TIMEOUT_EXTENSION_MS_MAX
+        self.gives_way = False
+        self.reservation: Holding | None = None
 
     def extend(self, now_ms: int) -> None:
         """A step has succeeded, so the next one has the whole timeout again."""

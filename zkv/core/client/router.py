@@ -26,6 +26,8 @@ from zkv.core.client.short_path import IDS_PER_PATH, Handover, ShortPath, is_cur
 from zkv.core.client.state import ClientState
 from zkv.core.client.timeouts import TimeoutHandler
 from zkv.core.client.transactions.commits import Commits
+from zkv.core.client.transactions.reservation import ReleaseCall, ReserveCall
+from zkv.core.client.transactions.reservation_calls import ReservationCalls
 from zkv.core.client.users.session import UserSession
 from zkv.core.message import Message
 from zkv.core.protocol import messages as m
@@ -78,10 +80,11 @@ class Router:
         self._routing, self._results, self._outbox = state.routing, state.results, state.outbox
         self._batcher = Batcher(state)
         self._read_views = ReadViews(state)
-        self._replies = ReplyHandler(state, self._read_views)
+        self._reservations = ReservationCalls(state)
+        self._replies = ReplyHandler(state, self._read_views, self._reservations)
         self._timeouts = TimeoutHandler(state)
         self._admin = AdminCalls(state)
-        self._commits = Commits(state)
+        self._commits = Commits(state, self._reservations)
         self._changefeeds = ChangefeedPolls(state)
         self._rng, self.transfers = rng, Transfers(state)
         self._published, self._short_paths = RouteSource(state.endpoints), 0
@@ -127,6 +130,10 @@ class Router:
             self._results.complete(request.token, self._rng.randrange(1, 2**63))
         elif isinstance(request, Handover):
             self._adopt(request, now_ms)
+        elif isinstance(request, ReserveCall):
+            self._reservations.reserve(request, now_ms)
+        elif isinstance(request, ReleaseCall):
+            self._reservations.release(request, now_ms)
         else:
             self._read_views.submit(request, now_ms)
 
@@ -272,6 +279,7 @@ class Router:
             if endpoint.silent_since_ms is None:
                 endpoint.silent_since_ms = now_ms
         self._timeouts.connection_lost(address, now_ms)
+        self._reservations.connection_lost(address)
 
     def refused(self, address: str, reason: str) -> None:
         """The process refuses the connection. `reason`: the rest of a sentence that begins with the address."""
@@ -293,6 +301,8 @@ class Router:
         """Handle what is due: timeouts, pauses, deadlines, and requests for the map."""
         self._timeouts.tick(now_ms)
         self._commits.advance(now_ms)
+        if now_ms >= self._reservations.next_ms:
+            self._reservations.tick(now_ms)
         self._read_views.tick(now_ms)
         self.transfers.advance(self.submit, now_ms)
         self._changefeeds.advance(now_ms)
@@ -310,6 +320,7 @@ class Router:
         parts = (self._timeouts, self._admin, self._batcher, self._commits, self._read_views, self._changefeeds)
         soonest = min([self.transfers.next_ms(), self._holder.next_ms, *[part.next_ms() for part in parts]])
         map_ms = self.map_cache.next_ms() if self._can_request_map else self._login_ms()
+        soonest = min(soonest, self._reservations.next_ms)
         for moment in (map_ms, self.endpoints.next_ms()):
             if moment is not None and moment < soonest:
                 soonest = moment
@@ -441,6 +452,7 @@ class Router:
             self._timeouts.nodes_down(down, now_ms)
         self._timeouts.leaders_moved(shard_map, now_ms)
         self._holder.follow_map(shard_map)
+        self._reservations.follow_map(shard_map)
         self._routing.refresh(now_ms)
         self._timeouts.wake(now_ms)
         self._admin.map_changed(now_ms)

@@ -104,6 +104,10 @@ class ClientSessions:
         elif expired is self._of_parts:
             self._of_parts = ClientSession(self.id_above(floor, now_ms), limits.PARTS_WINDOW_SEQUENCES)
 
+    def wall_ms(self, now_ms: int) -> int:
+        """The milliseconds since 1970."""
+        return self._wall_offset_ms + now_ms
+
     def id_above(self, floor: bytes, now_ms: int) -> ClientId:
         """A new client id, created after this floor. It changes no session."""
-        return client_id(timestamp_above(floor, self._wall_offset_ms + now_ms), self._rng)
+        return client_id(timestamp_above(floor, self.wall_ms(now_ms)), self._rng)

@@ -14,6 +14,7 @@ from zkv.core.client.wait_probes import is_unchanged
 from zkv.core.protocol import messages as m
 from zkv.core.protocol import versions
 from zkv.core.protocol.frames import RequestFrame
+from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.errors import ProtocolError, Timeout, Unavailable
 
@@ -64,7 +65,7 @@ class TimeoutHandler:
     def leaders_moved(self, shard_map: ShardMap, now_ms: int) -> None:
         """The map has changed. Retry an attempt if its shard has a new leader in a later term, or no longer exists."""
         for attempt in list(self._in_flight.attempts.values()):
-            if not attempt.superseded and _leader_moved(attempt, shard_map):
+            if not attempt.superseded and has_leader_moved(attempt.info, attempt.address, shard_map):
                 self._retry(attempt, "the shard's leader has changed", now_ms)
 
     def send_failed(self, address: str, message: RequestFrame, now_ms: int) -> None:
@@ -143,10 +144,11 @@ class TimeoutHandler:
         return True
 
 
-def _leader_moved(attempt: Attempt, shard_map: ShardMap) -> bool:
-    info = shard_map.shards.get(attempt.info.shard)
+def has_leader_moved(sent: ShardDescriptor, address: str, shard_map: ShardMap) -> bool:
+    """Whether the shard of a request to this address has another leader in a later term, or no longer exists."""
+    info = shard_map.shards.get(sent.shard)
     if info is None:
         return True
     leader = info.leader_member()
     node = shard_map.nodes.get(leader.node) if leader is not None else None
-    return info.term > attempt.info.term and (node is None or node.address != attempt.address)
+    return info.term > sent.term and (node is None or node.address != address)

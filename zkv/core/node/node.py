@@ -397,6 +397,8 @@ class Node:
             reads.key_counter.add(changes)
         if reads.waiters:
             reads.rows_changed(changes)
+        if self.service.grants.settling:
+            self.service.grants.applied(changes)
 
     def take_replies(self, effects: Effects, changed: ShardId | None = None) -> list[tuple[bytes, Message]]:
         """The last step of a turn: return the replies to clients, and add those to other nodes to `effects`.

@@ -99,6 +99,11 @@ class PendingWrite(NamedTuple):
         """The most bytes that it takes in a log entry."""
         return self.size + entry_bytes(self.group)
 
+    @property
+    def arrived_ms(self) -> int:
+        """When the leader accepted it."""
+        return self.deadline_ms - self.group.budget_ms
+
     def done(self) -> "PendingWrite":
         """A copy without the operations, for a write that is applied and waits only for its reply."""
         group = self.group

@@ -32,7 +32,7 @@ from zkv.core.node.shard_clocks import ShardClocks
 from zkv.core.node.split_proposer import SplitProposer
 from zkv.core.node.stats.request_sampler import RequestSampler
 from zkv.core.node.upload_cleaner import UploadCleaner
-from zkv.core.protocol.versions import TRANSACTIONS_SINCE
+from zkv.core.protocol.versions import RESERVATIONS_SINCE, TRANSACTIONS_SINCE
 from zkv.core.raft.messages import EntryKind
 from zkv.core.raft.ready import EntryId
 from zkv.core.raft.replica import Role
@@ -55,7 +55,8 @@ from zkv.core.shard.commands import (
     is_below_majority,
 )
 from zkv.core.shard.descriptor import ShardDescriptor
-from zkv.core.shard.grants.messages import ReleaseGrants, RenewLease
+from zkv.core.shard.grants.messages import HolderRequest, ReleaseGrants, RenewLease
+from zkv.core.shard.grants.reservations import EndReservation, ReservationRequest, Reserve, Reserved
 from zkv.core.shard.groups import Group, LeaderGroup, WritingGroup
 from zkv.core.shard.key_reads import WithoutValues
 from zkv.core.shard.large_values.read_groups import KnowsHeaders
@@ -66,7 +67,7 @@ from zkv.core.shard.waiting.messages import WaitForChange
 from zkv.core.shardmap.follower import MapFollower
 from zkv.ids import ClientId, NodeId, ShardId, TableId
 
-_FOR_ONE_NODE: Final = (PinnedRequest, RenewLease, ReleaseGrants)  # never forwarded to the leader
+_OF_HOLDERS: Final = (PinnedRequest, HolderRequest, ReservationRequest)  # about what a node keeps for one client
 _READS: Final = (ReadGroup, ScanGroup, WaitForChange)
 _SWEEP_MS = 50
 _EVICT_MS = 1_000
@@ -123,11 +124,13 @@ class RequestService:
 
     def submit(self, group: Group, route: ReplyRoute, info: ShardDescriptor | None, *, forward: bool) -> None:
         """Handle one group. `info`: the shard by the map. `forward`: another node may be asked to serve it."""
-        if isinstance(group, _FOR_ONE_NODE):
+        if isinstance(group, _OF_HOLDERS):
             if isinstance(group, ReleaseGrants):
                 self.grants.release(group)
             elif isinstance(group, RenewLease):
                 self._renew(group, route, info)
+            elif isinstance(group, ReservationRequest):
+                self._submit_reservation(group, route, info, forward=forward)
             else:
                 self._submit_pinned(group, route)
             return
@@ -256,7 +259,7 @@ class RequestService:
         return hosted.shard in self._splitting_shards or hosted.replica.has_pending_range_change
 
     def _resume(self, writes: list[PendingWrite]) -> None:
-        """Propose writes of one shard that have waited for caches, before those that have arrived since."""
+        """Propose writes of one shard that have waited for holders, before those that have arrived since."""
         shard = writes[0].group.shard
         queue = self._shards_with_writes[shard] = self._pending.queue(shard)
         queue.add_first(writes)
@@ -276,6 +279,32 @@ class RequestService:
         else:
             rejection = refusals.reject_reason(group, hosted, hosted.machine)
             self._reply(route, rejection or self.grants.renew(hosted, group, route))
+
+    def _submit_reservation(
+        self, group: Reserve | EndReservation, route: ReplyRoute, info: ShardDescriptor | None, *, forward: bool
+    ) -> None:
+        """A leader of protocol 4 gives no reservation."""
+        hosted = self._host.hosted.get(group.shard)
+        machine = None if hosted is None else hosted.machine
+        if hosted is None or machine is None:
+            leader = self._leaders.find_leader(info)
+        elif hosted.replica.role is not Role.LEADER:
+            own = refusals.local_descriptor(hosted, machine)
+            leader, info = self._leaders.leader_by_replica(hosted, own, info), own
+        else:
+            if isinstance(group, EndReservation):
+                self.grants.end_reservation(group)
+            elif (rejection := refusals.reject_reason(group, hosted, machine)) is not None:
+                self._reply(route, rejection)
+            else:
+                self.grants.reserve(hosted, group, route)
+            return
+        is_forwarded = forward and bool(leader) and leader != self.me
+        if is_forwarded and self._protocol_of(leader) >= RESERVATIONS_SINCE:
+            self.forwards.setdefault(leader, {}).setdefault(route.origin, []).append(group)
+        elif isinstance(group, Reserve):
+            denied = Reserved(group.id, False) if is_forwarded else refusals.not_leader(group, leader, self.me, info)
+            self._reply(route, denied)
 
     def _submit_pinned(self, group: PinnedGroup, route: ReplyRoute) -> None:
         """Only the node that has pinned the rows can serve the request, whichever node leads the shard by now."""
@@ -361,7 +390,7 @@ class RequestService:
         """Whether requests wait that only a turn with timers continues, or that began a transaction."""
         if self._pending.has_waiting or self.clocks.delayed or self.transaction_shards or self.reads.locked.waiting:
             return True
-        return self.read_views.is_busy
+        return self.read_views.is_busy or not self.grants.due_ms
 
     @property
     def is_settled(self) -> bool:
@@ -406,6 +435,8 @@ class RequestService:
             hosted = self._host.hosted.get(shard)
             for writes in queue.take_new(limits.BATCH_BYTES_MAX):
                 self._propose(hosted, queue, writes)
+            if shard in self.grants.shards:
+                self.grants.serve(shard)
 
     def _retry_unlocked(self) -> None:
         for shard, queue in self._pending.queues.items():

@@ -26,6 +26,7 @@ from zkv.core.shard.atomic_batch import AtomicGroup, PartGroup, keys_written
 from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import GetWithTtl, ReadGroup, ScanGroup, WriteGroup
 from zkv.core.shard.grants.messages import CachedRead, ReleaseGrants, RenewLease
+from zkv.core.shard.grants.reservations import EndReservation, Reserve
 from zkv.core.shard.groups import Group
 from zkv.core.shard.key_counts import CountKeys
 from zkv.core.shard.key_reads import ReadKeys, ScanKeys
@@ -136,6 +137,8 @@ GROUPS: Final[Mapping[type[Message], Right]] = {
     CachedRead: Right.READ,
     RenewLease: Right.READ,
     ReleaseGrants: Right.READ,
+    Reserve: Right.READ,  # WRITE if it has keys to write
+    EndReservation: Right.READ,
 }
 
 _OF_A_TABLE: Final = (m.CreateTable, m.DropTable, m.SplitTable, m.MergeTable)
@@ -152,4 +155,6 @@ def right_for(group: Group) -> Right:
     """Return the right that a request group needs on its table."""
     if isinstance(group, AtomicGroup) and not keys_written(group):
         return Right.READ
+    if type(group) is Reserve and group.written:
+        return Right.WRITE
     return GROUPS[type(group)]

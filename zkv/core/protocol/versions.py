@@ -39,6 +39,7 @@ POINTS_SINCE: Final = 4  # first version whose leaders pin the changes since a p
 CLOSED_SHARDS_SINCE: Final = 5  # first version in which a drop closes the shards and waits for their commit records
 CLUSTER_PROTOCOL_SINCE: Final = 5  # first version whose coordinators record the protocol of the whole cluster
 KEYS_ONLY_SINCE: Final = 5  # first version whose nodes return Redis keys without their values
+RESERVATIONS_SINCE: Final = 5  # first version whose leaders reserve keys for repeated transactions
 APART_MAX: Final = 1
 
 

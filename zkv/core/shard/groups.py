@@ -17,6 +17,7 @@ from zkv.core.shard.commands import (
     Written,
 )
 from zkv.core.shard.grants.messages import CachedRead, Granted, Invalidate, ReleaseGrants, Renewed, RenewLease
+from zkv.core.shard.grants.reservations import EndReservation, Reserve, Reserved
 from zkv.core.shard.key_counts import CountKeys
 from zkv.core.shard.key_reads import ReadKeys, ScanKeys
 from zkv.core.shard.large_values.read_groups import HeaderReads, ReadPiece, SnapshotHeaders
@@ -28,9 +29,10 @@ _Scans = ScanGroup | CountKeys | ScanKeys
 _Reads = ReadGroup | GetWithTtl | ReadKeys | ReadPiece | CachedRead
 ReadingGroup = _Reads | _Scans | WaitForChange | ReadChanges | HeaderReads
 LeaderGroup = WritingGroup | ReadingGroup | PauseWrites | PinChanges | PinChangesAndClock  # for the leader of the shard
-Group = LeaderGroup | PinnedGroup | SnapshotHeaders | RenewLease | ReleaseGrants
+Group = LeaderGroup | PinnedGroup | SnapshotHeaders | RenewLease | ReleaseGrants | Reserve | EndReservation
 _Changes = Changes | CausedChanges
-GroupReply = Written | Values | Page | Changed | _Changes | SnapshotReply | Rejected | Granted | Renewed | Invalidate
+_OfGrants = Granted | Renewed | Invalidate | Reserved
+GroupReply = Written | Values | Page | Changed | _Changes | SnapshotReply | Rejected | _OfGrants
 
 
 def entry_bytes(group: WritingGroup) -> int:

@@ -12,6 +12,7 @@ from zkv.core.client.changefeeds.changefeed import ChangesRequest
 from zkv.core.client.durations import Duration, optional_seconds
 from zkv.core.client.operations import VersionedValue
 from zkv.core.client.request import WRITE, AdminRequest, CommitRequest, KeyRequest, NewUploadId, Request
+from zkv.core.client.transactions.reservation import ReleaseCall, ReserveCall
 from zkv.core.client.transactions.snapshot_requests import SnapshotRequest
 from zkv.core.protocol.messages import CreateTable, DropTable
 from zkv.core.shard.atomic_batch import CheckVersion
@@ -39,9 +40,12 @@ def uses_of(request: Request[object]) -> Sequence[Use]:
         case CommitRequest():
             read = {table: None for table, one in request.items if type(one) is CheckVersion}
             return uses_in(read, {table: None for table, one in request.items if type(one) is not CheckVersion})
+        case ReserveCall():
+            read = {table: None for table, _ in request.read} | {table: None for table, _, _ in request.ranges}
+            return uses_in(read, {table: None for table, _ in request.written})
         case ChangesRequest():
             return [(Right.READ, request.feed.table)]
-        case NewUploadId() | AdminRequest(command=None) | SnapshotRequest(tables=("",)):  # these use no rows
+        case NewUploadId() | ReleaseCall() | AdminRequest(command=None) | SnapshotRequest(tables=("",)):  # no rows
             return []
         case AdminRequest(command=CreateTable(name=name) | DropTable(name=name)):
             return [(Right.ADMIN, name)]

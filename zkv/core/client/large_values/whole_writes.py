@@ -73,7 +73,7 @@ def _with_items(request: Write, items: list[tuple[str, AtomicOperation]]) -> Req
     size = sum([operation_bytes(operation) for _, operation in items])
     if isinstance(request, CommitRequest):
         commit = CommitRequest[object](tuple(items), request.convert, size)
-        commit.extension_ms = request.extension_ms
+        commit.extension_ms, commit.reservation = request.extension_ms, request.reservation
         return commit
     kind = Protocol4Batches if _is_batch(request) else Protocol4Request
     operations = tuple([operation for _, operation in items])

@@ -4,11 +4,14 @@ from collections.abc import Callable, Iterator
 from types import TracebackType
 from typing import Final
 
+from zkv.core.client.transactions.reservation import Reservation
 from zkv.errors import Conflict
 
 _PAUSE_S: Final = 0.002  # before the first repetition; it doubles each time
 _PAUSE_S_MAX: Final = 0.25
 _LEAST_S: Final = 0.001
+_REPLY_S: Final = 2.0  # for a request of a repeated attempt; so contention does not end as Timeout
+_AT_ONCE_MAX: Final = 4  # repetitions without a pause; reservations do not help against what causes more
 
 
 class Attempts:
@@ -16,23 +19,45 @@ class Attempts:
 
     def __init__(self, timeout_s: float, clock: Callable[[], float], random: Callable[[], float]) -> None:
         self.conflict: Exception = Conflict("other writes interfered until the timeout")
-        self._end_s = clock() + timeout_s
+        self._began_s = clock()
+        self._timeout_s = timeout_s
         self._clock = clock
         self._random = random
         self._is_conflict: Callable[[Exception], bool] = bool
+        self._repetitions = 0
+        self._needed_s = 0.0  # for an attempt
+        self._reserves = False
+        self._reservation: Reservation | None = None
 
     @property
     def left_s(self) -> float:
         """The timeout for the requests of an attempt that begins now."""
-        return max(self._end_s - self._clock(), _LEAST_S)
+        return max(self._rest_s(), min(self._timeout_s, _REPLY_S) if self._repetitions else _LEAST_S)
 
     def pauses(self) -> Iterator[float]:
-        """The pause before each attempt: none before the first, then random ones that double, while time is left."""
+        """The pause before each attempt, while the rest of the time is enough for one.
+
+        The pauses are random and double. There is none before the first attempt, or while reservations are given.
+        """
         yield 0.0
+        # The first attempt may have waited for an election. So it does not decide alone how long an attempt takes.
+        self._needed_s = min(self._clock() - self._began_s, self._timeout_s / 4)
         pause_s = _PAUSE_S
-        while self.left_s > pause_s:
-            yield pause_s * (0.5 + self._random() / 2)
-            pause_s = min(2 * pause_s, _PAUSE_S_MAX)
+        while self._rest_s() > pause_s + self._needed_s:
+            self._repetitions += 1
+            is_held = self._reserves and (self._reservation is None or self._reservation.is_held)
+            if is_held and self._repetitions <= _AT_ONCE_MAX:
+                yield 0.0
+            else:
+                yield pause_s * (0.5 + self._random() / 2)
+                pause_s = min(2 * pause_s, _PAUSE_S_MAX)
+
+    def reservation(self) -> Reservation | None:
+        """A new reservation for the attempt that begins now. None: it is the first one."""
+        self._reserves = True
+        if self._repetitions:
+            self._reservation = Reservation(self._clock() - self._began_s, self._rest_s() - self._needed_s)
+        return self._reservation
 
     def repeating(self, is_conflict: Callable[[Exception], bool]) -> "Attempts":
         """A context that suppresses a conflict, so that the next attempt follows."""
@@ -49,3 +74,6 @@ class Attempts:
             return False
         self.conflict = error
         return True
+
+    def _rest_s(self) -> float:
+        return self._began_s + self._timeout_s - self._clock()

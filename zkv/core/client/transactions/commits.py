@@ -11,17 +11,19 @@ from typing import cast
 
 from zkv import limits
 from zkv.core.client.attempts import NEVER, SubRequest
-from zkv.core.client.request import WRITE, AtomicRequest, CommitRequest, InnerToken, ReplyInfo, atomic_class
+from zkv.core.client.request import WRITE, AtomicRequest, CommitRequest, Holding, InnerToken, ReplyInfo, atomic_class
 from zkv.core.client.state import ClientState
 from zkv.core.client.transactions.large_commits import RELEASE_MS, LargeCommits, LargePart, with_reply
 from zkv.core.client.transactions.part_plan import needs_parts
 from zkv.core.client.transactions.parts import Commit, Part, find_parts, probe
+from zkv.core.client.transactions.reservation_calls import ReservationCalls
 from zkv.core.client.transactions.transaction import operation_bytes
 from zkv.core.client.transactions.validation import Validation, VersionRead, can_validate
 from zkv.core.shard.atomic_batch import ReleaseLocks, head_bytes
 from zkv.core.shard.commands import MAJORITY, Failed
 from zkv.core.shard.transactions.records import CommitShard, Participant
 from zkv.errors import Timeout, ZkvError
+from zkv.ids import ShardId
 
 _SHARDS_MAX = 64  # nodes of protocol 3 accept no more participants
 
@@ -29,12 +31,13 @@ _SHARDS_MAX = 64  # nodes of protocol 3 accept no more participants
 class Commits:
     """The transactions that one client commits. `until_ms`: the latest deadline of one with parts."""
 
-    def __init__(self, state: ClientState) -> None:
+    def __init__(self, state: ClientState, reservations: ReservationCalls) -> None:
+        self._reservations = reservations
         self._map_cache, self._routing = state.map_cache, state.routing
         self._results, self._sessions = state.results, state.sessions
         self.until_ms = 0
         self._waiting: list[Commit] = []  # for sequence numbers
-        self._large = LargeCommits(state, self._begin, self._probe)
+        self._large = LargeCommits(state, reservations, self._begin, self._probe)
 
     def submit(self, request: CommitRequest[object], now_ms: int) -> None:
         """Start a commit. `request.token` gets the result."""
@@ -149,7 +152,25 @@ class Commits:
         if part.sequences is not None:
             sub_request.sequences, sub_request.first = part.sequences, part.sequences.first
         part.is_sent = True
+        if commit.request.reservation is not None and not commit.is_probe:
+            self._announce(commit.request.reservation, part, sub_request, now_ms)
         self._routing.place_at(sub_request, part.info, now_ms)
+
+    def _announce(self, holding: Holding, part: Part, sub_request: SubRequest, now_ms: int) -> None:
+        """The leader knows the batch of a holder by its first sequence number. So it gets a group of its own."""
+        shard_map = self._map_cache.map
+        info = part.info or (shard_map.locate(part.table_id, part.start) if shard_map is not None else None)
+        if info is None or info.shard not in holding.shards:
+            return
+        if sub_request.sequences is None:
+            session = self._sessions.open(now_ms)
+            if session.room() < len(part.operations):
+                return
+            sub_request.sequences = session.allot(len(part.operations))
+        sub_request.first, sub_request.alone = sub_request.sequences.first, True
+        self._reservations.announce(
+            holding, info.shard, sub_request.sequences.session.client, sub_request.first, now_ms
+        )
 
     def _ended(self, part: Part, result: object, now_ms: int) -> None:
         commit = part.commit
@@ -158,6 +179,8 @@ class Commits:
             part.error = result
         else:
             results, commit.reply = cast(tuple[Sequence[object], ReplyInfo], result)
+            if commit.request.reservation is not None and not commit.is_probe:
+                commit.request.reservation.shards.pop(ShardId(commit.reply.shard), None)
             if len(commit.parts) == 1 and not commit.is_probe:
                 self._complete(commit, commit.request.convert(results, commit.reply))
                 return

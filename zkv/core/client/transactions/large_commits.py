@@ -23,6 +23,7 @@ from zkv.core.client.transactions.part_plan import (
     plan_parts,
 )
 from zkv.core.client.transactions.parts import Commit
+from zkv.core.client.transactions.reservation_calls import ReservationCalls
 from zkv.core.shard.atomic_batch import AtomicOperation, ReleaseLocks, head_bytes
 from zkv.core.shard.commands import MAJORITY, Failed
 from zkv.core.shard.transactions.records import CommitShard
@@ -91,8 +92,13 @@ class LargeCommits:
     """
 
     def __init__(
-        self, state: ClientState, begin_again: Callable[[Commit, int], None], probe: Callable[[Commit, int, int], None]
+        self,
+        state: ClientState,
+        reservations: ReservationCalls,
+        begin_again: Callable[[Commit, int], None],
+        probe: Callable[[Commit, int, int], None],
     ) -> None:
+        self._reservations = reservations
         self._map_cache, self._routing = state.map_cache, state.routing
         self._results, self._sessions = state.results, state.sessions
         self._begin_again = begin_again
@@ -256,6 +262,9 @@ class LargeCommits:
         sub_request.sequences = SequenceRange(attempt.numbers.session, part.first, len(operations))
         sub_request.first, sub_request.alone = part.first, True
         attempt.in_flight[part] = None
+        holding = attempt.commit.request.reservation
+        if holding is not None and not part.is_release:
+            self._reservations.announce(holding, planned.shard, attempt.numbers.session.client, part.first, now_ms)
         self._routing.place(sub_request, now_ms)
 
 

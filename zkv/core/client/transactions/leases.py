@@ -13,7 +13,8 @@ from zkv.core.client.operations import Bytes, Value, VersionedValue, key_bytes
 from zkv.core.client.quotas import never_evicted
 from zkv.core.client.request import KeyRequest
 from zkv.core.client.steps import Steps, Together, result_of
-from zkv.core.client.transactions.transaction import RowKey, commit_request
+from zkv.core.client.transactions.reservation import RowKey
+from zkv.core.client.transactions.transaction import commit_request
 from zkv.errors import ConditionFailed, Conflict, TooLarge, ZkvError
 
 KEYS_MAX: Final = 1_000  # one transaction deletes all of them

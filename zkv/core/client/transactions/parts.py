@@ -66,6 +66,14 @@ class Part(InnerToken):
         self.error: ZkvError | None = None
 
     @property
+    def gives_way(self) -> bool:
+        """See CommitRequest."""
+        holding = self.commit.request.reservation
+        if holding is None:
+            return self.commit.request.gives_way
+        return holding.is_held and holding.age_ms < limits.RESERVATION_MS
+
+    @property
     def key(self) -> bytes:
         """A user key of the shard."""
         first = self.operations[0]

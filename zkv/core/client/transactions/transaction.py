@@ -9,15 +9,17 @@ its reads before the caller gets a result or an exception that rests on them.
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
-from typing import NamedTuple, cast
+from typing import Final, cast
 
 from zkv import limits
 from zkv.core.client import operations as ops
-from zkv.core.client.operations import Bytes, VersionedValue, key_bytes
+from zkv.core.client.operations import Bytes, key_bytes
 from zkv.core.client.request import CommitRequest, Convert, ReplyInfo
 from zkv.core.client.retry_policy import is_temporary
-from zkv.core.client.scan import Scan, ScanPage
-from zkv.core.client.steps import Steps, Together, result_of
+from zkv.core.client.scan import ScanPage
+from zkv.core.client.steps import Steps, result_of
+from zkv.core.client.transactions.reads import ReadValue, ReservedReads, read_pages, read_rows, read_value
+from zkv.core.client.transactions.reservation import KeyRange, RowKey
 from zkv.core.shard.atomic_batch import (
     ANY_VERSION,
     Append,
@@ -31,19 +33,12 @@ from zkv.core.shard.atomic_batch import (
     value_bytes_in,
 )
 from zkv.core.shard.commands import OPERATION_BYTES, ConditionError, Delete, Failed, Increment, Operation, Put, PutIf
+from zkv.core.shard.grants.reservations import shown_key
 from zkv.core.shard.transactions.records import parts_ms
-from zkv.core.shardmap.messages import Partitioner
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.errors import ConditionFailed, Conflict, InvalidRequest, TooLarge, ZkvError
 
-RowKey = tuple[str, bytes]  # table, key
-
-
-class ReadValue(NamedTuple):
-    """The value of a row when the transaction read it. `version` 0: there was no row."""
-
-    value: bytes | None
-    version: int
+_OF_TRANSACTIONS: Final = (ConditionError.LOCKED, ConditionError.ABORTED)
 
 
 class Appended:
@@ -61,12 +56,20 @@ class Appended:
 
 
 class TransactionBuffer:
-    """The reads and writes of one transaction, in memory until the commit."""
+    """The reads and writes of one transaction, in memory until the commit.
+
+    `checks`: the conditions that its reads give. `gives_way`: see CommitRequest. An attempt after a conflict has
+    `reserved`, and can have checks that were `validated` together before it began; see `repeated`.
+    """
 
     def __init__(self) -> None:
+        self.gives_way = False
+        self.reserved: ReservedReads | None = None
+        self.validated: set[tuple[str, AtomicOperation]] | None = None
+        self.scans: tuple[KeyRange, ...] = ()
         self._reads: dict[RowKey, ReadValue] = {}
         self._unchecked: dict[RowKey, None] = {}  # reads that are no conditions
-        self._checks: list[tuple[str, AtomicOperation]] = []
+        self.checks: list[tuple[str, AtomicOperation]] = []
         self._consistent = 1  # so many of the first checks are known to show one moment
         self._writes: list[tuple[str, AtomicOperation]] = []
         self._by_key: dict[RowKey, list[Operation | PutWithTtl | PutLarge]] = {}
@@ -82,7 +85,11 @@ class TransactionBuffer:
         """Read the value as this transaction sees it. `check`: the commit must find the same version."""
         key = key_bytes(key)
         if self.needs_read(table, key):
-            self.row_read(table, key, _read_value((yield ops.get_entry(key, table=table))), check=False)
+            if self.reserved is None or not check:
+                row = read_value((yield ops.get_entry(key, table=table)))
+            else:
+                row = (yield from self.reserved.rows(table, [key]))[0]
+            self.row_read(table, key, row, check=False)
         if check:
             self.rely_on(table, key)
         return self.value(table, key)
@@ -93,24 +100,19 @@ class TransactionBuffer:
         unread = [key for key in wanted if self.needs_read(table, key)]
         for first in range(0, len(unread), limits.BATCH_OPERATIONS_MAX):
             some = unread[first : first + limits.BATCH_OPERATIONS_MAX]
-            entries = yield Together([ops.get_entry(key, table=table) for key in some])
-            for key, entry in zip(some, entries, strict=True):
-                if isinstance(entry, BaseException):
-                    raise entry
-                self.row_read(table, key, _read_value(entry), check=check)
+            steps = read_rows(table, some) if self.reserved is None or not check else self.reserved.rows(table, some)
+            rows = yield from steps
+            for key, row in zip(some, rows, strict=True):
+                self.row_read(table, key, row, check=check)
         for key in wanted if check else ():
             self.rely_on(table, key)
         return {key: self.value(table, key) for key in wanted}
 
     def scan(self, table: str, start: bytes, end: bytes) -> Steps[list[tuple[bytes, bytes]]]:
         """Read all rows of [start, end). Raises InvalidRequest for a hash table, in which a range has no condition."""
-        scan, pages = Scan(table, start=start, end=end), list[ScanPage]()
-        while (request := scan.next_request()) is not None:
-            page: ScanPage = yield request
-            if page.partitioner != Partitioner.RANGE:
-                raise InvalidRequest(f"table {table} is not a range table, so a transaction cannot scan it")
-            scan.add_page(page)
-            pages.append(page)
+        steps = read_pages(table, start, end) if self.reserved is None else self.reserved.pages(table, start, end)
+        pages = yield from steps
+        self.scans += ((table, start, end),)
         return self.range_read(table, start, end, pages)
 
     def run_commit(self) -> Steps[None]:
@@ -119,6 +121,9 @@ class TransactionBuffer:
         if self.unawaited:
             self.is_finished = True
             require_awaited(self.unawaited)
+        if self.validated is not None and self._was_validated():
+            self.is_finished = self.may_have_effect = True
+            return
         try:
             yield self.commit()
         except ZkvError as error:
@@ -147,6 +152,16 @@ class TransactionBuffer:
         """Whether to repeat the transaction after this error."""
         return isinstance(error, Conflict) and not self.may_have_effect
 
+    @property
+    def has_writes(self) -> bool:
+        """Whether there are writes, or conditions of the caller."""
+        return bool(self._writes)
+
+    def own_writes(self) -> list[tuple[str, AtomicOperation]]:
+        """The writes without the conditions of the caller and the rows of jobs. Their leases must stay renewable."""
+        writes = enumerate(self._writes)
+        return [one for place, one in writes if place not in self._failures and type(one[1]) is not CheckVersion]
+
     def needs_read(self, table: str, key: bytes) -> bool:
         """Whether the value of the row depends on the store: it was not read, and not overwritten."""
         writes = self._writes_by_key().get((table, key), [])
@@ -165,7 +180,7 @@ class TransactionBuffer:
         """If the row was read, the commit must find the same version."""
         if (table, key) in self._unchecked:
             del self._unchecked[table, key]
-            self._add(self._checks, table, CheckVersion(key, self._reads[table, key].version))
+            self._add(self.checks, table, CheckVersion(key, self._reads[table, key].version))
 
     def version(self, table: str, key: bytes) -> int:
         """The version of a row that was read; 0: there was no row."""
@@ -199,7 +214,7 @@ class TransactionBuffer:
         for page in pages:
             after = end if page.position is None else page.position
             newest = max((version for _, version, _ in page.rows), default=0)
-            self._add(self._checks, table, CheckRange(first, after, len(page.rows), newest))
+            self._add(self.checks, table, CheckRange(first, after, len(page.rows), newest))
             first = after
             for key, version, value in page.rows:
                 values[key] = value
@@ -237,10 +252,12 @@ class TransactionBuffer:
         """Finish the transaction. Returns the request that commits it."""
         self._require_open()
         self.is_finished = True
-        request = commit_request(self._checks, self._writes, self._failures, size=self._size)
+        request = commit_request(self.checks, self._writes, self._failures, size=self._size)
         if self._appended:
-            request.convert = partial(self._with_appended_keys, request.convert, len(self._checks))
-        self.may_have_effect = True
+            request.convert = partial(self._with_appended_keys, request.convert, len(self.checks))
+        self.may_have_effect, request.gives_way = True, self.gives_way
+        if self.reserved is not None:
+            request.reservation = self.reserved.reservation
         return request
 
     def commit_failed(self, error: ZkvError) -> None:
@@ -254,7 +271,7 @@ class TransactionBuffer:
 
     def needs_validation(self, error: BaseException | None) -> bool:
         """Whether `validation` must precede the end of the transaction: with this exception, or without one."""
-        if self.may_have_effect or len(self._checks) <= self._consistent:
+        if self.may_have_effect or len(self.checks) <= self._consistent or self._was_validated():
             return False
         return error is None or (
             isinstance(error, Exception) and not (isinstance(error, Conflict) or is_temporary(error))
@@ -265,7 +282,7 @@ class TransactionBuffer:
 
         Rows that exist have each version only once. So they can be checked in several requests, after all else.
         """
-        checks, most = [*self._checks], limits.TRANSACTION_OPERATIONS_MAX
+        checks, most = [*self.checks], limits.TRANSACTION_OPERATIONS_MAX
         batches = [checks]
         if len(checks) > limits.BATCH_OPERATIONS_MAX:
             rows = [check for check in checks if _is_of_row(check[1])]
@@ -274,6 +291,10 @@ class TransactionBuffer:
         for batch in batches:
             yield from result_of(commit_request(batch, []))
         self._consistent = len(checks)
+
+    def _was_validated(self) -> bool:
+        """Whether the transaction has only read rows that are known to show one moment."""
+        return self.validated is not None and not self._writes and self.validated.issuperset(self.checks)
 
     def _add(self, items: list[tuple[str, AtomicOperation]], table: str, operation: AtomicOperation) -> None:
         self._size += operation_bytes(operation)
@@ -326,11 +347,14 @@ def commit_request(
         if not causes:
             return None
         place, cause = causes[0]
-        if any(one.reason in (ConditionError.LOCKED, ConditionError.ABORTED) for _, one in causes):
-            return Conflict("another transaction uses the same rows")
+        locked = [other for other, one in causes if one.reason in _OF_TRANSACTIONS]
+        if locked:
+            return Conflict(f"another transaction uses the same rows, such as {_named(*items[locked[0]])}")
         if failures and place - len(reads) in failures:
             return failures[place - len(reads)]()
-        return Conflict("a row that the transaction has read was changed") if place < len(reads) else ops.failed(cause)
+        if place < len(reads):
+            return Conflict(f"a row that the transaction has read was changed: {_named(*items[place])}")
+        return ops.failed(cause)
 
     return CommitRequest(items, convert, size)
 
@@ -375,8 +399,11 @@ def operation_bytes(operation: AtomicOperation) -> int:
     return len(operation.key) + OPERATION_BYTES + value_bytes_in(operation)
 
 
-def _read_value(entry: VersionedValue | None) -> ReadValue:
-    return ReadValue(entry.value, entry.version) if entry is not None else ReadValue(None, 0)
+def _named(table: str, operation: AtomicOperation) -> str:
+    if isinstance(operation, CheckRange):
+        end = shown_key(operation.end) if operation.end else "the end"
+        return f"a key from {shown_key(operation.start)} to {end} of table {table}"
+    return f"key {shown_key(operation.key)} of table {table}"
 
 
 def _is_inside(key: bytes, start: bytes, end: bytes) -> bool:

@@ -55,6 +55,10 @@ class ChangedKeys:
         """Whether the row can change."""
         return key in self.keys or prefix_of(key) in self.prefixes
 
+    def overlaps(self, other: "ChangedKeys") -> bool:
+        """Whether both name the same key or prefix."""
+        return not (self.keys.isdisjoint(other.keys) and self.prefixes.isdisjoint(other.prefixes))
+
     def add(self, other: "ChangedKeys") -> None:
         """Add the keys and prefixes of another change."""
         self.keys |= other.keys

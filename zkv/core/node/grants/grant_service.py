@@ -1,4 +1,7 @@
-"""Gives leases and grants to read caches, and ends them (rule 58). A node without holders has no work here."""
+"""Gives leases and grants to read caches (rule 58), and reservations to transactions, and ends them.
+
+A node without holders has no work here.
+"""
 
 from collections.abc import Callable
 from typing import Final
@@ -8,6 +11,7 @@ from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node.grants.changed_keys import ChangedKeys, changed_by_groups
 from zkv.core.node.grants.earlier_leases import EarlierLeases
 from zkv.core.node.grants.lease import GrantCounts, Lease
+from zkv.core.node.grants.reservation import ReservationCounts
 from zkv.core.node.grants.shard_grants import REPEAT_MS, ShardGrants
 from zkv.core.node.pending_requests import PendingWrite, ReplyRoute
 from zkv.core.node.pending_writes import PendingWrites
@@ -16,7 +20,8 @@ from zkv.core.protocol.versions import GRANTS_SINCE
 from zkv.core.raft.election import FOREVER_MS
 from zkv.core.shard.commands import Values
 from zkv.core.shard.grants.messages import CachedRead, Granted, ReleaseGrants, Renewed, RenewLease
-from zkv.core.shard.key_layout import FLAGS_AT, HAS_EXPIRY, LARGE_HEADER, expiry_of
+from zkv.core.shard.grants.reservations import EndReservation, Reserve, Reserved
+from zkv.core.shard.key_layout import FLAGS_AT, HAS_EXPIRY, LARGE_HEADER, WriteBatch, expiry_of
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.ids import NodeId, ReplicaId, ShardId
 
@@ -27,9 +32,10 @@ Hosted = LocalReplica[ShardStateMachine]
 
 
 class GrantService:
-    """The leases of all shards of one node. `resume` gets the writes of one shard that have waited.
+    """The leases and reservations of all shards of one node. `resume` gets the writes of one shard that have waited.
 
-    `shards` has those with a lease or a recent revocation. `run` must be called at `due_ms`.
+    `shards` has those with a lease, a reservation or a recent revocation. `run` must be called at `due_ms`; 0: at once.
+    `settling` has those in which requests for reservations wait for entries.
     """
 
     def __init__(
@@ -41,6 +47,7 @@ class GrantService:
         resume: Callable[[list[PendingWrite]], None],
     ) -> None:
         self.shards: dict[ShardId, ShardGrants] = {}
+        self.settling: dict[ShardId, ShardGrants] = {}
         self.due_ms = FOREVER_MS
         self.earlier = EarlierLeases(host)
         self._host = host
@@ -49,6 +56,7 @@ class GrantService:
         self._protocol_of = protocol_of
         self._resume = resume
         self._counts = GrantCounts()
+        self._reservation_counts = ReservationCounts()
         host.on_pause = self._paused
 
     def renew(self, hosted: Hosted, group: RenewLease, route: ReplyRoute) -> Renewed:
@@ -95,24 +103,70 @@ class GrantService:
             grants.end(lease)
         self._resume_unblocked(grants)
 
+    def reserve(self, hosted: Hosted, group: Reserve, route: ReplyRoute) -> None:
+        """Let a request for a reservation join the queue of a shard that this node leads."""
+        grants = self._grants_of(hosted)
+        if not grants.is_leading:
+            self._pending.answer(route, Reserved(group.id, False))
+            return
+        self._host.activate(hosted).wake()
+        grants.reservations.add(group, route)
+        self.serve(hosted.shard)
+
+    def end_reservation(self, group: EndReservation) -> None:
+        """End a reservation now, or with the commit that follows."""
+        grants = self.shards.get(group.shard)
+        if grants is not None:
+            grants.reservations.end(group)
+            if not group.first:
+                self.serve(group.shard)
+
+    def serve(self, shard: ShardId) -> None:
+        """Reservations of one of `shards` may have ended: first resume the writes that waited, then give the next ones.
+
+        The caller calls it again after it has proposed the shard's writes.
+        """
+        grants = self.shards[shard]
+        has_resumed = self._resume_unblocked(grants)
+        if grants.reservations.is_empty and not has_resumed:
+            return
+        queue = self._pending.queues.get(shard)
+        if grants.is_leading and (queue is None or not queue.new):
+            grants.give_reservations()
+        if grants.reservations.settling:
+            self.settling[shard] = grants
+        if has_resumed or grants.reservations.next_ms() < self.due_ms:
+            self.due_ms = 0
+
+    def applied(self, changes: WriteBatch) -> None:
+        """The turn has applied these changes: reply to the requests for reservations that waited for them."""
+        for shard, grants in list(self.settling.items()):
+            if grants.is_leading:
+                grants.reservations.settle(changes)
+            if not grants.reservations.settling:
+                del self.settling[shard]
+
     def run(self) -> None:
-        """End expired leases, and repeat invalidations."""
+        """End expired leases and reservations, and repeat invalidations."""
         now_ms = self._host.now_ms
-        self.due_ms = now_ms + REPEAT_MS
+        due_ms = now_ms + REPEAT_MS
         for shard, grants in list(self.shards.items()):
             if not grants.is_leading:
                 grants.revoke_leases()
+                grants.reservations.end_all()
             for lease in list(grants.leases.values()):
                 if now_ms >= lease.end_ms:
                     grants.end(lease)
                 else:
                     grants.repeat(lease)
-                    self.due_ms = min(self.due_ms, lease.end_ms)
-            self._resume_unblocked(grants)
-            if not grants.leases and not (grants.is_leading and now_ms < grants.closed_until_ms):
+                    due_ms = min(due_ms, lease.end_ms)
+            grants.reservations.expire()
+            self.serve(shard)
+            due_ms = min(due_ms, grants.reservations.next_ms())
+            is_closed = grants.is_leading and now_ms < grants.closed_until_ms
+            if not (grants.leases or is_closed) and grants.reservations.is_empty:
                 del self.shards[shard]
-        if not self.shards:
-            self.due_ms = FOREVER_MS
+        self.due_ms = due_ms if self.shards else FOREVER_MS
 
     def revoke_all(self) -> None:
         """The rights of users have changed. Each holder needs a new lease, which checks its right."""
@@ -129,17 +183,27 @@ class GrantService:
             grants.revoke()
         return self.earlier.may_exist or (grants is not None and bool(grants.leases))
 
-    def figures(self) -> dict[str, int]:
+    def figures(self) -> dict[str, float]:
         """Statistics for `status` commands and metrics."""
-        counts, shards = self._counts, self.shards.values()
+        counts, reserved, shards = self._counts, self._reservation_counts, self.shards.values()
+        lines = [one for grants in shards for one in grants.waiting.items()]
         return {
             "cache_leases": sum([len(grants.leases) for grants in shards]),
             "cache_grants": sum(counts.by_holder.values()),
             "cache_grant_bytes": counts.size,
             "cache_granted": counts.granted,
             "cache_invalidations": counts.invalidations,
-            "cache_waiting_writes": sum([len(held.writes) for grants in shards for held in grants.waiting.values()]),
+            "cache_waiting_writes": sum([len(held.writes) for line, held in lines if not line.is_for_reservations]),
             "cache_waited_writes": counts.waited_writes,
+            "reservations": sum([len(grants.reservations.held) for grants in shards]),
+            "reservations_waiting": sum([len(grants.reservations.waiting) for grants in shards]),
+            "reservation_bytes": reserved.size,
+            "reservations_given": reserved.given,
+            "reservations_denied": reserved.denied,
+            "reservations_expired": reserved.expired,
+            "reservation_refused_commits": reserved.refused_commits,
+            "reservation_waited_writes": reserved.waited_writes,
+            "reservation_waited_s": reserved.waited_ms / 1_000,
         }
 
     def _may_renew(self, hosted: Hosted, holder: bytes) -> bool:
@@ -155,19 +219,25 @@ class GrantService:
         others = [one.node for one in (*members.voters, *members.learners) if one.replica != own]
         return not [node for node in others if 0 < self._protocol_of(node) < GRANTS_SINCE]
 
-    def _lease_of(self, hosted: Hosted, holder: bytes, route: ReplyRoute) -> Lease:
+    def _grants_of(self, hosted: Hosted) -> ShardGrants:
         grants = self.shards.get(hosted.shard)
         if grants is None:
-            grants = self.shards[hosted.shard] = ShardGrants(self._host, hosted, self._counts, self._pending.answer)
+            grants = ShardGrants(self._host, hosted, self._counts, self._reservation_counts, self._pending)
+            self.shards[hosted.shard] = grants
             self.due_ms = min(self.due_ms, self._host.now_ms + REPEAT_MS)
+        return grants
+
+    def _lease_of(self, hosted: Hosted, holder: bytes, route: ReplyRoute) -> Lease:
+        grants = self._grants_of(hosted)
         if holder not in grants.leases:
             grants.add(Lease(self._host.rng.randrange(1, 2**62), holder, route, self._counts))
         return grants.leases[holder]
 
-    def _resume_unblocked(self, grants: ShardGrants) -> None:
+    def _resume_unblocked(self, grants: ShardGrants) -> bool:
         writes = grants.take_unblocked() if grants.waiting else []
         if writes:
             self._resume(writes)
+        return bool(writes)
 
     def _paused(self, elapsed_ms: int) -> None:
         """A pause cannot be told from a clock that jumped. So it counts neither for leases nor for granted TTLs."""

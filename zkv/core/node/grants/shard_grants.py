@@ -1,10 +1,9 @@
-"""The leases of one shard, and the writes that wait for them (rule 58).
+"""The leases and reservations of one shard, and the writes that wait for them (rule 58).
 
 A write waits before its proposal. If only its reply waited, the leader would show the new row while a holder shows the
 old one.
 """
 
-from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from zkv import limits
@@ -17,10 +16,13 @@ from zkv.core.node.grants.changed_keys import (
     changed_by_groups,
 )
 from zkv.core.node.grants.lease import GrantCounts, Lease
-from zkv.core.node.pending_requests import PendingWrite, ReplyRoute
+from zkv.core.node.grants.reservation import ReservationCounts
+from zkv.core.node.grants.shard_reservations import ShardReservations, Verdict
+from zkv.core.node.pending_requests import PendingWrite
+from zkv.core.node.pending_writes import PendingWrites
 from zkv.core.raft.messages import EntryKind
+from zkv.core.shard.commands import EFFECT_NONE, Reason, Rejected
 from zkv.core.shard.grants.messages import ALL_KEYS, Invalidate
-from zkv.core.shard.groups import GroupReply
 from zkv.core.shard.state_machine import ShardStateMachine
 
 REPEAT_MS: Final = 50  # until an invalidation is sent again
@@ -28,8 +30,15 @@ _CLOSED_MS: Final = 2_000  # without leases after a revocation; the coordinator 
 _REFUSED_MS: Final = 1_000  # without grants for the keys of a refused entry, until its proposer has tried again
 
 
+class Line(NamedTuple):
+    """Where a write waits: behind those of its session that wait for reservations, or else for caches."""
+
+    session: bytes
+    is_for_reservations: bool
+
+
 class WaitingWrites(NamedTuple):
-    """The writes of one session, in order. The first one changes granted keys: `first`. All of them: `changed`."""
+    """The writes of one line, in order. The first one changes the keys `first`, and all of them `changed`."""
 
     writes: list[PendingWrite]
     first: ChangedKeys
@@ -37,26 +46,29 @@ class WaitingWrites(NamedTuple):
 
 
 class ShardGrants:
-    """The leases that a leader has given in one term. While there are any, it is the guard of that leader's log."""
+    """What a leader has given in one term. While there are leases, it is the guard of that leader's log."""
 
     def __init__(
         self,
         host: MultiRaft[ShardStateMachine],
         hosted: LocalReplica[ShardStateMachine],
         counts: GrantCounts,
-        reply: Callable[[ReplyRoute, GroupReply], None],
+        reservation_counts: ReservationCounts,
+        pending: PendingWrites,
     ) -> None:
         assert hosted.machine is not None
         assert hosted.replica.leader_state is not None
         self.leases: dict[bytes, Lease] = {}  # by holder
-        self.waiting: dict[bytes, WaitingWrites] = {}  # by session
+        self.reservations = ShardReservations(host, hosted, reservation_counts, pending.answer)
+        self.waiting: dict[Line, WaitingWrites] = {}
         self.closed_until_ms = 0
         self._host = host
         self._hosted = hosted
         self._leader = hosted.replica.leader_state
         self._user_key = hosted.machine.user
         self._counts = counts
-        self._reply = reply
+        self._reservation_counts = reservation_counts
+        self._pending = pending
         self._unapplied: dict[int, ChangedKeys] = {}  # by index
         self._refused: ChangedKeys | None = None  # of the last entry that the guard has refused
         self._refused_until_ms = 0
@@ -106,26 +118,44 @@ class ShardGrants:
                 self._send(lease, ALL_KEYS)
 
     def admit(self, writes: list[PendingWrite]) -> list[PendingWrite]:
-        """Return the writes that can be proposed. The others wait, each with the later writes of its session."""
+        """Return the writes that can be proposed. The others wait, or are refused."""
         admitted: list[PendingWrite] = []
+        reservations = self.reservations
         for write in writes:
-            changed = changed_by_groups((write.group,))
-            is_granted, earlier = self._invalidate(changed), self.waiting.get(write.group.client)
-            if earlier is None and not is_granted:
-                admitted.append(write)
+            group, changed = write.group, changed_by_groups((write.group,))
+            own = reservations.own_of(group) if reservations.held else None
+            verdict = reservations.judge(write, changed, own) if reservations.held else Verdict.PASS
+            if verdict is Verdict.REFUSE:
+                self._pending.finish(
+                    write, Rejected(group.id, Reason.OVERLOADED, EFFECT_NONE, reservations.refusal(changed))
+                )
                 continue
-            if earlier is None:
-                earlier = self.waiting[write.group.client] = WaitingWrites([], changed, ChangedKeys())
-                self._counts.waited_writes += 1
-            earlier.writes.append(write)
-            earlier.changed.add(changed)
+            is_granted, is_reserved = self._invalidate(changed), verdict is Verdict.WAIT
+            line = self._line_ahead(group.client, changed, is_of_holder=own is not None) if self.waiting else None
+            if line is not None or is_granted or is_reserved:
+                self._wait(line or Line(group.client, is_reserved), write, changed)
+                continue
+            admitted.append(write)
+            if own is not None:
+                reservations.proposed(own, group)
         return admitted
 
     def take_unblocked(self) -> list[PendingWrite]:
-        """Remove the writes of each session whose first write need not wait. They must be admitted again."""
-        leases = list(self.leases.values()) if self.is_leading else []
-        free = [one for one, held in self.waiting.items() if not any(lease.keys_in(held.first) for lease in leases)]
-        return [write for session in free for write in self.waiting.pop(session).writes]
+        """Remove the writes of each line whose first write need not wait. They must be admitted again."""
+        writes: list[PendingWrite] = []
+        for line, held in list(self.waiting.items()):
+            if self.is_leading and self._is_blocked(line, held):
+                continue
+            writes += self.waiting.pop(line).writes
+            if line.is_for_reservations:
+                self._reservation_counts.waited_ms += sum([self._host.now_ms - one.arrived_ms for one in held.writes])
+        return writes
+
+    def give_reservations(self) -> None:
+        """Serve the requests for reservations. Call it only while all accepted writes are proposed or wait here."""
+        self.reservations.give([held.changed for held in self.waiting.values()])
+        if self.reservations.settling:
+            self.reservations.settle(self._host.effects.changes)
 
     def coming_changes(self) -> list[ChangedKeys]:
         """What waits or is in the log, and is not in the rows yet."""
@@ -150,6 +180,32 @@ class ShardGrants:
         elif lease.invalidated:
             self._send(lease, tuple(lease.invalidated))
 
+    def _line_ahead(self, session: bytes, changed: ChangedKeys, *, is_of_holder: bool) -> Line | None:
+        """The line of the session's earlier writes that this write must follow.
+
+        Reservations can last long, and a gateway has one session for all its clients. So only writes to the same keys
+        follow a write that waits for one. The commit of a holder never does, because that write may wait for it.
+        """
+        earlier = None if is_of_holder else self.waiting.get(Line(session, True))
+        line = Line(session, earlier is not None and earlier.changed.overlaps(changed))
+        return line if line in self.waiting else None
+
+    def _wait(self, line: Line, write: PendingWrite, changed: ChangedKeys) -> None:
+        held = self.waiting.get(line)
+        if line.is_for_reservations:
+            self._reservation_counts.waited_writes += 1
+        elif held is None:
+            self._counts.waited_writes += 1
+        if held is None:
+            held = self.waiting[line] = WaitingWrites([], changed, ChangedKeys())
+        held.writes.append(write)
+        held.changed.add(changed)
+
+    def _is_blocked(self, line: Line, held: WaitingWrites) -> bool:
+        if line.is_for_reservations:
+            return self.reservations.delays(held.writes[0], held.first)
+        return any(lease.keys_in(held.first) for lease in self.leases.values())
+
     def _invalidate(self, changed: ChangedKeys) -> bool:
         """Ask the holders of changed keys to release them. Returns whether there are any."""
         is_granted = False
@@ -172,4 +228,4 @@ class ShardGrants:
 
     def _send(self, lease: Lease, keys: tuple[bytes, ...]) -> None:
         lease.sent_ms = self._host.now_ms
-        self._reply(lease.route, Invalidate(0, self._hosted.shard, keys))
+        self._pending.answer(lease.route, Invalidate(0, self._hosted.shard, keys))

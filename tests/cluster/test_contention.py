@@ -1,0 +1,68 @@
+"""Transactions that other writes interfere with, on real processes (rule 74)."""
+
+import asyncio
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+import zkv
+from zkv.testing import Cluster
+
+pytestmark = pytest.mark.cluster
+
+
+def test_threads_that_buy_from_one_row_need_few_attempts(zkv_cluster: Cluster) -> None:
+    attempts: Counter[int] = Counter()
+
+    def order(number: int) -> None:
+        def buy(txn: zkv.Transaction) -> None:
+            attempts[number] += 1
+            txn.put("threads", str(int(txn.get("threads") or 0) + 1))
+
+        client.transact(buy, timeout_s=30)
+
+    with zkv_cluster.client() as client, ThreadPoolExecutor(8) as pool:
+        list(pool.map(order, range(48)))
+        assert client.get("threads") == b"48"
+    assert attempts.total() <= 3 * 48
+
+
+def test_tasks_that_buy_from_one_row_need_few_attempts(zkv_cluster: Cluster) -> None:
+    attempts = []
+
+    async def buy(txn: zkv.AsyncTransaction) -> None:
+        attempts.append(txn)
+        txn.put("tasks", str(int(await txn.get("tasks") or 0) + 1))
+
+    async def main() -> bytes | None:
+        async with await zkv.connect_async(zkv_cluster.address) as client:
+            await asyncio.gather(*[client.transact(buy, timeout_s=30) for _ in range(32)])
+            return await client.get("tasks")
+
+    assert asyncio.run(main()) == b"32"
+    assert len(attempts) <= 3 * 32
+
+
+def test_repeated_report_gets_one_moment_and_delays_no_write(zkv_cluster: Cluster) -> None:
+    seen = []
+
+    def report(txn: zkv.Transaction) -> None:
+        first = txn.get("debit")
+        client.transact(lambda own: (own.increment("debit"), own.increment("credit")))
+        seen.append((first, txn.get("credit")))
+
+    with zkv_cluster.client() as client:
+        client.transact(report)
+    assert seen == [(None, b"1"), (b"1", b"1")]
+
+
+@pytest.mark.slow
+def test_contention_ends_as_conflict_that_names_the_key(zkv_cluster: Cluster) -> None:
+    def buy(txn: zkv.Transaction) -> None:
+        txn.put("stock", txn.get("stock") or "0")
+        client.increment("stock", timeout_s=2)
+
+    with zkv_cluster.client() as client, pytest.raises(zkv.Conflict, match="key b'stock' of table default") as raised:
+        client.transact(buy, timeout_s=0.5)
+    assert raised.value.effect == "none"

@@ -1,0 +1,87 @@
+"""How a transaction reads rows and ranges: from the store, or in a repeated attempt under its reservation."""
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from zkv import limits
+from zkv.core.client import operations as ops
+from zkv.core.client.operations import VersionedValue
+from zkv.core.client.scan import Scan, ScanPage
+from zkv.core.client.steps import Steps, Together
+from zkv.core.client.transactions.reservation import KeyRange, Reservation
+from zkv.core.shardmap.messages import Partitioner
+from zkv.errors import InvalidRequest
+
+
+class ReadValue(NamedTuple):
+    """The value of a row when the transaction read it. `version` 0: there was no row."""
+
+    value: bytes | None
+    version: int
+
+
+class ReservedReads:
+    """Reserves each key and range before its first read, and reads it only once.
+
+    `is_reserving` False: the reservation has ended, and only what was read before is kept.
+    """
+
+    def __init__(self, reservation: Reservation) -> None:
+        self.reservation = reservation
+        self.is_reserving = True
+        self._pages: dict[KeyRange, list[ScanPage]] = {}
+
+    def rows(self, table: str, keys: Sequence[bytes]) -> Steps[list[ReadValue]]:
+        """As `read_rows`."""
+        known = self.reservation.rows
+        if self.is_reserving:
+            yield from self.reservation.keys(table, keys)
+        unread = [key for key in keys if (table, key) not in known]
+        rows = yield from read_rows(table, unread)
+        for key, row in zip(unread, rows, strict=True):
+            known[table, key] = (row.value, row.version)
+        return [ReadValue(*known[table, key]) for key in keys]
+
+    def pages(self, table: str, start: bytes, end: bytes) -> Steps[list[ScanPage]]:
+        """As `read_pages`."""
+        if (table, start, end) not in self._pages:
+            if self.is_reserving:
+                yield from self.reservation.range(table, start, end)
+            pages = yield from read_pages(table, start, end)
+            self._pages[table, start, end] = pages
+        return self._pages[table, start, end]
+
+    def forget(self) -> None:
+        """Some rows have changed since they were read."""
+        self.reservation.rows.clear()
+        self._pages.clear()
+
+
+def read_rows(table: str, keys: Sequence[bytes]) -> Steps[list[ReadValue]]:
+    """Read the rows of these keys. Each batch of them has the whole timeout."""
+    rows: list[ReadValue] = []
+    for first in range(0, len(keys), limits.BATCH_OPERATIONS_MAX):
+        some = keys[first : first + limits.BATCH_OPERATIONS_MAX]
+        entries = yield Together([ops.get_entry(key, table=table) for key in some])
+        for entry in entries:
+            if isinstance(entry, BaseException):
+                raise entry
+            rows.append(read_value(entry))
+    return rows
+
+
+def read_pages(table: str, start: bytes, end: bytes) -> Steps[list[ScanPage]]:
+    """Read all rows of [start, end). Raises InvalidRequest for a hash table, in which a range has no condition."""
+    scan, pages = Scan(table, start=start, end=end), list[ScanPage]()
+    while (request := scan.next_request()) is not None:
+        page: ScanPage = yield request
+        if page.partitioner != Partitioner.RANGE:
+            raise InvalidRequest(f"table {table} is not a range table, so a transaction cannot scan it")
+        scan.add_page(page)
+        pages.append(page)
+    return pages
+
+
+def read_value(entry: VersionedValue | None) -> ReadValue:
+    """The result of `get_entry` as a row that was read."""
+    return ReadValue(entry.value, entry.version) if entry is not None else ReadValue(None, 0)

@@ -1,0 +1,39 @@
+"""Begins an attempt of `transact` after a conflict: it reserves what the last attempt has read and written (rule 74).
+
+If the last attempt has written nothing, the new one first reads the same rows, validates them, and ends its
+reservation. Its function then gets these rows, which show one moment. So a long report delays no write.
+"""
+
+from zkv.core.client.steps import Steps
+from zkv.core.client.transactions.reads import ReservedReads
+from zkv.core.client.transactions.reservation import Reservation
+from zkv.core.client.transactions.transaction import TransactionBuffer
+from zkv.core.shard.atomic_batch import CheckVersion
+
+
+def repeat(buffer: TransactionBuffer, last: TransactionBuffer, reservation: Reservation) -> Steps[None]:
+    """Wait for the turn of the transaction. The caller releases the reservation at the end of the attempt.
+
+    If reading ahead has not helped the last attempt, this one keeps its reservation, because its function may read
+    other rows each time.
+    """
+    reads = buffer.reserved = ReservedReads(reservation)
+    yield from reservation.take([*last.checks, *last.own_writes()])
+    if not reservation.is_held or not last.checks or last.has_writes or last.validated:
+        return
+    ahead = TransactionBuffer()
+    ahead.reserved = reads
+    keys: dict[str, list[bytes]] = {}
+    for table, check in last.checks:
+        if isinstance(check, CheckVersion):
+            keys.setdefault(table, []).append(check.key)
+    for table, own in keys.items():
+        yield from ahead.mget(table, own, check=True)
+    for table, start, end in last.scans:
+        yield from ahead.scan(table, start, end)
+    has_conflict = yield from ahead.has_conflict()
+    if has_conflict:
+        reads.forget()
+        return
+    buffer.validated, reads.is_reserving = set(ahead.checks), False
+    yield from reservation.release()

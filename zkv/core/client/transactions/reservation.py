@@ -1,0 +1,126 @@
+"""The reservation of one attempt of a transaction: the keys and ranges on which leaders delay other writes (rule 74).
+
+A reservation is only a hint. No step here raises an error if a leader gives none.
+"""
+
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from zkv import limits
+from zkv.core.client.request import Holding, Request
+from zkv.core.client.steps import Steps
+from zkv.core.shard.atomic_batch import Append, AtomicOperation, CheckRange, CheckVersion
+from zkv.errors import ZkvError
+
+RowKey = tuple[str, bytes]  # table, key
+KeyRange = tuple[str, bytes, bytes]  # table, start, end
+Rows = dict[RowKey, tuple[bytes | None, int]]  # value and version; None and 0: there is no row
+
+_WAIT_S_MAX: Final = limits.RESERVATION_WAIT_MS / 1_000
+
+
+class ReserveCall(Request[Rows]):
+    """Reserve keys and ranges at their leaders. The result has some of the `read` rows; see also `holding.is_held`."""
+
+    __slots__ = ("holding", "ranges", "read", "wait_ms", "written")
+
+    def __init__(
+        self, holding: Holding, read: list[RowKey], written: list[RowKey], ranges: list[KeyRange], wait_ms: int
+    ) -> None:
+        super().__init__()
+        self.holding = holding
+        self.read = read
+        self.written = written
+        self.ranges = ranges
+        self.wait_ms = wait_ms
+
+
+class ReleaseCall(Request[None]):
+    """End the reservation in all shards. The call does not wait for a reply."""
+
+    __slots__ = ("holding",)
+
+    def __init__(self, holding: Holding) -> None:
+        super().__init__()
+        self.holding = holding
+
+
+class Reservation(Holding):
+    """`age_s`: the time since the first attempt began. `wait_s`: the longest wait of one step for other transactions.
+
+    `rows`: linearizable reads that came with the replies. Set the reservation on the CommitRequest, and always end the
+    attempt with `release`.
+    """
+
+    def __init__(self, age_s: float, wait_s: float = _WAIT_S_MAX) -> None:
+        super().__init__(int(age_s * 1_000))
+        self.rows: Rows = {}
+        self._wait_ms = int(max(min(wait_s, _WAIT_S_MAX), 0) * 1_000)
+        self._keys: dict[RowKey, bool] = {}  # whether it is reserved for a write
+        self._ranges: list[KeyRange] = []
+
+    def take(self, items: Sequence[tuple[str, AtomicOperation]]) -> Steps[None]:
+        """Reserve in one round what these operations of a commit check and write.
+
+        Keys that are written without a check are left out as far as the limit requires it.
+        """
+        read: dict[RowKey, None] = {}
+        written: list[RowKey] = []
+        ranges: list[KeyRange] = []
+        for table, operation in items:
+            if isinstance(operation, CheckRange):
+                ranges.append((table, operation.start, operation.end))
+            elif isinstance(operation, CheckVersion):
+                read[table, operation.key] = None
+            elif not isinstance(operation, Append):
+                written.append((table, operation.key))
+        room = max(limits.RESERVED_KEYS_MAX - len(self._keys) - len(read), 0)
+        unchecked = [row for row in written if row not in read][:room]
+        yield from self._reserve(list(read), [row for row in written if row in read] + unchecked, ranges)
+
+    def keys(self, table: str, keys: Iterable[bytes], *, to_write: bool = False) -> Steps[None]:
+        """Reserve keys before a read. `to_write`: no other transaction may share them."""
+        rows = [(table, key) for key in keys]
+        yield from self._reserve(rows, rows if to_write else [], [])
+
+    def range(self, table: str, start: bytes, end: bytes) -> Steps[None]:
+        """Reserve the keys [start, end) of a range table before a scan. `end` b"": no end."""
+        yield from self._reserve([], [], [(table, start, end)])
+
+    def release(self) -> Steps[None]:
+        """End what the commit has not ended."""
+        if self.shards:
+            try:
+                yield ReleaseCall(self)
+            except ZkvError:  # the client is closed; the leaders end the reservation in time
+                return
+
+    def _reserve(self, read: list[RowKey], written: list[RowKey], ranges: list[KeyRange]) -> Steps[None]:
+        if not self.is_held:
+            return
+        read = [row for row in read if row not in self._keys]
+        written = [row for row in written if not self._keys.get(row)]
+        ranges = [one for one in ranges if not self._has_range(*one)]
+        if not (read or written or ranges):
+            return
+        self._keys.update(dict.fromkeys(read, False))
+        self._keys.update(dict.fromkeys(written, True))
+        self._ranges += ranges
+        if len(self._keys) > limits.RESERVED_KEYS_MAX or len(self._ranges) > limits.RESERVATIONS_PER_SHARD_MAX:
+            self.is_held = False
+            return
+        try:
+            rows: Rows = yield ReserveCall(self, read, written, ranges, self._wait_ms)
+        except ZkvError:
+            self.is_held = False
+        else:
+            self.rows.update(rows)
+
+    def _has_range(self, table: str, start: bytes, end: bytes) -> bool:
+        """Whether the reserved ranges cover this one. A scan has left one for each page."""
+        for own_table, first, after in sorted(self._ranges):
+            if own_table == table and first <= start:
+                if not after or b"" < end <= after:
+                    return True
+                start = max(start, after)
+        return False

@@ -1,0 +1,211 @@
+"""Sends the requests for reservations to the leaders (rule 74).
+
+No request is repeated. After a rejection or without a reply, the attempt goes on without a reservation.
+"""
+
+from typing import Final, NamedTuple
+
+from zkv import limits
+from zkv.core.client.attempts import NEVER
+from zkv.core.client.endpoints import RequestTarget
+from zkv.core.client.request import Holding
+from zkv.core.client.retry_policy import ATTEMPT_MS
+from zkv.core.client.state import ClientState
+from zkv.core.client.timeouts import has_leader_moved
+from zkv.core.client.transactions.reservation import ReleaseCall, ReserveCall, RowKey, Rows
+from zkv.core.protocol.versions import RESERVATIONS_SINCE
+from zkv.core.shard.commands import GROUP_BYTES, OPERATION_BYTES, Rejected
+from zkv.core.shard.descriptor import ShardDescriptor
+from zkv.core.shard.grants.reservations import EndReservation, Reserve, Reserved
+from zkv.core.shard.groups import GroupReply
+from zkv.core.shard.key_layout import unpack_row
+from zkv.core.shardmap.messages import Partitioner
+from zkv.core.shardmap.partitioner import partition_key
+from zkv.core.shardmap.shard_map import ShardMap
+from zkv.ids import ShardId
+
+_FIRST_ID: Final = 3 << 61  # above the ids of attempts and snapshots, with which these share the frames
+_KEYS_MAX: Final = limits.BATCH_OPERATIONS_MAX // 4  # of each kind in one request, so that the longest fit a frame
+
+
+class _Wanted:
+    """What a call asks of one shard."""
+
+    def __init__(self, table: str, info: ShardDescriptor) -> None:
+        self.table = table
+        self.info = info
+        self.read: list[bytes] = []
+        self.written: list[bytes] = []
+        self.ranges: list[tuple[bytes, bytes]] = []
+
+
+class _Call:
+    """A call with `unanswered` requests. It ends at `end_ms` at the latest."""
+
+    def __init__(self, request: ReserveCall, end_ms: int) -> None:
+        self.request = request
+        self.end_ms = end_ms
+        self.rows: Rows = {}
+        self.unanswered = 0
+
+
+class _Sent(NamedTuple):
+    call: _Call
+    wanted: _Wanted
+    address: str
+
+
+class ReservationCalls:
+    """The requests of one client for reservations. `tick` is due at `next_ms`."""
+
+    def __init__(self, state: ClientState) -> None:
+        self._map_cache, self._endpoints, self._outbox = state.map_cache, state.endpoints, state.outbox
+        self._results, self._sessions, self._rng = state.results, state.sessions, state.rng
+        self.next_ms = NEVER
+        self._sent: dict[int, _Sent] = {}
+        self._last_id = _FIRST_ID
+
+    def reserve(self, request: ReserveCall, now_ms: int) -> None:
+        """Ask the leaders of all shards at once."""
+        holding, shard_map = request.holding, self._map_cache.map
+        if not holding.holder:
+            holding.holder = self._rng.randrange(1, 2**62)
+            holding.began_ms = max(self._sessions.wall_ms(now_ms) - holding.age_ms, 0)
+        budget_ms = max(min(request.wait_ms, request.deadline_ms - now_ms), 0)
+        call = _Call(request, min(now_ms + budget_ms + ATTEMPT_MS, request.deadline_ms))
+        if shard_map is None:
+            holding.is_held = False
+        else:
+            for wanted in _by_shard(request, shard_map):
+                self._send(call, wanted, budget_ms, now_ms)
+        if call.unanswered:
+            self.next_ms = min(self.next_ms, call.end_ms)
+        else:
+            self._results.complete(request.token, call.rows)
+
+    def release(self, request: ReleaseCall, now_ms: int) -> None:
+        """End the reservation in each shard that may still have it."""
+        holding = request.holding
+        for shard in holding.shards:
+            self.announce(holding, shard, b"", 0, now_ms)
+        holding.shards.clear()
+        self._give_up([number for number, sent in self._sent.items() if sent.call.request.holding is holding])
+        self._results.complete(request.token, None)
+
+    def announce(self, holding: Holding, shard: ShardId, client: bytes, first: int, now_ms: int) -> None:
+        """Tell the leader which batch is the holder's commit. Call it in the turn that sends the batch."""
+        shard_map = self._map_cache.map
+        info = shard_map.shards.get(shard) if shard_map is not None and shard in holding.shards else None
+        target = None if info is None else self._target(info, now_ms)
+        if info is not None and target is not None:
+            end = EndReservation(0, shard, info.range_version, 0, holding.holder, client, first)
+            self._outbox.add_group(target, end, GROUP_BYTES)
+
+    def receive(self, reply: GroupReply) -> bool:
+        """Handle a reply. False: it is not one to a request for a reservation."""
+        sent = self._sent.get(reply.id)
+        if sent is None:
+            return reply.id > _FIRST_ID
+        if isinstance(reply, Reserved) and reply.is_held:
+            for key, stored in reply.rows:
+                row = None if stored is None else unpack_row(stored)
+                sent.call.rows[sent.wanted.table, key] = (None, 0) if row is None else (row.value, row.version)
+            self._answered(reply.id)
+            return True
+        if isinstance(reply, Rejected) and reply.descriptor is not None:
+            self._map_cache.learn(reply.descriptor)
+        self._give_up([reply.id])
+        return True
+
+    def tick(self, now_ms: int) -> None:
+        """End the calls whose time is over."""
+        self._give_up([number for number, sent in self._sent.items() if sent.call.end_ms <= now_ms])
+        self.next_ms = min([sent.call.end_ms for sent in self._sent.values()], default=NEVER)
+
+    def connection_lost(self, address: str) -> None:
+        """No reply will arrive from this address."""
+        self._give_up([number for number, sent in self._sent.items() if sent.address == address])
+
+    def follow_map(self, shard_map: ShardMap) -> None:
+        """Do not wait for a leader that was replaced."""
+        sent = self._sent.items()
+        self._give_up([number for number, one in sent if has_leader_moved(one.wanted.info, one.address, shard_map)])
+
+    def _send(self, call: _Call, wanted: _Wanted, budget_ms: int, now_ms: int) -> None:
+        holding, info = call.request.holding, wanted.info
+        target = self._target(info, now_ms)
+        if target is None:
+            holding.is_held = False
+            return
+        holding.shards[info.shard] = None
+        ranges = _few(wanted.ranges)
+        for first in range(0, max(len(wanted.read), len(wanted.written), 1), _KEYS_MAX):
+            read, written = wanted.read[first : first + _KEYS_MAX], wanted.written[first : first + _KEYS_MAX]
+            self._last_id += 1
+            head = (self._last_id, info.shard, info.range_version, budget_ms, holding.holder, holding.began_ms)
+            keys = [*read, *written, *[start + end for start, end in ranges]]
+            size = GROUP_BYTES + sum([len(key) + OPERATION_BYTES for key in keys])
+            self._outbox.add_group(target, Reserve(*head, tuple(read), tuple(written), ranges), size)
+            self._sent[self._last_id] = _Sent(call, wanted, target.address)
+            call.unanswered += 1
+            ranges = ()
+
+    def _target(self, info: ShardDescriptor, now_ms: int) -> RequestTarget | None:
+        """None: no node can be reached, or it does not know reservations and would drop the whole frame."""
+        shard_map = self._map_cache.map
+        assert shard_map is not None
+        target = self._endpoints.target(info, shard_map.nodes, now_ms, any_replica=False)
+        if target is None or self._endpoints.by_address[target.address].protocol < RESERVATIONS_SINCE:
+            return None
+        return target
+
+    def _give_up(self, numbers: list[int]) -> None:
+        for number in numbers:
+            self._sent[number].call.request.holding.is_held = False
+            self._answered(number)
+
+    def _answered(self, number: int) -> None:
+        call = self._sent.pop(number).call
+        call.unanswered -= 1
+        if not call.unanswered:
+            self._results.complete(call.request.token, call.rows)
+        if not self._sent:
+            self.next_ms = NEVER
+
+
+def _by_shard(request: ReserveCall, shard_map: ShardMap) -> list[_Wanted]:
+    """The keys and ranges of each shard. Those without a shard in the map are left out."""
+    shards: dict[ShardId, _Wanted] = {}
+    for row in request.read:
+        if (info := _locate(row, shard_map)) is not None:
+            _wanted(shards, row[0], info).read.append(row[1])
+    for row in request.written:
+        if (info := _locate(row, shard_map)) is not None:
+            _wanted(shards, row[0], info).written.append(row[1])
+    for name, start, end in request.ranges:
+        table = shard_map.tables_by_name.get(name)
+        if table is None or table.partitioner != Partitioner.RANGE:
+            continue
+        for shard in shard_map.shards_of(table.table):
+            if (not shard.end or start < shard.end) and (not end or shard.start < end):
+                _wanted(shards, name, shard).ranges.append((start, end))
+    return list(shards.values())
+
+
+def _locate(row: RowKey, shard_map: ShardMap) -> ShardDescriptor | None:
+    table = shard_map.tables_by_name.get(row[0])
+    return None if table is None else shard_map.locate(table.table, partition_key(table.partitioner, row[1]))
+
+
+def _wanted(shards: dict[ShardId, _Wanted], table: str, info: ShardDescriptor) -> _Wanted:
+    if info.shard not in shards:
+        shards[info.shard] = _Wanted(table, info)
+    return shards[info.shard]
+
+
+def _few(ranges: list[tuple[bytes, bytes]]) -> tuple[tuple[bytes, bytes], ...]:
+    """The ranges, or one that covers them if they are too many for a request."""
+    if len(ranges) <= limits.RESERVED_RANGES_MAX:
+        return tuple(ranges)
+    ends = [end for _, end in ranges]
+    return ((min([start for start, _ in ranges]), max(ends) if all(ends) else b""),)

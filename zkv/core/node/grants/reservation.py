@@ -1,0 +1,70 @@
+"""The records of reservations at a leader: a request, what its holder has got, and the rest that follows."""
+
+from typing import Final, NamedTuple
+
+from zkv import limits
+from zkv.core.node.grants.claims import Claims, claims_of, memory_of
+from zkv.core.node.pending_requests import ReplyRoute
+from zkv.core.raft.election import FOREVER_MS
+from zkv.core.shard.grants.reservations import Reserve
+
+_PROTECTED_MS: Final = 100  # for which no older holder takes the keys of a request that was overdue
+
+
+class ReservationCounts:
+    """The memory of the reservations of one node, and its counters."""
+
+    def __init__(self) -> None:
+        self.size = 0
+        self.given = self.denied = self.expired = 0
+        self.waited_writes = self.waited_ms = self.refused_commits = 0
+
+
+class ReserveRequest:
+    """A request without a reply. Once it has its keys, since `given_ms`, it waits for the log entries up to `index`."""
+
+    def __init__(self, group: Reserve, route: ReplyRoute, now_ms: int) -> None:
+        self.group = group
+        self.route = route
+        self.claims = claims_of(group)
+        self.size = memory_of(group)
+        self.age = (group.began_ms, group.holder)  # the lower, the older
+        self.overdue_ms = now_ms + limits.RESERVATION_MS
+        self.deadline_ms = now_ms + min(group.budget_ms, limits.RESERVATION_WAIT_MS)
+        self.given_ms = self.index = 0
+
+
+class Reservation:
+    """The keys that one holder has in one shard, until `end_ms` at the latest.
+
+    - `delays_since_ms`: since when a write waits for it.
+    - `excludes_since_ms`: since when a holder that wants to write waits for it.
+    - `commit`: the session and first sequence number of the holder's commit, once it is announced.
+    """
+
+    def __init__(self, first: ReserveRequest, now_ms: int) -> None:
+        self.holder = first.group.holder
+        self.age = first.age
+        self.claims = Claims()
+        self.size = 0
+        self.end_ms = now_ms + limits.RESERVATION_MS
+        self.delays_since_ms = self.excludes_since_ms = FOREVER_MS
+        self.commit = (b"", 0)
+        self._protected_until_ms = now_ms + _PROTECTED_MS if now_ms >= first.overdue_ms else 0
+
+    def yields_to(self, age: tuple[int, int], now_ms: int) -> bool:
+        """Whether a holder of this age takes its keys. So holders never wait for each other in a circle for long."""
+        return age < self.age and now_ms >= self._protected_until_ms
+
+
+class Rest(NamedTuple):
+    """Keys that are not reserved again before `end_ms`. `only_for_readers`: a holder that writes can get them."""
+
+    claims: Claims
+    end_ms: int
+    only_for_readers: bool
+    size: int
+
+    def holds_off(self, wanted: Claims) -> bool:
+        """Whether a request for these keys must wait."""
+        return not (self.only_for_readers and wanted.written) and self.claims.overlaps(wanted)

@@ -1,0 +1,289 @@
+"""The reservations of one shard: which holder gets its keys next, and which writes must wait for them (rule 74).
+
+A reservation ends with its holder's commit, and after RESERVATION_MS at the latest. A write that meets one goes before
+the next holder. Its keys then rest for as long as it has waited, so writes wait for at most half of the time. Only
+writes of clients wait. The leader's own entries and a transfer of the leadership ignore reservations.
+"""
+
+from collections.abc import Callable
+from enum import Enum
+from typing import Final
+
+from zkv import limits
+from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
+from zkv.core.node.grants.changed_keys import ChangedKeys
+from zkv.core.node.grants.claims import Claims
+from zkv.core.node.grants.reservation import Reservation, ReservationCounts, ReserveRequest, Rest
+from zkv.core.node.grants.reserved_rows import meets_locks, plain_rows
+from zkv.core.node.pending_requests import PendingWrite, ReplyRoute
+from zkv.core.raft.election import FOREVER_MS
+from zkv.core.shard.atomic_batch import AtomicGroup, CheckRange, CheckVersion, ExtendTtl, PartGroup
+from zkv.core.shard.grants.reservations import RESERVED, EndReservation, Reserve, Reserved, shown_key
+from zkv.core.shard.groups import GroupReply, WritingGroup
+from zkv.core.shard.key_layout import WriteBatch
+from zkv.core.shard.state_machine import ShardStateMachine
+
+_LOCKS_MS: Final = 100  # for which a reply waits for locks; their transaction may itself wait for this holder
+_REFUSED_MAX: Final = 1_024
+
+
+class Verdict(Enum):
+    """What the reservations mean for a write."""
+
+    PASS = 1
+    WAIT = 2
+    REFUSE = 3
+
+
+class ShardReservations:
+    """`held`: by holder. `waiting`: requests for keys of others. `settling`: requests that wait only for the log."""
+
+    def __init__(
+        self,
+        host: MultiRaft[ShardStateMachine],
+        hosted: LocalReplica[ShardStateMachine],
+        counts: ReservationCounts,
+        reply: Callable[[ReplyRoute, GroupReply], None],
+    ) -> None:
+        self.held: dict[int, Reservation] = {}
+        self.waiting: list[ReserveRequest] = []
+        self.settling: list[ReserveRequest] = []
+        self._rests: list[Rest] = []
+        self._refused: dict[tuple[bytes, int, int], None] = {}  # the last commits that were refused
+        self._host = host
+        self._hosted = hosted
+        self._counts = counts
+        self._reply = reply
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether nothing is reserved, asked for, or resting."""
+        return not (self.held or self.waiting or self._rests)
+
+    def next_ms(self) -> int:
+        """When the next reservation or rest ends."""
+        return min([one.end_ms for one in self.held.values()] + [one.end_ms for one in self._rests], default=FOREVER_MS)
+
+    # Holders --------------------------------------------------------------------------------------------------------
+
+    def add(self, group: Reserve, route: ReplyRoute) -> None:
+        """Let a request wait for `give`, unless there is no room for it."""
+        request = ReserveRequest(group, route, self._host.now_ms)
+        self._counts.size += request.size
+        if self._counts.size <= limits.RESERVATION_BYTES_PER_NODE_MAX and self._has_room(request):
+            self.waiting.append(request)
+        else:
+            self._deny(request)
+
+    def end(self, group: EndReservation) -> None:
+        """The holder gives up its keys, or announces its commit."""
+        reservation = self.held.get(group.holder)
+        if reservation is not None and group.first:
+            reservation.commit = (group.client, group.first)
+            return
+        if reservation is not None:
+            self._end(reservation)
+        self._deny_waiting(lambda request: request.group.holder == group.holder)
+
+    def end_all(self) -> None:
+        """The replica does not lead any more."""
+        for reservation in list(self.held.values()):
+            self._end(reservation)
+        self._deny_waiting(lambda request: True)
+        self._end_rests(FOREVER_MS)
+
+    def expire(self) -> None:
+        """End the reservations and requests whose time is over."""
+        now_ms = self._host.now_ms
+        for reservation in [one for one in self.held.values() if one.end_ms <= now_ms]:
+            self._counts.expired += 1
+            self._end(reservation)
+        self._deny_waiting(lambda request: request.deadline_ms <= now_ms)
+        self._end_rests(now_ms)
+
+    def give(self, writes: list[ChangedKeys]) -> None:
+        """Give each request its keys unless a holder, an earlier request or one of the waiting `writes` needs them.
+
+        Requests that are overdue go first, in the order of their arrival, whatever age the others claim.
+        """
+        now_ms, ahead = self._host.now_ms, Claims()
+        self._end_rests(now_ms)
+        waiting, self.waiting = self.waiting, []
+        waiting.sort(key=lambda one: (min(one.overdue_ms, now_ms + 1), one.age))
+        for request in waiting:
+            claims = request.claims
+            is_resting = bool(self._rests) and any(rest.holds_off(claims) for rest in self._rests)
+            is_new = request.group.holder not in self.held  # otherwise those ahead may be waiting for its holder
+            is_behind = is_resting or (is_new and (ahead.excludes(claims) or any(map(claims.is_changed_by, writes))))
+            if is_behind or not self._take(request):
+                self.waiting.append(request)
+            if not is_resting:
+                ahead.add(claims)
+
+    def settle(self, turn: WriteBatch) -> None:
+        """Reply to the requests whose rows cannot change any more. `turn`: applied changes that the engine lacks."""
+        replica, machine, now_ms = self._hosted.replica, self._hosted.machine, self._host.now_ms
+        leader = replica.leader_state
+        if leader is None or machine is None:
+            return
+        settling, self.settling = self.settling, []
+        for request in settling:
+            group = request.group
+            is_locked = replica.applied >= request.index and meets_locks(machine, group)
+            if replica.applied < request.index or (is_locked and now_ms < request.given_ms + _LOCKS_MS):
+                self.settling.append(request)
+                continue
+            may_read = not is_locked and machine.merging.state.frozen is None and leader.takes_lease_read(now_ms)
+            rows = plain_rows(machine, group, turn) if may_read else ()
+            self._counts.given += 1
+            self._reply(request.route, Reserved(group.id, True, rows))
+
+    # Writes ---------------------------------------------------------------------------------------------------------
+
+    def own_of(self, group: WritingGroup) -> Reservation | None:
+        """The reservation of the holder whose commit this is."""
+        commit = (group.client, group.first)
+        for reservation in self.held.values():
+            if reservation.commit == commit:
+                return reservation
+        return None
+
+    def judge(self, write: PendingWrite, changed: ChangedKeys, own: Reservation | None) -> Verdict:
+        """Decide on a write that is about to be proposed.
+
+        A commit is refused once. Its client can then join the queue, which costs the holders nothing. If the client
+        sends it again instead, it waits like any other write.
+        """
+        others = self._in_the_way(changed, own)
+        if not others or all(type(one) is ExtendTtl for one in write.group.operations):  # a renewal keeps the version
+            return Verdict.PASS
+        if own is not None and self._displace(others, own.age):
+            return Verdict.PASS
+        if own is not None:
+            self._end(own)
+        if self._refuses_once(write.group):
+            self._counts.refused_commits += 1
+            return Verdict.REFUSE
+        return Verdict.WAIT if self.delays(write, changed) else Verdict.PASS
+
+    def refusal(self, changed: ChangedKeys) -> str:
+        """The detail for a commit that `judge` has refused."""
+        claims = Claims()
+        for other in self._in_the_way(changed, None):
+            claims.add(other.claims)
+        return RESERVED + shown_key(claims.first_changed(changed))
+
+    def delays(self, write: PendingWrite, changed: ChangedKeys) -> bool:
+        """Whether the write must wait. If it has waited long enough, the reservations in its way end."""
+        others, arrived_ms = self._in_the_way(changed, None), write.arrived_ms
+        for other in others:
+            other.delays_since_ms = min(other.delays_since_ms, arrived_ms)
+        if self._host.now_ms < arrived_ms + _patience_ms(write.group):
+            return bool(others)
+        for other in others:
+            self._end(other)
+        return False
+
+    def proposed(self, own: Reservation, group: WritingGroup) -> None:
+        """The holder's commit goes into the log. A large one has further parts, so its client ends the reservation."""
+        if type(group) is not PartGroup:
+            self._end(own)
+
+    # Internal -------------------------------------------------------------------------------------------------------
+
+    def _has_room(self, request: ReserveRequest) -> bool:
+        """The limits bound the work for each write."""
+        if len(self.held) + len(self.waiting) + len(self._rests) >= limits.RESERVATIONS_PER_SHARD_MAX:
+            return False
+        if not request.claims.ranges:
+            return True
+        claims = [one.claims for one in self.held.values()] + [one.claims for one in self._rests]
+        claims += [one.claims for one in (request, *self.waiting)]
+        return sum([len(one.ranges) for one in claims]) <= limits.RESERVATIONS_PER_SHARD_MAX
+
+    def _take(self, request: ReserveRequest) -> bool:
+        """Add the keys to the reservation of the request's holder, unless an older holder has one of them."""
+        now_ms, own = self._host.now_ms, self.held.get(request.group.holder)
+        others = [one for one in self.held.values() if one is not own and one.claims.excludes(request.claims)]
+        if request.claims.written and now_ms >= request.overdue_ms:  # it has waited for readers as long as any write
+            for other in [one for one in others if not one.claims.written]:
+                self._end(other)
+                others.remove(other)
+        if not self._displace(others, request.age):
+            for other in others if request.claims.written else ():
+                other.excludes_since_ms = min(other.excludes_since_ms, now_ms)
+            return False
+        if own is None:
+            own = self.held[request.group.holder] = Reservation(request, now_ms)
+        own.claims.add(request.claims)
+        own.size += request.size
+        request.given_ms, request.index = now_ms, self._hosted.replica.log.last_index
+        self.settling.append(request)
+        return True
+
+    def _displace(self, others: list[Reservation], age: tuple[int, int]) -> bool:
+        """End these reservations if all of them yield to a holder of this age."""
+        now_ms = self._host.now_ms
+        if not all(other.yields_to(age, now_ms) for other in others):
+            return False
+        for other in others:
+            self._end(other)
+        return True
+
+    def _in_the_way(self, changed: ChangedKeys, own: Reservation | None) -> list[Reservation]:
+        return [one for one in self.held.values() if one is not own and one.claims.is_changed_by(changed)]
+
+    def _refuses_once(self, group: WritingGroup) -> bool:
+        if group.retry or not isinstance(group, AtomicGroup):
+            return False
+        is_commit = group.is_part or any(isinstance(one, CheckVersion | CheckRange) for one in group.operations)
+        name = (group.client, group.first, group.last)
+        if not is_commit or name in self._refused:
+            return False
+        self._refused[name] = None
+        if len(self._refused) > _REFUSED_MAX:
+            del self._refused[next(iter(self._refused))]
+        return True
+
+    def _end(self, reservation: Reservation) -> None:
+        """End a reservation, and let its keys rest. Its requests without a reply wait for their keys again."""
+        del self.held[reservation.holder]
+        unanswered = [one for one in self.settling if one.group.holder == reservation.holder]
+        if unanswered:
+            self.settling = [one for one in self.settling if one.group.holder != reservation.holder]
+            self.waiting += unanswered
+        self._counts.size -= reservation.size - sum([one.size for one in unanswered])
+        self._rest(reservation, reservation.delays_since_ms, only_for_readers=False)
+        if not reservation.claims.written:  # a user that may only read must not keep transactions from writing
+            self._rest(reservation, reservation.excludes_since_ms, only_for_readers=True)
+
+    def _rest(self, reservation: Reservation, since_ms: int, *, only_for_readers: bool) -> None:
+        now_ms = self._host.now_ms
+        if since_ms < now_ms:
+            end_ms = now_ms + min(now_ms - since_ms, limits.RESERVATION_MS)
+            self._rests.append(Rest(reservation.claims, end_ms, only_for_readers, reservation.size))
+            self._counts.size += reservation.size
+
+    def _end_rests(self, now_ms: int) -> None:
+        if self._rests:
+            self._counts.size -= sum([rest.size for rest in self._rests if rest.end_ms <= now_ms])
+            self._rests = [rest for rest in self._rests if rest.end_ms > now_ms]
+
+    def _deny_waiting(self, is_denied: Callable[[ReserveRequest], bool]) -> None:
+        waiting, self.waiting = self.waiting, []
+        for request in waiting:
+            if is_denied(request):
+                self._deny(request)
+            else:
+                self.waiting.append(request)
+
+    def _deny(self, request: ReserveRequest) -> None:
+        self._counts.size -= request.size
+        self._counts.denied += 1
+        self._reply(request.route, Reserved(request.group.id, False))
+
+
+def _patience_ms(group: WritingGroup) -> int:
+    """How long a write waits at most. A part of a transaction goes on before its locks in other shards time out."""
+    is_part = isinstance(group, AtomicGroup) and group.is_part
+    return min(limits.RESERVATION_MS // 2 if is_part else limits.RESERVATION_MS, group.budget_ms // 2)

@@ -25,6 +25,7 @@ from zkv.documents.store.catalogue.libraries import _numbers
 from zkv.documents.store.layout.collection import Index, Namespace
 from zkv.documents.store.layout.keys import GATEWAY_MARK, GATEWAY_MEMBERS, GATEWAY_ROUTERS
 from zkv.documents.store.planning.bounds import Bounds
+from zkv.gateway.mongo.repeated_statements import same_options
 
 ROWS = Path(__file__).parents[2] / "released" / "collated-31edf707.json"
 WORDS, TWINS, VISITS = (Namespace("shop", name) for name in ("words", "twins", "visits"))
@@ -96,6 +97,42 @@ def test_application_can_create_its_index_again() -> None:
     shop = upgraded(USERS)
     spec = {"key": {"name": 1}, "unique": True, "collation": CASELESS}
     assert shop.run(shop.client.create_indexes(USERS, [spec]))["note"] == "all indexes already exist"
+
+
+NORMALIZING = {"key": {"name": 1}, "unique": True, "collation": {**CASELESS, "normalization": True}}
+ACCENTS = {"_id": 8, "name": "a\u0301\u0323"}, {"_id": 9, "name": "a\u0323\u0301"}  # equal only with normalization
+
+
+@pytest.mark.parametrize("is_rebuilt", [False, True])
+def test_application_can_repeat_the_option_that_was_not_stored(is_rebuilt: bool) -> None:
+    shop = upgraded(USERS)
+    if is_rebuilt:
+        keep_house(shop)
+    names = [index.name for index in indexes(shop, USERS)]
+    reply = shop.run(shop.client.create_indexes(USERS, [NORMALIZING, NORMALIZING]))
+    assert reply["numIndexesBefore"] == reply["numIndexesAfter"]
+    assert shop.run(shop.client.create_indexes(USERS, [NORMALIZING]))["note"] == "all indexes already exist"
+    assert [index.name for index in indexes(shop, USERS)] == names
+    assert ids(shop, USERS, {"name": STORED.upper()}, collation=NORMALIZING["collation"], hint="name_1") == [0]
+    assert codes(shop, USERS, *ACCENTS) == [Code.DuplicateKey]
+    checked_content(shop)
+
+
+def test_application_can_create_its_collection_again_with_that_option() -> None:
+    shop = upgraded(WORDS)
+    stored = shop.run(shop.client.list_collections(*WORDS))[0]["options"]
+    assert same_options({"collation": {**stored["collation"], "normalization": True}}, stored)
+    assert not same_options({"collation": {**stored["collation"], "normalization": True, "strength": 3}}, stored)
+
+
+def test_index_stays_if_normalization_finds_duplicates() -> None:
+    shop = upgraded(USERS)
+    keep_house(shop)
+    assert codes(shop, USERS, *ACCENTS) == []
+    before = indexes(shop, USERS)
+    with pytest.raises(DocumentError, match="duplicate"):
+        shop.run(shop.client.create_indexes(USERS, [NORMALIZING]))
+    assert indexes(shop, USERS) == before
 
 
 def test_expiry_deletes_only_what_the_filter_matches() -> None:

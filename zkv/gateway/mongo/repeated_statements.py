@@ -25,9 +25,18 @@ def without_unknown_options(spec: Mapping[str, Any]) -> dict[str, Any]:
     return {name: value for name, value in spec.items() if name in _INDEX_OPTIONS}
 
 
-def same_options(one: Mapping[str, Any], other: Mapping[str, Any]) -> bool:
-    """Whether the options of two collections mean the same."""
-    return _meaning(one) == _meaning(other)
+def same_options(given: Mapping[str, Any], stored: Mapping[str, Any]) -> bool:
+    """Whether a `create` with the given options repeats the one that has stored these.
+
+    Release 0.3.0 did not store `normalization` in the built-in collation of a collection.
+    """
+    wanted, present = _meaning(given), _meaning(stored)
+    if wanted == present:
+        return True
+    if "collation" not in wanted or "viewOn" in wanted:
+        return False
+    collation, locale = wanted["collation"]
+    return {**wanted, "collation": (collation._replace(normalizes=False), locale)} == present
 
 
 def _meaning(options: Mapping[str, Any]) -> dict[str, Any]:

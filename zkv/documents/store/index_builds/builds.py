@@ -45,7 +45,8 @@ def create_indexes(state: StoreState, namespace: Namespace, specs: Sequence[Mapp
             continue
         added = new_indexes(collection, specs)
         before = len(collection.ready_indexes) + 1
-        reply: Document = {"numIndexesBefore": before, "numIndexesAfter": before + len(added)}
+        after = len({index.name for index in (*collection.ready_indexes, *added)}) + 1
+        reply: Document = {"numIndexesBefore": before, "numIndexesAfter": after}
         if not added:
             return reply | {"note": "all indexes already exist"}
         other = next((index for index in collection.indexes if not index.is_ready and is_related(index, added)), None)
@@ -200,23 +201,29 @@ class _Build:
 
 
 def _with_ready(indexes: Sequence[Index], built: Sequence[Index]) -> list[Index]:
-    """The indexes after a build. One that replaces another gets its place, and its options, which can have changed."""
+    """The indexes after a build. One that replaces another gets its place."""
     new = {index.name: index._replace(is_ready=True, build=0, has_progress_rows=False) for index in built}
     replaced = {index.name for index in indexes if index.is_ready and index.name in new}
     kept = [index for index in indexes if not (index in built and index.name in replaced)]
     return [
-        new[index.name]._replace(options=index.options) if index in built or index.name in replaced else index
+        _with_options_of(index, new[index.name]) if index in built or index.name in replaced else index
         for index in kept
     ]
 
 
+def _with_options_of(old: Index, new: Index) -> Index:
+    """A `collMod` during the build has changed the old options. The entries were made with the new collation."""
+    collation = {"collation": new.options["collation"]} if "collation" in new.options else {}
+    return new._replace(options={**old.options, **collation})
+
+
 def _with_failed_renewal(collection: Collection, failed: Index, error: DocumentError) -> Collection:
-    """If the index was to replace another, record the error in that one.
+    """If the index was to renew another, record the error in that one.
 
     Raises the error if its cause is this process: the build then stays, and is continued later.
     """
     old = next((index for index in collection.indexes if index.is_ready and index.name == failed.name), None)
-    if old is None:
+    if old is None or old.declared_collation != failed.declared_collation:
         return collection
     if error.code == Code.ExceededMemoryLimit or isinstance(error, OtherLibrary):
         raise error

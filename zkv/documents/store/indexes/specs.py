@@ -27,21 +27,35 @@ _TOO_MANY_FIELDS: Final = 13103
 
 
 def new_indexes(collection: Collection, specs: Sequence[Mapping[str, Any]]) -> list[Index]:
-    """The indexes that are not among the ready ones, with their numbers, as one build. Raises DocumentError."""
+    """The indexes that are not among the ready ones, with their numbers, as one build. Raises DocumentError.
+
+    One with the name of a ready index replaces that: see `_adds_normalization`.
+    """
     added: list[Index] = []
+    kept = list(collection.ready_indexes)
     for spec in specs:
         tick()
         inherited = {"collation": collection.options["collation"]} if collection.collation is not None else {}
         index = _index(collection.next_index + len(added), {**inherited, **spec})._replace(build=collection.next_index)
         if index.fields == (("_id", False),):
             _check_id_collation(collection, index)
-        elif not _exists(index, [*collection.ready_indexes, *added]):
+            continue
+        kept = [other for other in kept if not _adds_normalization(index, other)]
+        if not _exists(index, [*kept, *added]):
             added.append(index)
-            _check_size(index, len(collection.ready_indexes) + len(added))
+            _check_size(index, len(kept) + len(added))
     if added and added[-1].number > limits.COLLECTION_INDEXES_MAX:
         what = f"{collection.namespace} has had {limits.COLLECTION_INDEXES_MAX} indexes, with dropped and failed ones"
         raise DocumentError(f"{what}; copy its documents to a new collection", Code.CannotCreateIndex)
     return added
+
+
+def _adds_normalization(index: Index, other: Index) -> bool:
+    """Whether the index is the other one with the option `normalization`, which releases before 0.4.0 did not store."""
+    if index.name != other.name or not needs_table(index) or not index.options["collation"]["normalization"]:
+        return False
+    collation = {**index.options["collation"], "normalization": False}
+    return _meaning(index._replace(options={**index.options, "collation": collation})) == _meaning(other)
 
 
 def _check_id_collation(collection: Collection, index: Index) -> None:

@@ -115,6 +115,7 @@ def test_application_can_repeat_the_option_that_was_not_stored(is_rebuilt: bool)
     assert [index.name for index in indexes(shop, USERS)] == names
     assert ids(shop, USERS, {"name": STORED.upper()}, collation=NORMALIZING["collation"], hint="name_1") == [0]
     assert codes(shop, USERS, *ACCENTS) == [Code.DuplicateKey]
+    keep_house(shop)
     checked_content(shop)
 
 

@@ -96,6 +96,16 @@ def test_a_query_with_few_results_reads_few_documents(keys: list[dict[str, int]]
     assert examined(users(*keys), **query) < COUNT // 5
 
 
+@pytest.mark.parametrize("other", [{"state": {"$ne": "done"}}, {"tenant": 0, "at": {"$lt": 4}}])
+def test_a_union_with_a_long_range_of_ids_reads_little_else(other: dict[str, Any]) -> None:
+    shop = users({"tenant": 1}, {"at": 1}, {"state": 1})
+    assert examined(shop, filter={"$or": [{"_id": {"$gt": COUNT - 41}}, other]}) < 40 + 2 * limits.TRIAL_ROWS
+
+
+def test_a_union_counts_by_entries_if_one_branch_includes_the_other() -> None:
+    assert examined(users(), "count", query={"$or": [{"at": {"$ne": 0}}, {"at": 20}]}) == 0
+
+
 def test_a_winner_is_remembered_until_it_is_much_worse() -> None:
     shop = users({"state": 1}, {"at": 1})
     narrow = {"state": "done", "at": {"$gte": 7, "$lt": 9}}

@@ -53,6 +53,7 @@ TRIAL_RESULTS = 20  # that a probe finds, to estimate the cost of a higher limit
 PROBE_FACTOR = 8  # entries of each plan that are probed for each document that the leading plan has read in vain
 REPLAN_FACTOR = 10  # a remembered plan that reads so many times more in vain than when it won is measured again
 CONTEST_ROWS_MAX = 200_000  # probed entries of one plan, and the results after which a query keeps its plan
+UNION_FACTOR = 4  # a union with ranges of `_id` replaces the scan of so many times more documents than it has entries
 ENTRIES_PER_DOCUMENT = 8  # that cost as much as one document that is read by its entry
 SCANNED_PER_DOCUMENT = 2  # the same for the documents of a scan
 SAMPLED_ROWS_MIN = 100  # `$sample` reads a collection with fewer documents, and SAMPLED_FACTOR more for each it wants

@@ -62,7 +62,7 @@ class Contest:
     @property
     def entries(self) -> int:
         """The index entries that probes have read."""
-        return sum(probe.opened.keys_examined for probe in self._probes)
+        return sum(one.opened.keys_examined for probe in self._probes for one in (probe, probe.indexed) if one)
 
     @property
     def is_due(self) -> bool:
@@ -138,7 +138,10 @@ class Contest:
             yield from self._read_documents(stake // 2)
             costs = self._costs()
             own, best = costs[self._leader], min(range(len(costs)), key=lambda place: costs[place].high)
-            if costs[best].high < max(own.low, min(own.high, stake + 1)):
+            is_cheaper = costs[best].high < max(own.low, min(own.high, stake + 1))
+            if own.low == inf:  # a union replaces the leader
+                best = min(range(len(costs)), key=lambda place: (min(costs[place].high, stake), costs[place].low))
+            if is_cheaper or own.low == inf:
                 if self._spent:
                     yield from self._opened.check()  # the entries of a dropped index look like an empty range
                 self._leader = best
@@ -147,14 +150,17 @@ class Contest:
             self._next_waste = inf
 
     def _costs(self) -> list[Cost]:
-        """The leader goes on where it is. Each other plan would begin at its start."""
-        results = self._goal.results
-        return [
-            probe.cost(self._spent, self._found, max(1, results - self._found), self._verdict)
-            if place == self._leader
-            else probe.cost(0, 0, results, self._verdict)
-            for place, probe in enumerate(self._probes)
-        ]
+        """The leader goes on where it is. Each other plan would begin at its start, and a replaced one is out."""
+        results, costs = self._goal.results, []
+        for place, probe in enumerate(self._probes):
+            others = enumerate(self._probes)
+            if any(other.replaces(probe, has_limit=results != inf, wins_tie=at < place) for at, other in others):
+                costs.append(Cost(inf, inf))
+            elif place == self._leader:
+                costs.append(probe.cost(self._spent, self._found, max(1, results - self._found), self._verdict))
+            else:
+                costs.append(probe.cost(0, 0, results, self._verdict))
+        return costs
 
     def _read_entries(self, depth: float) -> Steps[None]:
         """Read all plans side by side, but none beyond the cost of one that has ended."""
@@ -162,6 +168,7 @@ class Contest:
         while True:
             ahead = [(probe, len(probe.steps) - start) for probe, start in zip(self._probes, starts, strict=True)]
             depth = min([depth, *[steps for probe, steps in ahead if probe.is_complete]])
+            ahead += [(probe.indexed, len(probe.indexed.steps)) for probe in self._probes if probe.indexed is not None]
             reads = [
                 probe.read_entries(int(depth - steps))
                 for probe, steps in ahead

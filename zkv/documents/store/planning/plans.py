@@ -198,8 +198,12 @@ def _unions(
 
 
 def _is_known(plan: Plan, known: Sequence[Plan]) -> bool:
-    """Whether a plan for a branch reads as much as one for the whole filter. A union with it would read more."""
-    return any((plan.scans, plan.ids, plan.of_ids) == (one.scans, one.ids, one.of_ids) for one in known)
+    """Whether a plan for a branch reads as much as one for the whole filter. A union with it would read more.
+
+    A union of covered plans is still of use, because it counts without documents.
+    """
+    rows = plan.scans, plan.ids, plan.of_ids
+    return not plan.is_covered and any(rows == (one.scans, one.ids, one.of_ids) for one in known)
 
 
 def _alternatives(spec: Spec) -> Iterator[list[tuple[Spec, Spec]]]:

@@ -1,7 +1,7 @@
 """Reads ahead along one plan, to estimate its cost. The unit of all costs is the read of one document by an index."""
 
 from collections.abc import Callable, Sequence
-from itertools import chain, islice, zip_longest
+from itertools import chain, islice, pairwise, zip_longest
 from math import inf
 from typing import NamedTuple
 
@@ -29,11 +29,16 @@ def cost_of(documents: int, entries: int) -> int:
     return documents + max(0, entries - documents) // limits.ENTRIES_PER_DOCUMENT
 
 
+def _are_apart(ranges: Sequence[KeyRange]) -> bool:
+    return all(one.high and one.high <= following.low for one, following in pairwise(sorted(ranges)))
+
+
 class Probe:
     """The beginning of what a plan would read. `streams`: a query with this plan can end before the plan does.
 
     `steps` has one item for each unit of cost: an encoded `_id`, or b"" for work that gives no document.
     `is_by_entries`: the steps are known without documents. That is not so for a range of `_id`.
+    `indexed`: for a union with such ranges, the probe of its other parts.
     """
 
     def __init__(self, plan: Plan, opened: OpenCollection, run_all: RunAll, *, streams: bool) -> None:
@@ -41,7 +46,12 @@ class Probe:
         self.streams = streams
         self.opened = OpenCollection(opened.collection)  # it counts the entries of this probe alone
         parts = plan.parts or (plan,)
-        self.is_by_entries = all(part.scans or part.ids is not None for part in parts)
+        others = tuple(part for part in parts if part.scans or part.ids is not None)
+        self._id_ranges = [part.of_ids for part in parts if not part.scans and part.ids is None]
+        self.is_by_entries = not self._id_ranges
+        is_mixed = bool(plan.parts and self._id_ranges)
+        rest = Plan(parts=others) if others else Plan(ids=())
+        self.indexed = Probe(rest, opened, run_all, streams=streams) if is_mixed else None
         self.steps = [one for part in parts for one in part.ids or ()] if self.is_by_entries else []
         self._ids = set(self.steps)
         self._run_all = run_all
@@ -63,6 +73,18 @@ class Probe:
     def excludes(self, encoded_id: bytes) -> bool:
         """Whether the plan surely does not read the document. Then it does not match."""
         return self.is_complete and encoded_id not in self._ids
+
+    def replaces(self, other: "Probe", *, has_limit: bool, wins_tie: bool) -> bool:
+        """Whether this union cannot cost much more than the other plan, however long its ranges of `_id` are.
+
+        That is so if the other plan reads those ranges too: as a union with more entries, or as a scan of all.
+        """
+        if self.indexed is None or not self.indexed.is_complete or (has_limit and other.streams and not self.streams):
+            return False
+        entries = len(self.indexed.steps)
+        if other.indexed is not None:
+            return other._id_ranges == self._id_ranges and entries < len(other.indexed.steps) + wins_tie
+        return _are_apart(self._id_ranges) and entries * limits.UNION_FACTOR <= other._size < inf
 
     def read_entries(self, count: int) -> Steps[None]:
         """Add about `count` steps, in one round trip. The buckets take turns, as they do in a query."""
@@ -103,6 +125,8 @@ class Probe:
         """
         known = max(0, len(self.steps) - start)
         whole = Cost(known, known if self.is_complete else inf)
+        if self.indexed is not None and not self.is_complete:
+            whole = Cost(max(known, len(self.indexed.steps) - start), inf)
         if self._size != inf:
             whole = Cost(*[max(0, self._size - start) / limits.SCANNED_PER_DOCUMENT] * 2)
         if not self.streams or wanted == inf:

@@ -189,6 +189,15 @@ def test_write_with_a_short_timeout_waits_for_half_of_it(leader: Leader) -> None
     assert isinstance(leader.reply(1), Written)
 
 
+@pytest.mark.parametrize("key", [b"k", b"other"])
+def test_write_with_a_short_timeout_does_not_wait_longer_behind_its_session(leader: Leader, key: bytes) -> None:
+    leader.send(reserve(1), reserve(2, keys=(b"other",)))
+    leader.send(write(1, Put(b"k", b"")))
+    leader.send(structs.replace(write(2, Put(key, b"")), budget_ms=400), ms=0)
+    assert 200 <= leader.wait_ms(2) < 400
+    assert results(leader.reply(1)) < results(leader.reply(2))
+
+
 def test_node_forgets_all_after_the_last_holder(leader: Leader) -> None:
     leader.send(reserve(1), reserve(2), structs.replace(reserve(3), budget_ms=100))
     leader.send(write(1, Put(b"k", b"")))

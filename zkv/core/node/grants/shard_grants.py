@@ -17,7 +17,7 @@ from zkv.core.node.grants.changed_keys import (
 )
 from zkv.core.node.grants.lease import GrantCounts, Lease
 from zkv.core.node.grants.reservation import ReservationCounts
-from zkv.core.node.grants.shard_reservations import ShardReservations, Verdict
+from zkv.core.node.grants.shard_reservations import ShardReservations, Verdict, due_ms
 from zkv.core.node.pending_requests import PendingWrite
 from zkv.core.node.pending_writes import PendingWrites
 from zkv.core.raft.messages import EntryKind
@@ -38,11 +38,15 @@ class Line(NamedTuple):
 
 
 class WaitingWrites(NamedTuple):
-    """The writes of one line, in order. The first one changes the keys `first`, and all of them `changed`."""
+    """The writes of one line, in order. The first one changes the keys `first`, and all of them `changed`.
+
+    `urgent`: the one that may wait for reservations for the shortest time.
+    """
 
     writes: list[PendingWrite]
     first: ChangedKeys
     changed: ChangedKeys
+    urgent: PendingWrite
 
 
 class ShardGrants:
@@ -197,12 +201,16 @@ class ShardGrants:
         elif held is None:
             self._counts.waited_writes += 1
         if held is None:
-            held = self.waiting[line] = WaitingWrites([], changed, ChangedKeys())
+            held = self.waiting[line] = WaitingWrites([], changed, ChangedKeys(), write)
+        elif due_ms(write) < due_ms(held.urgent):
+            self.waiting[line] = held._replace(urgent=write)
         held.writes.append(write)
         held.changed.add(changed)
 
     def _is_blocked(self, line: Line, held: WaitingWrites) -> bool:
         if line.is_for_reservations:
+            if held.urgent is not held.writes[0] and self._host.now_ms >= due_ms(held.urgent):
+                return self.reservations.delays(held.urgent, held.changed)  # those before it go on too
             return self.reservations.delays(held.writes[0], held.first)
         return any(lease.keys_in(held.first) for lease in self.leases.values())
 

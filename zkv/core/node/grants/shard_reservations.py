@@ -178,7 +178,7 @@ class ShardReservations:
         others, arrived_ms = self._in_the_way(changed, None), write.arrived_ms
         for other in others:
             other.delays_since_ms = min(other.delays_since_ms, arrived_ms)
-        if self._host.now_ms < arrived_ms + _patience_ms(write.group):
+        if self._host.now_ms < due_ms(write):
             return bool(others)
         for other in others:
             self._end(other)
@@ -283,7 +283,8 @@ class ShardReservations:
         self._reply(request.route, Reserved(request.group.id, False))
 
 
-def _patience_ms(group: WritingGroup) -> int:
-    """How long a write waits at most. A part of a transaction goes on before its locks in other shards time out."""
+def due_ms(write: PendingWrite) -> int:
+    """Until when a write waits at most. A part of a transaction goes on before its locks in other shards time out."""
+    group = write.group
     is_part = isinstance(group, AtomicGroup) and group.is_part
-    return min(limits.RESERVATION_MS // 2 if is_part else limits.RESERVATION_MS, group.budget_ms // 2)
+    return write.arrived_ms + min(limits.RESERVATION_MS // (2 if is_part else 1), group.budget_ms // 2)

@@ -1,6 +1,7 @@
 """Batches that do not fit one request."""
 
-from collections import Counter
+from collections import Counter, UserDict
+from collections.abc import Iterator
 from typing import Any
 
 import pytest
@@ -40,6 +41,20 @@ def test_results_have_the_order_of_the_keys_and_each_key_once(cluster: FakeClust
     receipts: Any = cluster.result(ops.with_receipts(ops.mdelete([*ROWS, *ROWS])))
     assert {key: receipt.result for key, receipt in receipts.items()} == dict.fromkeys(ROWS, True)
     assert len(cluster.effects) == 2 * len(ROWS)
+
+
+class Form(UserDict[bytes, bytes]):
+    """As the forms of web frameworks, it has a key twice."""
+
+    def __iter__(self) -> Iterator[bytes]:
+        return iter([*self.data, b"0"])
+
+
+@pytest.mark.parametrize("value", [b"", bytes(5_000)], ids=["many rows", "many bytes"])
+def test_mapping_with_a_key_twice_is_refused(cluster: FakeCluster, value: bytes) -> None:
+    """The rounds would never have a result for each row, and so never end."""
+    with pytest.raises(errors.InvalidRequest, match="a key twice"):
+        ops.mput(Form(dict.fromkeys(list(ROWS)[:3] if value else ROWS, value)))
 
 
 def test_rows_with_a_ttl_are_sent_as_in_a_short_batch(cluster: FakeCluster) -> None:

@@ -253,7 +253,8 @@ def mput(
     keys = _many(rows, 1, limits.KEY_BYTES_MAX, key_bytes)
     values = _many(rows.values(), 0, limits.VALUE_BYTES_MAX, value_bytes)
     size = sum(map(len, keys)) + sum(map(len, values))
-    if len(set(map(type, rows))) > 1 and len(set(keys)) != len(keys):
+    is_long = len(keys) > limits.BATCH_OPERATIONS_MAX or size > limits.BATCH_BYTES_MAX  # see LongBatch
+    if (is_long or len(set(map(type, rows))) > 1) and len(set(keys)) != len(keys):
         raise key_twice()
     if ttl_s is None:
         return _batch(KeyRequest, WRITE, table, copies_of(w), tuple(map(Put, keys, values)), _versions, size)
@@ -263,7 +264,7 @@ def mput(
 
 def key_twice() -> InvalidRequest:
     """The error for two keys of an `mput` that are stored alike."""
-    return InvalidRequest("the batch has a key twice, as bytes and as str")
+    return InvalidRequest("the batch has a key twice, perhaps as bytes and as str")
 
 
 def mdelete(keys: Iterable[Bytes], *, table: str = "default", w: Level = "majority") -> KeyRequest[dict[bytes, bool]]:

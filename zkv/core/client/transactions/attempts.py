@@ -56,7 +56,8 @@ class Attempts:
         """A new reservation for the attempt that begins now. None: it is the first one."""
         self._reserves = True
         if self._repetitions:
-            self._reservation = Reservation(self._clock() - self._began_s, self._rest_s() - self._needed_s)
+            age_s, wait_s = self._clock() - self._began_s, self._rest_s() - self._needed_s
+            self._reservation = Reservation(age_s, wait_s, self._clock)
         return self._reservation
 
     def repeating(self, is_conflict: Callable[[Exception], bool]) -> "Attempts":

@@ -8,7 +8,7 @@ from zkv.core.client import operations as ops
 from zkv.core.client.operations import VersionedValue
 from zkv.core.client.scan import Scan, ScanPage
 from zkv.core.client.steps import Steps, Together
-from zkv.core.client.transactions.reservation import KeyRange, Reservation
+from zkv.core.client.transactions.reservation import KeyRange, Reservation, RowKey
 from zkv.core.shardmap.messages import Partitioner
 from zkv.errors import InvalidRequest
 
@@ -29,31 +29,37 @@ class ReservedReads:
     def __init__(self, reservation: Reservation) -> None:
         self.reservation = reservation
         self.is_reserving = True
+        self._rows: dict[RowKey, ReadValue] = {}
         self._pages: dict[KeyRange, list[ScanPage]] = {}
 
     def rows(self, table: str, keys: Sequence[bytes]) -> Steps[list[ReadValue]]:
         """As `read_rows`."""
-        known = self.reservation.rows
         if self.is_reserving:
             yield from self.reservation.keys(table, keys)
+        known, given = self._rows, self.reservation.rows
+        for key in keys:
+            if (table, key) in given:
+                known.setdefault((table, key), ReadValue(*given[table, key]))
         unread = [key for key in keys if (table, key) not in known]
         rows = yield from read_rows(table, unread)
         for key, row in zip(unread, rows, strict=True):
-            known[table, key] = (row.value, row.version)
-        return [ReadValue(*known[table, key]) for key in keys]
+            known[table, key] = row
+        return [known[table, key] for key in keys]
 
     def pages(self, table: str, start: bytes, end: bytes) -> Steps[list[ScanPage]]:
         """As `read_pages`."""
+        scan = Scan(table, start=start, end=end)  # it refuses the bounds that a node could not decode
         if (table, start, end) not in self._pages:
             if self.is_reserving:
                 yield from self.reservation.range(table, start, end)
-            pages = yield from read_pages(table, start, end)
+            pages = yield from _pages_of(scan, table)
             self._pages[table, start, end] = pages
         return self._pages[table, start, end]
 
     def forget(self) -> None:
         """Some rows have changed since they were read."""
         self.reservation.rows.clear()
+        self._rows.clear()
         self._pages.clear()
 
 
@@ -72,7 +78,11 @@ def read_rows(table: str, keys: Sequence[bytes]) -> Steps[list[ReadValue]]:
 
 def read_pages(table: str, start: bytes, end: bytes) -> Steps[list[ScanPage]]:
     """Read all rows of [start, end). Raises InvalidRequest for a hash table, in which a range has no condition."""
-    scan, pages = Scan(table, start=start, end=end), list[ScanPage]()
+    return _pages_of(Scan(table, start=start, end=end), table)
+
+
+def _pages_of(scan: Scan, table: str) -> Steps[list[ScanPage]]:
+    pages: list[ScanPage] = []
     while (request := scan.next_request()) is not None:
         page: ScanPage = yield request
         if page.partitioner != Partitioner.RANGE:

@@ -9,6 +9,7 @@ from zkv.core.client.transactions.reads import ReservedReads
 from zkv.core.client.transactions.reservation import Reservation
 from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.core.shard.atomic_batch import CheckVersion
+from zkv.errors import ZkvError
 
 
 def repeat(buffer: TransactionBuffer, last: TransactionBuffer, reservation: Reservation) -> Steps[None]:
@@ -23,6 +24,17 @@ def repeat(buffer: TransactionBuffer, last: TransactionBuffer, reservation: Rese
         return
     ahead = TransactionBuffer()
     ahead.reserved = reads
+    try:
+        yield from _read_again(ahead, last)
+    except ZkvError:  # the function gets the error from its own read, if it still needs the row
+        reads.forget()
+        return
+    buffer.validated, reads.is_reserving = set(ahead.checks), False
+    yield from reservation.release()
+
+
+def _read_again(ahead: TransactionBuffer, last: TransactionBuffer) -> Steps[None]:
+    """Raises Conflict unless the rows show one moment."""
     keys: dict[str, list[bytes]] = {}
     for table, check in last.checks:
         if isinstance(check, CheckVersion):
@@ -31,9 +43,4 @@ def repeat(buffer: TransactionBuffer, last: TransactionBuffer, reservation: Rese
         yield from ahead.mget(table, own, check=True)
     for table, start, end in last.scans:
         yield from ahead.scan(table, start, end)
-    has_conflict = yield from ahead.has_conflict()
-    if has_conflict:
-        reads.forget()
-        return
-    buffer.validated, reads.is_reserving = set(ahead.checks), False
-    yield from reservation.release()
+    yield from ahead.validation()

@@ -3,7 +3,7 @@
 A reservation is only a hint. No step here raises an error if a leader gives none.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
 from zkv import limits
@@ -17,6 +17,7 @@ KeyRange = tuple[str, bytes, bytes]  # table, start, end
 Rows = dict[RowKey, tuple[bytes | None, int]]  # value and version; None and 0: there is no row
 
 _WAIT_S_MAX: Final = limits.RESERVATION_WAIT_MS / 1_000
+_ROWS_S: Final = 0.1  # for which the rows of a reply replace a read; later, the reservation may have ended
 
 
 class ReserveCall(Request[Rows]):
@@ -48,16 +49,26 @@ class ReleaseCall(Request[None]):
 class Reservation(Holding):
     """`age_s`: the time since the first attempt began. `wait_s`: the longest wait of one step for other transactions.
 
-    `rows`: linearizable reads that came with the replies. Set the reservation on the CommitRequest, and always end the
-    attempt with `release`.
+    Set the reservation on the CommitRequest, and always end the attempt with `release`. Give a `clock` if the attempt
+    can use `rows` long after it has reserved them.
     """
 
-    def __init__(self, age_s: float, wait_s: float = _WAIT_S_MAX) -> None:
+    def __init__(self, age_s: float, wait_s: float = _WAIT_S_MAX, clock: Callable[[], float] = lambda: 0.0) -> None:
         super().__init__(int(age_s * 1_000))
-        self.rows: Rows = {}
+        self._clock = clock
+        self._rows: Rows = {}
+        self._rows_until_s = 0.0
         self._wait_ms = int(max(min(wait_s, _WAIT_S_MAX), 0) * 1_000)
         self._keys: dict[RowKey, bool] = {}  # whether it is reserved for a write
         self._ranges: list[KeyRange] = []
+
+    @property
+    def rows(self) -> Rows:
+        """Linearizable reads of recent replies. With older ones, each commit of a slow attempt could fail."""
+        now_s = self._clock()
+        if not self._rows or now_s > self._rows_until_s:
+            self._rows, self._rows_until_s = {}, now_s + _ROWS_S
+        return self._rows
 
     def take(self, items: Sequence[tuple[str, AtomicOperation]]) -> Steps[None]:
         """Reserve in one round what these operations of a commit check and write.

@@ -20,7 +20,6 @@ from zkv.documents.spilling.files import File
 from zkv.documents.store.catalogue.authority import ALL_RIGHTS, NO_RIGHTS, Authority
 from zkv.documents.store.catalogue.catalogue import check_name
 from zkv.documents.store.catalogue.usage import IndexUses, Reads
-from zkv.documents.store.changes.clock import Clock
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.layout import limits as store_limits
 from zkv.documents.store.layout.bson_codec import Document, decode
@@ -46,6 +45,7 @@ from zkv.gateway.mongo.frames import Request
 from zkv.gateway.mongo.owners import Killed, Owner, Selection, memory_shares, owner_of
 from zkv.gateway.mongo.read_concern import no_snapshot, wants_snapshot
 from zkv.gateway.mongo.replica_set import ReplicaSet
+from zkv.gateway.mongo.reply_times import ReplyTimes
 from zkv.gateway.mongo.rights import Opened, Rights
 from zkv.gateway.mongo.snapshots import KeptSnapshot, Snapshots
 from zkv.gateway.mongo.stalls import Stalls
@@ -104,7 +104,7 @@ class Gateway:
     is_stopping: bool = False
     is_stopped: bool = False
     store_without_users: DocumentStore = field(init=False)
-    clock: Clock = field(init=False)
+    times: ReplyTimes = field(init=False)
     transactions: Transactions = field(init=False)
     cursors: Cursors[Cursor] = field(init=False)
     snapshots: Snapshots = field(init=False)
@@ -116,7 +116,7 @@ class Gateway:
 
     def __post_init__(self) -> None:
         self.store, self.store_without_users = self.store.acting_for(NO_RIGHTS), self.store.acting_for(ALL_RIGHTS)
-        self.clock = self.store.clock
+        self.times = ReplyTimes(self.store.clock)
         memory = memory_shares()
         self.cursors = Cursors(memory)
         self.transactions = Transactions(memory, self.cursors.delete)

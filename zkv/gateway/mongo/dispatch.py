@@ -2,14 +2,10 @@
 
 import asyncio
 from collections.abc import Awaitable, Mapping
-from functools import lru_cache, partial
+from functools import partial
 from typing import Any, Final
 
-import bson
-from bson import Int64, Timestamp
-
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store.changes.clock import timestamp_of
 from zkv.documents.store.layout.exact_bson import Inexact, with_exact_literals
 from zkv.documents.store.layout.parallel import at_once
 from zkv.errors import ZkvError
@@ -30,18 +26,15 @@ from zkv.gateway.mongo.commands import (  # noqa: F401 - each module declares it
 from zkv.gateway.mongo.commands.snapshots import run_on_snapshot
 from zkv.gateway.mongo.commands.transactions import run_in_transaction
 from zkv.gateway.mongo.declarations import COMMANDS as COMMANDS
-from zkv.gateway.mongo.declarations import find_command
+from zkv.gateway.mongo.declarations import Needs, find_command
 from zkv.gateway.mongo.error_replies import Repetition, error_reply
 from zkv.gateway.mongo.fail_points import FailPoints
 from zkv.gateway.mongo.frames import Request
 from zkv.gateway.mongo.read_concern import wants_snapshot
 from zkv.gateway.mongo.reports import handler_of
-from zkv.gateway.mongo.splicing import RawDocument
 from zkv.gateway.mongo.write_concern import concern_error
-from zkv.net import machine
 
 _NO_FAILURE: Final[Mapping[str, Any]] = {}
-_SIGNATURE: Final = {"hash": bytes(20), "keyId": Int64(0)}
 
 
 class CloseConnection(Exception):
@@ -52,6 +45,7 @@ async def reply_to(gateway: Gateway, peer: Peer, request: Request) -> Reply:
     """Run the command. Errors of the command are replies too. Raises CloseConnection."""
     if "txnNumber" in request.body and peer.stalls != gateway.stalls.count:
         raise CloseConnection
+    since = gateway.times.since()
     failure = await _planned_failure(gateway.fail_points, peer, request) if gateway.fail_points else _NO_FAILURE
     if "errorCode" in failure:
         reply = _failed_reply(failure, _repetition(request))
@@ -62,16 +56,8 @@ async def reply_to(gateway: Gateway, peer: Peer, request: Request) -> Reply:
         if "writeConcernError" in failure:
             reply["writeConcernError"] = failure["writeConcernError"]
             reply |= {"errorLabels": failure["errorLabels"]} if "errorLabels" in failure else {}
-    reply.update(_times(int(machine.wall_s()), gateway.clock.last))
+    reply.update(gateway.times.fields(since))
     return reply
-
-
-@lru_cache(maxsize=1)
-def _times(now_s: int, stamp: int) -> Mapping[str, Any]:
-    """The fields with the time, which each reply has. `stamp`: that of the gateway's last write."""
-    now = max(Timestamp(now_s, 1), timestamp_of(stamp))
-    cluster_time = {"clusterTime": now, "signature": _SIGNATURE}
-    return {"$clusterTime": RawDocument(bson.encode(cluster_time)), "operationTime": now}
 
 
 async def _run(gateway: Gateway, peer: Peer, request: Request) -> Reply:
@@ -85,11 +71,14 @@ async def _run(gateway: Gateway, peer: Peer, request: Request) -> Reply:
         call = Call(gateway, peer, request, command)
         gateway.running[call] = None
         try:
+            if command.right is not Needs.NOTHING and not call.is_read:
+                gateway.times.begin_write(call, request.body)
             if isinstance(request.body, Inexact) and request.name == "aggregate":  # slow, so it runs with pauses
                 call.command = await call.run(at_once(partial(with_exact_literals, request.body)))
             reply = await _handle(call)
         finally:
             del gateway.running[call]
+            gateway.times.end(call)
         if gateway.access.has_users and call.is_read:  # a write that has taken effect is reported as such
             call.confirm()
         if "writeConcern" in request.body:

@@ -22,7 +22,7 @@ from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.change_streams.options import Scope, history_lost
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken
 from zkv.documents.store.change_streams.row_events import Event, RowEvents
-from zkv.documents.store.changes.clock import is_reading_time, wall_ms
+from zkv.documents.store.changes.clock import AHEAD_MS_MAX, is_reading_time, wall_ms
 from zkv.documents.store.changes.feed import RowFeed, moved, present_position
 from zkv.documents.store.changes.records import DROP, RENAME, SHARD
 from zkv.documents.store.changes.succession import watch_row
@@ -35,7 +35,6 @@ from zkv.documents.store.layout.requests import Steps
 from zkv.errors import HistoryGone, NoSuchTable, TableExists, ZkvError
 
 _STAMP_BYTES: Final = 8
-_AHEAD_MS_MAX: Final = 1_000  # of the clock of another gateway
 _TTL_MS: Final = round(KEEP_CHANGES_S * 1_000)
 
 
@@ -80,7 +79,7 @@ def learn_of_streams(state: StoreState) -> Steps[None]:
 
 def start_at(state: StoreState, scope: Scope, stamp: int) -> Steps[ResumeToken]:
     """The token of this time. Raises DocumentError."""
-    if wall_ms(stamp) > state.environment().now_ms + _AHEAD_MS_MAX:
+    if wall_ms(stamp) > state.environment().now_ms + AHEAD_MS_MAX:
         raise DocumentError("startAtOperationTime in the future is not supported", Code.NotImplemented)
     if is_reading_time(stamp):
         raise history_lost("this clusterTime is the time at which an event was read; use its resume token")

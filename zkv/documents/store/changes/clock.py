@@ -15,23 +15,39 @@ from zkv.documents.store.layout import limits
 _FIRST_INCREMENT: Final = 2_000_000  # the times of replies and snapshots have lower ones
 _INCREMENTS_PER_MS: Final = 1_000
 _OF_READING: Final = 1_000_000
+AHEAD_MS_MAX: Final = 1_000  # of the clock of another gateway
+
+
+class Moment:
+    """`stamp`: the first one that the clock has given since this moment; 0: none so far."""
+
+    __slots__ = ("stamp",)
+
+    def __init__(self) -> None:
+        self.stamp = 0
 
 
 class Clock:
     """The stamps of one process. `last`: the latest one; 0: none. `is_wanted`: the hint that changes are kept."""
 
-    __slots__ = ("_checkpoints", "is_wanted", "last")
+    __slots__ = ("_checkpoints", "is_wanted", "last", "now")
 
     def __init__(self) -> None:
         self.is_wanted = False
         self.last = 0
+        self.now = Moment()
         self._checkpoints: dict[bytes, int] = {}  # when each was last stored, the oldest first
 
     def stamp(self, now_ms: int) -> int:
         """A stamp after all earlier ones."""
-        second, ms = divmod(now_ms, 1_000)
-        self.last = max(self.last + 1, second << 32 | _FIRST_INCREMENT + ms * _INCREMENTS_PER_MS)
+        self.last = self.now.stamp = max(self.last + 1, _first_stamp(now_ms))
+        self.now = Moment()
         return self.last
+
+    def follow(self, seen: int, now_ms: int) -> None:
+        """Make further stamps later than a time of another process, unless that is too far ahead of this one's."""
+        ahead = min(max(seen, _first_stamp(wall_ms(seen))), _first_stamp(now_ms + AHEAD_MS_MAX))
+        self.last = max(self.last, ahead)
 
     def begins_checkpoint(self, name: bytes, now_ms: int) -> bool:
         """A stream runs. The result: whether it is to store its position; the streams of one name take turns."""
@@ -47,6 +63,11 @@ class Clock:
     def has_checkpoint(self, now_ms: int) -> bool:
         """Whether a stream of this process has begun one lately, which may not be stored yet."""
         return any(abs(now_ms - at_ms) < limits.CHECKPOINT_MS for at_ms in self._checkpoints.values())
+
+
+def _first_stamp(now_ms: int) -> int:
+    second, ms = divmod(now_ms, 1_000)
+    return second << 32 | _FIRST_INCREMENT + ms * _INCREMENTS_PER_MS
 
 
 def timestamp_of(stamp: int) -> Timestamp:

@@ -1,0 +1,62 @@
+"""A change stream that begins at the `operationTime` of a reply has each write that the command has not seen."""
+
+import asyncio
+from typing import Any
+
+import pytest
+from bson import Timestamp
+
+from tests.gateway.mongo.secured import Document, Secured, frame
+from zkv.core.client.request import KeyRequest
+
+
+def insert(number: int) -> Document:
+    return {"insert": "people", "documents": [{"_id": number}], "$db": "shop"}
+
+
+def watch(shop: Secured, gateway: int = 0, **options: Any) -> list[int]:
+    command = {"aggregate": "people", "pipeline": [{"$changeStream": options}], "cursor": {}}
+    cursor = shop.ok("admin", command, gateway=gateway)["cursor"]
+    more = shop.ok("admin", {"getMore": cursor["id"], "collection": "people", "maxTimeMS": 20}, gateway=gateway)
+    return [one["documentKey"]["_id"] for one in cursor["firstBatch"] + more["cursor"]["nextBatch"]]
+
+
+@pytest.fixture
+def shop(secured: Secured) -> Secured:
+    secured.insert("shop.people", {"_id": 0})
+    for gateway in (0, 1):
+        watch(secured, gateway)
+    return secured
+
+
+def test_a_write_in_progress_is_not_before_the_time_of_a_reply(shop: Secured, monkeypatch: pytest.MonkeyPatch) -> None:
+    is_sent, may_commit, ask = asyncio.Event(), asyncio.Event(), shop.ask
+
+    async def hold_first_write(request: Any, **options: object) -> Any:
+        if isinstance(request, KeyRequest) and request.is_atomic and not is_sent.is_set():
+            is_sent.set()
+            await may_commit.wait()
+        return await ask(request, **options)
+
+    monkeypatch.setattr(shop, "ask", hold_first_write)
+    slow = shop.loop.create_task(shop.send("admin", frame(insert(1))))
+    shop.loop.run_until_complete(is_sent.wait())
+    shop.ok("admin", insert(2))
+    read = shop.ok("admin", {"find": "people"})
+    assert [one["_id"] for one in read["cursor"]["firstBatch"]] == [0, 2]
+    may_commit.set()
+    for reply in (read, shop.loop.run_until_complete(slow)):
+        assert 1 in watch(shop, startAtOperationTime=reply["operationTime"])
+
+
+def test_a_stream_begins_with_the_write_whose_time_it_has(shop: Secured) -> None:
+    times = [shop.ok("admin", insert(number))["operationTime"] for number in (1, 2)]
+    assert [watch(shop, startAtOperationTime=time) for time in times] == [[1, 2], [2]]
+
+
+def test_a_write_follows_the_time_that_its_client_has_seen_within_limits(shop: Secured) -> None:
+    now = shop.ok("admin", insert(1))["operationTime"]
+    ahead = Timestamp(now.time, now.inc + 900_000)  # of a gateway with another clock
+    assert shop.ok("admin", insert(2) | {"$clusterTime": {"clusterTime": ahead}}, gateway=1)["operationTime"] > ahead
+    wrong = Timestamp(now.time + 86_400, 1)
+    assert shop.ok("admin", insert(3) | {"$clusterTime": {"clusterTime": wrong}}, gateway=1)["operationTime"] < wrong

@@ -50,6 +50,9 @@ def program(seed: int) -> Program:
     writes = [[{"insert": "c", "documents": [maker.document(number) for number in range(4)]}]]
     for _ in range(WRITES):
         writes.append(maker.some(lambda: maker.write(has_order=not is_sharded), 1, maker.pick(1, 1, 1, 6)))
+    if seed % 5 == 1:  # transactions on two collections
+        for command in [one for commands in writes if len(commands) > 1 for one in commands]:
+            command[next(iter(command))] = maker.pick("c", "d")
     return Program(_OPTIONS[seed % 3], seed % 3 == 0 or seed % 2 == 0, is_sharded, writes)
 
 
@@ -114,6 +117,8 @@ def _events(server: Server, planned: Program, seed: int, *, is_own: bool) -> lis
     database = f"events{seed}"
     writer, reader = Client(server.link(0), database), Client(server.link(1), database)
     writer.ask({"create": "c", "changeStreamPreAndPostImages": {"enabled": planned.has_images}})
+    if seed % 5 == 1:
+        writer.ask({"create": "d", "changeStreamPreAndPostImages": {"enabled": planned.has_images}})
     if is_own and planned.is_sharded:
         writer.ask({"shardCollection": f"{database}.c", "key": {"_id": "hashed"}, "$db": "admin"})
     cursor = reader.ask({"aggregate": 1, "pipeline": [{"$changeStream": planned.options}], "cursor": {}})["cursor"]
@@ -138,7 +143,10 @@ def _events(server: Server, planned: Program, seed: int, *, is_own: bool) -> lis
     writer.ask({"dropDatabase": 1})
     for client in (writer, reader):
         client.link.close()
-    return sorted(map(_compared, events), key=lambda event: _order(event, is_sharded=planned.is_sharded))
+    # The documents that one command changes in a sharded collection have no order.
+    of_transactions = [] if planned.is_sharded else [one for one in events if "txnNumber" in one]
+    events.sort(key=lambda event: _order(event, is_sharded=planned.is_sharded))
+    return list(map(_compared, events + sorted(of_transactions, key=lambda event: event["txnNumber"])))
 
 
 def _transact(client: Client, commands: list[Document], fields: Document) -> None:
@@ -152,7 +160,7 @@ def _is_end(event: Document) -> bool:
 
 
 def _order(event: Document, *, is_sharded: bool) -> tuple[int, int]:
-    """What may be in any order: collections, views, and the documents of a sharded collection."""
+    """What may be in any order between commits: collections, views, and the documents of a sharded collection."""
     name = event.get("ns", {}).get("coll")
     return {"c": 0, "v": 1}.get(name, 2), event.get("documentKey", {}).get("_id", 0) if is_sharded else 0
 

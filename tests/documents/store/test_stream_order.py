@@ -75,6 +75,27 @@ def change_at_random(shop: Shop, rng: random.Random) -> None:
         shop.run(client.update(name, raises))
 
 
+def transact_at_random(shop: Shop, rng: random.Random, number: int) -> int:
+    """Commit writes that each store the number of the transaction and their own place. Returns how many."""
+    transaction, count = shop.client.begin_transaction(), rng.randint(1, 7)
+    for place in range(count):
+        fields, name = {"t": number, "place": place}, rng.choice(NAMES)
+        if rng.random() < 0.4:
+            steps = transaction.store.insert(name, [{"_id": f"{number} {place}", **fields}])
+        else:
+            steps = transaction.store.update(name, [{"q": {"_id": rng.randrange(2)}, "u": fields, "upsert": True}])
+        shop.run(transaction.within(steps))
+    shop.run(transaction.commit())
+    return count
+
+
+def places_of(found: list[dict[str, Any]]) -> dict[int, list[int]]:
+    places: dict[int, list[int]] = {}
+    for document in [one["fullDocument"] for one in found if "t" in one.get("fullDocument", ())]:
+        places.setdefault(document["t"], []).append(document["place"])
+    return places
+
+
 def mirror_of(found: list[dict[str, Any]]) -> Database:
     mirror: Database = {}
     for event in found:
@@ -101,6 +122,28 @@ def test_the_events_of_a_database_build_its_mirror(shop: Shop, seed: int) -> Non
             expected[namespace.collection] = {one["_id"]: one for one in documents}
     assert mirror_of(all_events(shop, stream)) == expected
     assert mirror_of(interrupted(shop, token, "")) == expected
+
+
+@pytest.mark.parametrize("seed", [*range(2), *[pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 12)]])
+def test_the_events_of_a_transaction_are_in_order_across_buckets(shop: Shop, seed: int) -> None:
+    shop.random.seed(seed)
+    shop.memory.random.seed(seed)
+    rng, counts = random.Random(seed), []
+    shop.run(shop.client.create_collection(NAMES[0], is_sharded=True))
+    spread(shop, NAMES[0])
+    stream, own = watch(shop, collection=""), watch(shop, collection="a").resume_token.encode()
+    token = stream.resume_token.encode()
+    for number in range(12):
+        counts.append(transact_at_random(shop, rng, number))
+        if seed % 2 and rng.random() < 0.5:
+            change_at_random(shop, rng)
+    for found in (all_events(shop, stream), interrupted(shop, token, "")):
+        written = [one for one in found if one["ns"]["coll"] in "abc"]  # `$out` has copies
+        assert places_of(written) == {number: list(range(count)) for number, count in enumerate(counts)}
+        mirror_of(found)
+    of_one = places_of(interrupted(shop, own, "a"))
+    assert of_one == {number: sorted(set(places)) for number, places in of_one.items()}
+    assert seed % 2 or of_one == places_of([one for one in found if one["ns"]["coll"] == "a"])
 
 
 def test_a_stream_continues_within_a_row_while_other_shards_have_events(shop: Shop) -> None:

@@ -101,7 +101,8 @@ class DocumentStore:
         if retry is not None:
             self._state.sessions.begin(retry)
         store = DocumentStore(self._state.environment)
-        state = store._state._replace(catalogue=self._state.catalogue.copy(), is_in_transaction=True, journal=Journal())
+        journal = Journal(1 + int(self._state.environment().random() * 2**53))
+        state = store._state._replace(catalogue=self._state.catalogue.copy(), is_in_transaction=True, journal=journal)
         store._state = state
         return DocumentTransaction(store, state, self._state.sessions)
 

@@ -203,7 +203,7 @@ class Catalogue:
     def add_buckets(self, collection: Collection, empty: CheckVersion) -> Steps[bool]:
         """Replace a collection of one bucket by one with all. `empty`: its `empty_count`. See `change_indexes`."""
         sharded, stamp = self._new_like(collection.namespace, collection), self.stamp()
-        gate = notes.Gate(sharded.heads, collection.heads, [collection.namespace], stamp)
+        gate = notes.Gate(sharded.heads, collection.heads, [collection.namespace], stamp, 0)
         operations: list[AtomicOperation] = [
             PutIf(name_key(*collection.namespace), encode_name_row(sharded), collection.name_versions[-1]),
             empty,
@@ -273,7 +273,7 @@ class Catalogue:
                 Delete(name_key(*source), collection.name_versions[-1]),
                 PutIf(name_key(*target), value, other.name_versions[-1] if other is not None else 0),
                 *_loss_of_name(collection),
-                succession.loss_row(collection, stamp),
+                succession.loss_row(collection, stamp, is_rename=True),
                 *gain,
                 # The new versions show other clients that the collection has another name.
                 *index_rows(collection),

@@ -1,9 +1,10 @@
 """The changes that a stream turns into events next: those of its changefeed, or some that must come earlier.
 
 Shards are read side by side, so their changes arrive in any order. A detour reads some buckets ahead. The stream later
-meets the same changes in its own feed, and leaves out their events, as it does after a resume. It takes detours in two
-cases:
+meets the same changes in its own feed, and leaves out their events, as it does after a resume. It takes detours in
+three cases:
 
+- At a step of a transaction: see `commits`.
 - At a gate, where a collection gets a name. The events of the name's last collection come first, then the earlier ones
   of all buckets, then the event of the first bucket. A detour never passes a later gate, so detours can be nested.
 - After a resume token within the events of one row. A token can say that of one row only, so this row comes first.
@@ -13,10 +14,12 @@ from collections import deque
 from collections.abc import Sequence
 
 from zkv.core.client.changefeeds.changefeed import Change
+from zkv.documents.meter import each
 from zkv.documents.store.catalogue.catalogue import read_rows
 from zkv.documents.store.change_streams.row_events import Event, RowEvents
 from zkv.documents.store.changes.feed import RowFeed, present_position
-from zkv.documents.store.changes.notes import Gate
+from zkv.documents.store.changes.notes import Gate, stamp_in
+from zkv.documents.store.changes.steps import step_in
 from zkv.documents.store.layout.keys import COLLECTION_ID_BYTES, INDEXES, bucket_prefix_of, kind_of
 from zkv.documents.store.layout.requests import Steps
 
@@ -24,11 +27,14 @@ NO_LIMIT = 2**64
 
 
 class Lane:
-    """The changes that have arrived. `events`: those left of the first one, which has made `event_count`."""
+    """The changes that have arrived. `events`: those left of the first one, which has made `event_count`.
 
-    def __init__(self, feed: RowFeed, rows: RowEvents) -> None:
-        self.feed = feed
+    `stamp`: the lane passes no gate with this one or a later one.
+    """
+
+    def __init__(self, rows: RowEvents, stamp: int = NO_LIMIT) -> None:
         self.rows = rows
+        self.stamp = stamp
         self.changes: deque[Change] = deque()
         self.events: deque[Event] = deque()
         self.event_count = 0
@@ -37,15 +43,20 @@ class Lane:
 class Detour(Lane):
     """Reads the buckets with these heads from a cursor on: up to a gate with `stamp` or later, a drop, or the present.
 
-    `row`: it also ends as soon as the stream has reached the row with this key.
+    `row`: it also ends as soon as the stream has reached the row with this key. `renamed`: the stamp of a change of
+    the name. The detour takes no step behind that change, because the transaction can be later than the gate.
     """
 
-    def __init__(self, main: Lane, heads: Sequence[bytes], cursor: str, stamp: int, row: bytes = b"") -> None:
+    def __init__(
+        self, main: Lane, heads: Sequence[bytes], cursor: str, stamp: int, row: bytes = b"", renamed: int = 0
+    ) -> None:
         # The changes of a bucket from before it got its head have another prefix.
         self._prefix = heads[0] if row else heads[0][:COLLECTION_ID_BYTES]
-        super().__init__(RowFeed(self._prefix, cursor), main.rows.beside())
+        super().__init__(main.rows.beside(), stamp)
+        self._feed = RowFeed(self._prefix, cursor)
         self.row = row
-        self._heads, self._stamp = heads, stamp
+        self._heads, self._renamed, self._cursor = heads, renamed, cursor
+        self._behind: set[bytes] = set()  # the buckets that are behind that stamp
         self._open = set(map(bucket_prefix_of, heads))
         self._end = ""
 
@@ -53,28 +64,52 @@ class Detour(Lane):
         """Add the next changes. The result: whether the detour goes on."""
         if not self._end:
             yield from read_rows([head + INDEXES for head in self._heads])  # waits until a commit has reached all
-            self._end = yield from present_position(self._prefix)
-        batch = (yield from self.feed.batch_before(self._end)) if self._open else None
+            end = yield from present_position(self._prefix)
+            if self._renamed:
+                self._open &= yield from self._before_renaming(end)
+            self._end = end
+        batch = (yield from self._feed.batch_before(self._end)) if self._open else None
         self.changes.extend(batch.changes if batch is not None else ())
         return batch is not None
 
     def takes(self, change: Change, gate: Gate | None) -> bool:
-        """Whether the next change belongs to the detour. `gate`: the one that it has."""
+        """Whether the first change belongs to the detour; otherwise it is removed. `gate`: the one that it has."""
         bucket = bucket_prefix_of(change.key)
-        is_taken = bucket in self._open and (gate is None or gate.stamp < self._stamp)
+        is_taken = bucket in self._open and (gate is None or gate.stamp < self.stamp)
+        if self._is_renaming(change):
+            self._behind.add(bucket)
+        elif bucket in self._behind and step_in(change.key, change.stored) is not None:
+            is_taken = False
         if not is_taken or (kind_of(change.key) == INDEXES and change.stored is None):
             self._open.discard(bucket)
+        if not is_taken:
+            self.changes.popleft()
         return is_taken
 
     def end(self) -> None:
         """Take no further change."""
         self._open.clear()
 
+    def end_bucket(self) -> None:
+        """Take neither the first change nor a later one of its bucket."""
+        self._open.discard(bucket_prefix_of(self.changes.popleft().key))
+
+    def _is_renaming(self, change: Change) -> bool:
+        return bool(self._renamed) and stamp_in(change.key, change.stored) == self._renamed
+
+    def _before_renaming(self, end: str) -> Steps[set[bytes]]:
+        """The buckets in which the cursor has not passed the change of the name."""
+        feed, found = RowFeed(self._prefix, self._cursor), set[bytes]()
+        while not found >= self._open and (batch := (yield from feed.batch_before(end))) is not None:
+            found.update([bucket_prefix_of(one.key) for one in each(batch.changes) if self._is_renaming(one)])
+        return found
+
 
 def detours_at(main: Lane, gate: Gate, prefix: bytes, cursor: str) -> list[Detour]:
     """The detours before a gate in their order, for a stream of the keys with this prefix."""
     is_other = gate.after and not prefix and not gate.after[0].startswith(gate.collection)
-    found = [Detour(main, gate.after, cursor, gate.stamp)] if is_other else []
+    found = [Detour(main, gate.after, cursor, gate.stamp, renamed=gate.lost)] if is_other else []
     if len(gate.heads) > 1:
-        found += [Detour(main, gate.heads, cursor, gate.stamp), Detour(main, gate.heads[:1], cursor, gate.stamp + 1)]
+        found.append(Detour(main, gate.heads, cursor, gate.stamp, renamed=gate.stamp))
+        found.append(Detour(main, gate.heads[:1], cursor, gate.stamp + 1, renamed=gate.stamp))
     return found

@@ -4,7 +4,9 @@ The rows of an atomic batch can only be understood together. So a stream that en
 leaves out what it has returned. Shards are read side by side, so this is a position for each range of keys.
 """
 
+from bisect import bisect_right
 from collections.abc import Iterable, Sequence
+from operator import itemgetter
 
 from zkv.core.client.changefeeds.changefeed import Change
 from zkv.core.client.changefeeds.cursor import RangePosition, decode_cursor, encode_cursor
@@ -19,16 +21,17 @@ class Progress:
     """The position of one stream. `token`: after all changes so far."""
 
     def __init__(self, start: ResumeToken) -> None:
-        self.token = start._replace(is_end=False)
+        self.token = start._replace(is_end=False, commits=())
         self._restart: str | Change = start.cursor  # a place between two atomic batches
         self._last: str | Change = start.returned or start.cursor
         self._table = decode_cursor(start.cursor)[0]
         self._returned: Sequence[RangePosition] = decode_cursor(start.returned)[1] if start.returned else ()
+        self._merged: str | Change = ""  # the last place that `_returned` is known to cover
         self._held: dict[bytes, int] = {}  # the versions of rows, by their keys
 
     def is_new(self, change: Change) -> bool:
         """Whether the stream has not passed the change before it was resumed, or on a detour."""
-        return not self._returned or _position(self._returned, change.key) <= position_of(change.version, change.key)
+        return not self._returned or position_at(self._returned, change.key) <= position_of(change.version, change.key)
 
     def new_events(self, change: Change, events: Sequence[Event]) -> Sequence[Event]:
         """Leave out the first events if the stream was resumed among those of this change."""
@@ -55,12 +58,14 @@ class Progress:
 
     def begin_detour(self) -> str:
         """The cursor from which a detour reads."""
-        self._returned = self._passed(_text(self._last))
+        if self._merged is not self._last or not self._returned:
+            ranges, self._merged = decode_cursor(_text(self._last))[1], self._last
+            self._returned = _furthest(self._returned, ranges) if self._returned else ranges
         return _text(self._restart)
 
     def after_detour(self, change: Change) -> ResumeToken:
         """As `after`, for a change of a detour."""
-        return self._token(_text(self._restart), encode_cursor(self._table, self._with(change)))
+        return self._token(_text(self._restart), _text(self._last), self._with(change))
 
     def advance_detour(self, change: Change) -> None:
         """As `advance`, for a change of a detour."""
@@ -81,17 +86,13 @@ class Progress:
         if self._returned and not self.token.returned:
             self._returned = ()
 
-    def _token(self, cursor: str, returned: str) -> ResumeToken:
-        if self._returned:
-            returned = encode_cursor(self._table, self._passed(returned))
+    def _token(self, cursor: str, returned: str, ahead: Sequence[RangePosition] = ()) -> ResumeToken:
+        if ahead := ahead or self._returned:
+            returned = encode_cursor(self._table, _furthest(ahead, decode_cursor(returned)[1]))
             if self._held:
                 held = {group_of(key) + SLASH: position_of(version) for key, version in self._held.items()}
                 returned = encode_cursor(self._table, moved(returned, held, min))
         return self.token._replace(cursor=cursor, returned=returned if returned != cursor else "")
-
-    def _passed(self, cursor: str) -> Sequence[RangePosition]:
-        ranges = decode_cursor(cursor)[1]
-        return _furthest(self._returned, ranges) if self._returned else ranges
 
     def _with(self, change: Change) -> Sequence[RangePosition]:
         """The positions after the change, in its bucket alone."""
@@ -103,14 +104,15 @@ def _text(place: str | Change) -> str:
     return place if isinstance(place, str) else place.cursor
 
 
-def _position(ranges: Sequence[RangePosition], key: bytes) -> bytes:
-    return next(one.position for one in reversed(ranges) if one.start <= key)
+def position_at(ranges: Sequence[RangePosition], key: bytes) -> bytes:
+    """The position of the range with this key."""
+    return ranges[bisect_right(ranges, key, key=itemgetter(0)) - 1].position
 
 
 def _furthest(some: Sequence[RangePosition], others: Sequence[RangePosition]) -> list[RangePosition]:
     """The later position of each key."""
     starts = sorted({one.start for one in (*some, *others)})
     return [
-        RangePosition(start, end, max(_position(some, start), _position(others, start)))
+        RangePosition(start, end, max(position_at(some, start), position_at(others, start)))
         for start, end in zip(starts, (*starts[1:], b""), strict=True)
     ]

@@ -9,6 +9,7 @@ from zkv.core.client.changefeeds.cursor import decode_cursor, encode_cursor
 from zkv.core.shard.key_layout import VERSION_BYTES
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.store.changes.steps import can_be_step
 from zkv.documents.store.layout.bson_codec import decode, encode
 from zkv.documents.store.layout.keys import SLASH
 from zkv.errors import InvalidRequest
@@ -22,6 +23,9 @@ class ResumeToken(NamedTuple):
     `cursor`: where a changefeed on the keys with `prefix` begins again. `returned`: the cursor after the changes whose
     events were returned; "": the same one. Of the next change of `key`, `part` events were returned, too. `is_end`: the
     token of `invalidate`, after which only a new stream can begin.
+
+    `commits`: the number and the first row of each transaction whose steps the stream follows. Release 0.3.0 refuses
+    further fields in `_data`, so drivers get these beside it. Only the order of the events depends on them.
     """
 
     cursor: str
@@ -31,11 +35,13 @@ class ResumeToken(NamedTuple):
     key: bytes = b""
     part: int = 0
     is_end: bool = False
+    commits: tuple[tuple[int, bytes], ...] = ()
 
     def encode(self) -> dict[str, Any]:
         """The token as drivers get it."""
-        fields = {name: value for name, value in self._asdict().items() if value}
-        return {"_data": encode(fields).hex().upper()}
+        fields = {name: value for name, value in self._asdict().items() if value and name != "commits"}
+        commits = {"_commits": [f"{number:x}-{key.hex()}" for number, key in self.commits]} if self.commits else {}
+        return {"_data": encode(fields).hex().upper(), **commits}
 
     def without_keys(self) -> "ResumeToken":
         """The same position. A cursor has the key of the last change that a shard has passed, in any collection."""
@@ -61,6 +67,14 @@ def _end_of_bucket(position: bytes) -> bytes:
     return position if at < 0 else position[:at] + after_prefix(SLASH)
 
 
+def _commit(text: object, prefix: bytes) -> tuple[int, bytes]:
+    number, key = str(text).split("-")
+    first = bytes.fromhex(key)
+    if not first.startswith(prefix) or not can_be_step(first):
+        raise ValueError("no step of the stream has this key")
+    return int(number, 16), first
+
+
 def parse_token(given: Mapping[str, Any]) -> ResumeToken:
     """Parse what `encode` has returned. Raises DocumentError."""
     data = given.get("_data")
@@ -74,6 +88,6 @@ def parse_token(given: Mapping[str, Any]) -> ResumeToken:
             raise TypeError("a field has another type")
         for cursor in filter(None, (token.cursor, token.returned)):
             decode_cursor(cursor)
-        return token
+        return token._replace(commits=tuple(_commit(one, token.prefix) for one in given.get("_commits", ())))
     except (BSONError, DocumentError, InvalidRequest, TypeError, ValueError) as error:
         raise DocumentError("the resume token is not one of this cluster", Code.InvalidResumeToken) from error

@@ -17,6 +17,7 @@ from zkv.documents.store.catalogue.authority import ALL_DOCUMENTS
 from zkv.documents.store.catalogue.catalogue import read_rows
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.change_streams.checkpoints import present_cursor, start_at, store_checkpoint
+from zkv.documents.store.change_streams.commits import CommitDetour, Commits
 from zkv.documents.store.change_streams.contents import (
     collection_fields,
     document_fields,
@@ -33,6 +34,7 @@ from zkv.documents.store.changes.clock import reading_time, timestamp_of, wall_m
 from zkv.documents.store.changes.feed import RowFeed
 from zkv.documents.store.changes.notes import gate_in
 from zkv.documents.store.changes.records import DROP, DROP_DATABASE, RENAME, SHARD
+from zkv.documents.store.changes.steps import Step, step_in
 from zkv.documents.store.changes.succession import successor_of
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.bson_codec import Document, encode_result
@@ -56,9 +58,11 @@ class ChangeStream:
         self._options = options
         self._prefix = start.prefix
         self._progress = Progress(start)
-        self._main = Lane(RowFeed(start.prefix, start.cursor), RowEvents())
+        self._feed, self._main = RowFeed(start.prefix, start.cursor), Lane(RowEvents())
+        self._commits = Commits(self._main, self._progress, is_own=bool(start.prefix))
         self._behind = ""  # the cursor behind its changes
-        self._detours: list[Detour] = []  # the last one is read first
+        self._detours: list[Detour | CommitDetour] = []  # the last one is read first
+        self._detours += [CommitDetour(self._commits, *commit, NO_LIMIT) for commit in start.commits]
         if start.part and start.key.startswith(start.prefix) and start.key.find(SLASH) >= COLLECTION_ID_BYTES:
             self._detours.append(
                 Detour(self._main, [group_of(start.key) + SLASH], self._progress.begin_detour(), NO_LIMIT, start.key)
@@ -107,8 +111,8 @@ class ChangeStream:
         """Add the events of some changes. If there are none, wait for the next ones."""
         lane = self._lane
         if not lane.changes:
-            if not isinstance(lane, Detour):
-                batch = yield from lane.feed.next_batch(timeout_s)
+            if not isinstance(lane, Detour | CommitDetour):
+                batch = yield from self._feed.next_batch(timeout_s)
                 lane.changes.extend(batch.changes)
                 self._behind = batch.cursor
             elif not (yield from lane.read()):
@@ -116,12 +120,15 @@ class ChangeStream:
             self._readable.clear()
             self._proven.begin_batch()
         for _ in range(min(limits.CHANGES_AT_ONCE, len(lane.changes))):
-            if lane is self._lane and not self._is_ended and (lane.events or self._begin_change(lane)):
+            if lane is not self._lane or self._is_ended or not lane.changes:
+                break
+            if lane.events or self._begin_change(lane):
                 yield from self._add_next(lane)
         if lane.changes or lane is not self._main:
             tick()
             return
         self._progress.end_batch(self._behind, is_settled=lane.rows.is_settled)
+        self._commits.end_batch(self._behind)
         if not self._ready and not self._is_ended:
             self.resume_token = self._shown(self._progress.token)
 
@@ -133,8 +140,9 @@ class ChangeStream:
         """Make the events of the first change. False: detours come first, or this detour does not have the change."""
         change, progress = lane.changes[0], self._progress
         gate, is_new = gate_in(change.key, change.stored), progress.is_new(change)
-        if isinstance(lane, Detour) and not lane.takes(change, gate):
-            lane.changes.popleft()
+        if isinstance(lane, Detour | CommitDetour) and not lane.takes(change, gate):
+            return False
+        if is_new and (step := step_in(change.key, change.stored)) is not None and self._waits_at(lane, step):
             return False
         is_shown = gate is not None and is_new and any(map(self._options.scope.has, gate.names))
         if gate is not None and is_shown and (gate.collection, gate.stamp) not in self._gates:
@@ -151,6 +159,24 @@ class ChangeStream:
         if rest.startswith(RENAMED) and len(group) >= COLLECTION_ID_BYTES:
             self._forget_name(group)
         return True
+
+    def _waits_at(self, lane: Lane, step: Step) -> bool:
+        """Whether the lane must not pass its first change now, which begins this step."""
+        if not any(commit == step.commit for commit, _ in self._running_commits):
+            detour = self._commits.detour_at(lane.changes[0], step, lane)
+            self._detours += [detour] if detour is not None else []
+            return detour is not None
+        if isinstance(lane, Detour):  # the transaction waits at the gate, so it is later
+            lane.end_bucket()
+            return True
+        if isinstance(lane, CommitDetour) and lane.commit != step.commit:  # its own step was before the cursor
+            lane.end()
+            return True
+        return False
+
+    @property
+    def _running_commits(self) -> tuple[tuple[int, bytes], ...]:
+        return tuple([(one.commit, one.first) for one in self._detours if isinstance(one, CommitDetour)])
 
     def _add_next(self, lane: Lane) -> Steps[None]:
         """Add the next event of the first change. One row of a transaction can make thousands."""
@@ -173,6 +199,8 @@ class ChangeStream:
             progress.advance(lane.changes.popleft(), is_settled=is_settled)
         elif not lane.events:
             progress.advance_detour(lane.changes.popleft())
+            if isinstance(lane, CommitDetour):
+                lane.advance(change)
 
     def _as_shown(self, event: Event) -> Event:
         """A stream of a collection that a rename replaces does not read the source. Its drop stands for the rename."""
@@ -236,6 +264,8 @@ class ChangeStream:
         return self._may_read(ALL_DOCUMENTS)
 
     def _shown(self, token: ResumeToken) -> ResumeToken:
+        if self._detours:
+            token = token._replace(commits=self._running_commits)
         return token if self._reads_all else token.without_keys()
 
     def _permits(self, event: Event, change: Change, namespace: Namespace) -> Steps[bool]:

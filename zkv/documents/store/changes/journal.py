@@ -5,23 +5,25 @@ state is written as a copy, and the later descriptions begin a new row.
 
 Consecutive changes of one document in a bucket are a run, which needs only its last state. Each later description of
 the run has `undo`: the bytes in which the state before it differs. So a counter is written once, however often a commit
-raises it.
+raises it. In a transaction, a run also ends at an operation in another bucket: see `steps`.
 """
 
 import zlib
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Final
+from itertools import pairwise
+from typing import Any, Final
 
 from zkv.core.shard.atomic_batch import AtomicOperation, PutWithTtl
 from zkv.core.shard.commands import Put
 from zkv.documents.meter import each
 from zkv.documents.store.changes.copies import FURTHER_ROWS_MS, copy_of
 from zkv.documents.store.changes.records import INSERT, describe, with_fields
+from zkv.documents.store.changes.steps import step_fields
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.bson_codec import element
 from zkv.documents.store.layout.exact_bson import exact_document
-from zkv.documents.store.layout.keys import COPIES, DESCRIPTION, is_in_head
+from zkv.documents.store.layout.keys import COPIES, DESCRIPTION, group_of, is_in_head
 from zkv.limits import VALUE_BYTES_MAX
 
 _ROW_BYTES_MAX: Final = VALUE_BYTES_MAX - 64 * 1024  # a single description or copy can be larger
@@ -29,6 +31,7 @@ _UNDO_BYTES_MAX: Final = 128 * 1024  # it must fit into a row with the changed f
 _RUN_OVERHEAD_BYTES: Final = 200  # of its Python objects
 _LENGTH_BYTES: Final = 4
 _ROWS_OF_COPY: Final = 2  # the copy, and the descriptions after it
+_STEP_BYTES: Final = 300  # of the keys and fields of a step's rows, apart from two times the key of a document
 
 
 @dataclass(slots=True, eq=False)
@@ -54,12 +57,16 @@ class _Row:
 
 
 class Journal:
-    """`size` and `count`: the bytes and, at most, the rows that it adds to those of the documents."""
+    """`size` and `count`: the bytes and, at most, the rows that it adds to those of the documents.
 
-    __slots__ = ("_last", "_runs", "_runs_by_key", "count", "size")
+    `commit`: the random number of a transaction; 0: its buckets need no order.
+    """
 
-    def __init__(self) -> None:
+    __slots__ = ("_commit", "_last", "_runs", "_runs_by_key", "count", "size")
+
+    def __init__(self, commit: int = 0) -> None:
         self.size = self.count = 0
+        self._commit = commit
         self._runs: list[_Run] = []
         self._last: dict[bytes, _Run] = {}  # by head
         self._runs_by_key: dict[bytes, _Run] = {}  # the last one of each document
@@ -78,11 +85,15 @@ class Journal:
         `head`: the prefix of the bucket's descriptions. `key` b"": the operation concerns the collection.
         """
         self.size += len(description)
+        is_step = self._commit and self._runs and self._runs[-1].head != head
+        if is_step:
+            self.size += _STEP_BYTES + 2 * len(key)
+            self.count += _ROWS_OF_COPY
         run = self._runs_by_key.get(key) if key else None
         if run is not None:
             if run.state is not None and not run.descriptions[0]:
                 run.descriptions[0] = _describe_insert(run.state)
-            if run is self._last.get(head) and self._extend(run, description, state):
+            if not is_step and run is self._last.get(head) and self._extend(run, description, state):
                 return
             self.size += len(key) + len(run.state or b"")
             self.count += _ROWS_OF_COPY
@@ -92,21 +103,40 @@ class Journal:
     def rows(self, writes: Mapping[bytes, AtomicOperation], shared: bytes) -> list[AtomicOperation]:
         """The writes of the documents, by their keys, among the rows of this journal. `shared`: see `commit_fields`."""
         own = {run for key, run in self._runs_by_key.items() if key in writes}
-        copied = {run.head for run in self._runs if run.key and run not in own and is_in_head(run.head)}
+        has_steps = self._commit and len(self._last) > 1
+        copied = {run.head for run in self._runs if run.key and (has_steps or run not in own) and is_in_head(run.head)}
+        starts: list[int] = []  # of the steps in `rows`
+        head = b""
         rows: list[_Row | AtomicOperation] = []
         buckets = {head: _Bucket(head, rows, shared) for head in self._last}
         for run in each(self._runs):
             bucket = buckets[run.head]
-            bucket.describe(run)
+            is_step, head = bool(has_steps) and run.head != head, run.head
+            if is_step:
+                starts.append(len(rows))
+            bucket.describe(run, is_step=is_step)
             if run in own:
                 rows.append(writes[run.key])
             if run.key and (run not in own or run.head in copied):
                 bucket.copy(run)
             else:
                 bucket.copies = None
+        steps = [rows[start:end] for start, end in pairwise([*starts, len(rows)])]
         for head in copied:
             buckets[head].end_copies()
+        if steps:
+            self._mark(steps)
         return [one.operation() if isinstance(one, _Row) else one for one in each(rows)]
+
+    def _mark(self, steps: Sequence[Sequence[Any]]) -> None:
+        """`steps`: the rows of each. Streams do not read the documents of a bucket that has a head."""
+        spans = [
+            (rows[0].key, next(one.key for one in reversed(rows) if group_of(one.key) == group_of(rows[0].key)))
+            for rows in each(steps)
+        ]
+        for (row, *_), step in zip(each(steps), step_fields(self._commit, spans), strict=True):
+            size = int.from_bytes(row.value[:_LENGTH_BYTES], "little")
+            row.value[:size] = with_fields(bytes(row.value[:size]), step)
 
     def _extend(self, run: _Run, description: bytes, state: bytes | None) -> bool:
         """Continue the run, if its reader can compute the earlier states within its limits."""
@@ -131,17 +161,17 @@ class _Bucket:
         self._keys: set[bytes] = set()  # of the documents since that row
         self._count = 0
 
-    def describe(self, run: _Run) -> None:
-        """Add the descriptions. An insert needs one for the shared fields, or if its row does not show the `_id`."""
+    def describe(self, run: _Run, *, is_step: bool) -> None:
+        """Add the descriptions. An insert needs one for further fields, or if its row does not show the `_id`."""
         parts = run.descriptions
         if not parts[0] and run.state is not None:
-            is_needed = self._shared or len(run.state) > limits.ROW_BYTES
+            is_needed = is_step or self._shared or len(run.state) > limits.ROW_BYTES
             parts = [_describe_insert(run.state)] if is_needed else []
         for part in parts:
-            row = self._descriptions
-            if row is None or not run.key or run.key in self._keys or len(row.value) + len(part) > _ROW_BYTES_MAX:
+            row, is_apart = self._descriptions, is_step or not run.key or run.key in self._keys
+            if row is None or is_apart or len(row.value) + len(part) > _ROW_BYTES_MAX:
                 row = self._descriptions = self._new_row(DESCRIPTION, is_further=row is not None)
-                self._keys, self.copies = set(), None
+                self._keys, self.copies, is_step = set(), None, False
             row.value += with_fields(part, self._shared) if self._shared and not row.value else part
         self._keys.add(run.key)
 

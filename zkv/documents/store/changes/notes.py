@@ -36,12 +36,16 @@ class Note(NamedTuple):
 
 
 class Gate(NamedTuple):
-    """The collection with these heads gets the last of `names`. `after`: the heads of the one that had it before."""
+    """The collection with these heads gets the last of `names`.
+
+    `after`: the heads of the one that had it before. `lost`: the stamp of its rename; 0: it was dropped.
+    """
 
     heads: Sequence[bytes]
     after: Sequence[bytes]
     names: Sequence[Namespace]
     stamp: int
+    lost: int
 
     @property
     def collection(self) -> bytes:
@@ -101,19 +105,30 @@ def gated_notes(collection: Collection, note: Note, gate: Gate) -> list[AtomicOp
     first = collection_notes(collection, [note], gate.stamp)
     if not gate.after and len(gate.heads) == 1:
         return [first]
-    value = encode({"type": GATE, **gate._replace(stamp=Int64(gate.stamp))._asdict()})
+    value = encode({"type": GATE, **gate._asdict()})
     others = [PutWithTtl(head + NOTES, value, FURTHER_ROWS_MS) for head in gate.heads[1:]]
     return [PutWithTtl(first.key, value + first.value, FURTHER_ROWS_MS), *others]
 
 
 def gate_in(key: bytes, value: object) -> Gate | None:
     """The gate that this row has."""
+    first = _first_note(key, value)
+    if first.get("type") != GATE:
+        return None
+    names = [Namespace(*name) for name in first["names"]]
+    return Gate(first["heads"], first["after"], names, first["stamp"], first["lost"])
+
+
+def stamp_in(key: bytes, value: object) -> int:
+    """The stamp of the gate or note that this row has; 0: it has none."""
+    first = _first_note(key, value)
+    return int(first.get("stamp") or first.get("at", 0))
+
+
+def _first_note(key: bytes, value: object) -> Document:
     if not key.endswith(NOTES) or key.partition(SLASH)[2] != NOTES or not isinstance(value, bytes):
-        return None
-    first, _ = next(descriptions(value))
-    if first["type"] != GATE:
-        return None
-    return Gate(first["heads"], first["after"], [Namespace(*name) for name in first["names"]], first["stamp"])
+        return {}
+    return next(descriptions(value))[0]
 
 
 def collection_notes(collection: Collection, notes: Iterable[Note], stamp: int) -> PutWithTtl:

@@ -10,6 +10,7 @@ A description is a BSON document, and a row has several. Only the changefeed kee
     before               the document before the operation, if the collection keeps images; null: it is too large
     undo                 turns the state after the operation into that before it: see `journal`
     at, lsid, txn, user  the stamp and the transaction; the first description has them for all of its row
+    step                 the place of the row among those of a transaction in other buckets: see `steps`
 
 Release 0.3.0 knows neither `truncated` nor `places`. Such an update has the type `replace`, which is also true.
 """

@@ -1,0 +1,136 @@
+"""Gives the events of a transaction their order across buckets.
+
+When any lane meets a step (see `changes.steps`), a detour follows all steps of that transaction from the first one. In
+each bucket it also takes the changes before the step. These can have other transactions, whose detours are then nested.
+No two detours wait for each other, because transactions have the same order in all buckets.
+
+The lane waits meanwhile. So a token within a transaction has all of its steps after its cursor. It names the
+transaction, and a resumed stream first follows its steps again. If a stream has begun during a commit, a step can be
+before its cursor. Then the detour ends at the present, or at a step of a transaction that waits for it.
+"""
+
+from collections import deque
+
+from zkv.core.client.changefeeds.changefeed import Change
+from zkv.core.client.changefeeds.cursor import decode_cursor
+from zkv.core.shard.changefeed.records import position_of
+from zkv.documents.store.catalogue.catalogue import read_rows
+from zkv.documents.store.change_streams.lanes import Lane
+from zkv.documents.store.change_streams.progress import Progress, position_at
+from zkv.documents.store.changes.feed import RowFeed, present_position
+from zkv.documents.store.changes.notes import Gate
+from zkv.documents.store.changes.steps import Step, step_in
+from zkv.documents.store.layout.keys import COLLECTION_ID_BYTES, SLASH, bucket_prefix_of, group_of, is_in_head
+from zkv.documents.store.layout.requests import Steps
+
+
+class _Ahead(Lane):
+    """The changes of one bucket, which all these detours share. `version`: of the last one that they have passed."""
+
+    def __init__(self, main: Lane, head: bytes, cursor: str) -> None:
+        super().__init__(main.rows.beside())
+        self.version = 0
+        self.end = ""  # the present, as it was last read
+        self._bucket, self._cursor = bucket_prefix_of(head), cursor
+        # The changes of a bucket from before it got its head have another prefix.
+        self._prefix = head[:COLLECTION_ID_BYTES] if is_in_head(head) else head
+        self._feed = RowFeed(self._prefix, cursor)
+
+    def read(self) -> Steps[bool]:
+        """Add the next changes. False: there are none before `end`."""
+        batch = (yield from self._feed.batch_before(self.end)) if self.end else None
+        if batch is not None:
+            self._cursor = batch.cursor
+            self.changes.extend(one for one in batch.changes if bucket_prefix_of(one.key) == self._bucket)
+        return batch is not None
+
+    def extend_to(self, key: bytes) -> Steps[None]:
+        """Move `end` behind a write of this row that is known to be committed."""
+        yield from read_rows([key])  # waits until the commit has reached it
+        self.end = yield from present_position(self._prefix)
+        self._feed = RowFeed(self._prefix, self._cursor)
+
+
+class Commits:
+    """The transactions that one stream has met. `is_own`: the stream reads only one collection."""
+
+    def __init__(self, main: Lane, progress: Progress, *, is_own: bool) -> None:
+        self.is_own = is_own
+        self._main, self._progress = main, progress
+        self._buckets: dict[bytes, _Ahead] = {}  # by head
+        self._met: dict[bytes, int] = {}  # by key group, the version of the last step that has begun a detour
+
+    def detour_at(self, change: Change, step: Step, lane: Lane) -> "CommitDetour | None":
+        """The detour that must come before the lane passes this step, unless it has had one."""
+        first, group = step.own_first if self.is_own else step.first, group_of(change.key)
+        if not first or change.version <= self._met.get(group, 0):
+            return None
+        self._met[group] = change.version
+        return CommitDetour(self, step.commit, first, lane.stamp)
+
+    def bucket_of(self, key: bytes) -> _Ahead:
+        """The changes among which this row comes."""
+        head, cursor = group_of(key) + SLASH, self._progress.begin_detour()
+        if head not in self._buckets:
+            self._buckets[head] = _Ahead(self._main, head, cursor)
+        return self._buckets[head]
+
+    def end_batch(self, cursor: str) -> None:
+        """The stream's own feed has reached the cursor. Forget the buckets in which no detour has come further."""
+        ranges = decode_cursor(cursor)[1] if self._buckets else ()
+        self._buckets = {
+            head: one for head, one in self._buckets.items() if position_at(ranges, head) <= position_of(one.version)
+        }
+
+
+class CommitDetour(Lane):
+    """Follows the steps of one transaction. `first`: the key of the row with which they begin."""
+
+    def __init__(self, commits: Commits, commit: int, first: bytes, stamp: int) -> None:
+        self._bucket = commits.bucket_of(first)
+        super().__init__(self._bucket.rows, stamp)
+        self.commit, self.first = commit, first
+        self._commits = commits
+        self._step: Step | None = None  # None: its first row is still to come
+        self._awaited = first  # the key of that row, and then of the step's last one
+        self._is_before_end = False  # whether that row is known to precede the `end` of its bucket
+        self._begin(first)
+
+    def read(self) -> Steps[bool]:
+        """Add the next changes. The result: whether the detour goes on."""
+        if not self._awaited:
+            return False
+        if (yield from self._bucket.read()):
+            return True
+        if self._is_before_end:
+            return False
+        yield from self._bucket.extend_to(self._awaited)
+        self._is_before_end = True
+        return True
+
+    def takes(self, change: Change, gate: Gate | None) -> bool:
+        """Whether the first change belongs to the detour; otherwise it ends. `gate`: the one that it has."""
+        if gate is not None and gate.stamp >= self.stamp:
+            self.end()
+        return bool(self._awaited)
+
+    def end(self) -> None:
+        """Take no further change."""
+        self._begin(b"")
+
+    def advance(self, change: Change) -> None:
+        """All events of the change have their tokens."""
+        self._bucket.version = change.version
+        if change.key == self._awaited and self._step is None:
+            step = step_in(change.key, change.stored)
+            if step is not None and step.commit == self.commit:
+                self._step, self._awaited, self._is_before_end = step, group_of(change.key) + SLASH + step.last, False
+        if change.key == self._awaited and self._step is not None:
+            self._begin(self._step.own_following if self._commits.is_own else self._step.following)
+
+    def _begin(self, key: bytes) -> None:
+        """Go on with the step that begins with this row; b"": end."""
+        self._step, self._awaited, self._is_before_end = None, key, False
+        if key:
+            self._bucket = self._commits.bucket_of(key)
+        self.rows, self.changes = self._bucket.rows, self._bucket.changes if key else deque()

@@ -68,6 +68,14 @@ def test_nothing_is_counted_beyond_the_end_of_a_type(value: object, condition: d
     assert shop.run(shop.client.count(USERS, {"at": condition})) == 0
 
 
+@pytest.mark.parametrize("direction", [1, -1])
+def test_a_count_is_right_if_only_the_fields_together_are_too_long_for_an_entry(direction: int) -> None:
+    shop, text = users({"state": 1, "note": direction}, count=1), "語" * 400
+    shop.insert(*[{"state": text, "note": note} for note in ("a", text[:-1] + "a", text, text + "a", "\uffff")])
+    conditions = {"$ne": text}, {"$gt": text}, {"$lt": text}, {"$not": {"$gte": text}}, {"$gt": text, "$lt": "\uffff"}
+    assert [shop.run(shop.client.count(USERS, {"state": text, "note": one})) for one in conditions] == [4, 2, 2, 2, 1]
+
+
 def test_each_command_takes_the_narrow_index() -> None:
     shop, spec = users(), {"tenant": 0, "at": {"$gte": 150, "$lt": 153}}
     planner = explained(shop, filter=spec)["queryPlanner"]

@@ -83,13 +83,13 @@ def use_index(
         if _count(points) > limits.RANGES_MAX:
             points.pop()
             break
-    key_ranges = _key_ranges(index, points, last)
+    key_ranges, has_whole_ends = _key_ranges(index, points, last)
     bounded = len(points) + (last is not None)
     used = [path for path, _ in index.fields[:bounded]]
     test = _entry_test(index, ranges, bounded) if bounded < len(index.fields) else None
     if test is not None and not test.has_long:
         used += [index.fields[one.place][0] for one in test.fields]
-    is_exact = all(len(one.high) < KEPT_BYTES for one in key_ranges) and _is_exact(index, spec, used)
+    is_exact = has_whole_ends and _is_exact(index, spec, used)
     wide = not points and last is not None and is_wide(last)
     use = IndexUse(index, key_ranges, len(points), last is not None, 0, is_exact, None, wide, test)
     if not sort or not _has_sort_keys(index, sort, bounded):
@@ -202,7 +202,7 @@ def _merge(
     for chosen in product(*points[:count]):
         tick()
         skipped = sum(len(encode_key(one.low)) for one in chosen)
-        ranges = _key_ranges(index, [*[[one] for one in chosen], *points[count:]], last)
+        ranges, _ = _key_ranges(index, [*[[one] for one in chosen], *points[count:]], last)
         scans.append(Scan(index, ranges, skipped, test))
     return Merge(tuple(scans), order) if all(scan.skipped < _PLAIN_LENGTH_MAX for scan in scans) else None
 
@@ -324,8 +324,11 @@ def _count(points: Sequence[Sequence[Interval]]) -> int:
 
 def _key_ranges(
     index: Index, points: Sequence[Sequence[Interval]], last: Sequence[Interval] | None
-) -> tuple[KeyRange, ...]:
-    """The ranges of keys in ascending order, without overlaps."""
+) -> tuple[tuple[KeyRange, ...], bool]:
+    """The ranges of keys in ascending order, without overlaps. Also whether no end had to be shortened.
+
+    A shortened end lets in other entries, also if its range is then joined with the next one.
+    """
     descending = [is_descending for _, is_descending in index.fields]
     parts = [
         [one.key_range(descending=is_descending)[0] for one in found]
@@ -334,9 +337,9 @@ def _key_ranges(
     ends = [(b"", _AFTER)]
     if last is not None:
         ends = [one.key_range(descending=descending[len(points)]) for one in each(last)]
-    return joined(
-        _shortened(b"".join(prefix) + low, b"".join(prefix) + high) for prefix in product(*parts) for low, high in ends
-    )
+    ranges = [(prefix + low, prefix + high) for prefix in map(b"".join, product(*parts)) for low, high in ends]
+    has_whole_ends = all(len(low) < KEPT_BYTES and len(high) < KEPT_BYTES for low, high in ranges)
+    return joined(_shortened(low, high) for low, high in ranges), has_whole_ends
 
 
 def _shortened(low: bytes, high: bytes) -> KeyRange:

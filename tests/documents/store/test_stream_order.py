@@ -9,6 +9,7 @@ from tests.documents.store.change_streams import all_events, events, kinds, watc
 from tests.documents.store.cut_memory import CutMemory
 from tests.documents.store.shop import USERS, Shop
 from tests.documents.store.stepping import all_of
+from zkv.documents.store.changes.clock import timestamp_of
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.keys import bucket_prefixes, name_key
 from zkv.loads.mongo_mirror import apply_event
@@ -206,6 +207,22 @@ def test_a_stream_starts_after_its_end_without_a_gap(shop: Shop, end: str, is_ea
         assert kinds(found) == expected
         stream = watch(shop, startAfter=found[-1]["_id"])
     assert kinds(all_events(shop, stream)) == [("insert", 2)]
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_each_drop_of_a_database_is_one_event_with_its_own_time(shop: Shop, seed: int) -> None:
+    shop.memory.random.seed(seed)
+    everything: dict[str, Any] = {"collection": "", "database": "admin", "allChangesForCluster": True}
+    stream = watch(shop, **everything)
+    shop.run(shop.client.learn_of_streams())
+    shop.wait(1)
+    for count in (1, 3, 2, 3):
+        for name in NAMES[:count]:
+            insert(shop, name, 0)
+        shop.run(shop.client.drop_database("shop"))
+    assert kinds(all_events(shop, stream)).count(("dropDatabase", None)) == 4
+    later = watch(shop, startAtOperationTime=timestamp_of(shop.client.clock.last + 1), **everything)
+    assert all_events(shop, later) == []
 
 
 def test_a_stream_starts_after_the_drop_of_its_database_without_a_gap(shop: Shop) -> None:

@@ -57,7 +57,7 @@ class RowEvents:
         self._described: dict[bytes, list[Document]] = {}  # by the key of the document
         self._noted: dict[bytes, Document] = {}  # by collection, for its drop or rename
         self._dropped: dict[bytes, set[bytes]] = {}  # the buckets of sharded collections that are being dropped
-        self._databases: dict[str, set[bytes]] = {}  # the dropped collections of databases that are being dropped
+        self._databases: dict[str, set[bytes]] = {}  # the collections seen of each drop of a database
         self._moved: set[bytes] = set()
         self.unreturned: dict[bytes | str, bytes] = {}
 
@@ -130,7 +130,7 @@ class RowEvents:
 
     def _database_dropped(self, group: bytes, description: Document, *, is_new: bool) -> list[Event]:
         """The database is dropped when all of its collections are, which can be in different shards."""
-        name, collection = description["database"], group[:COLLECTION_ID_BYTES]
+        name, collection = repr(description), group[:COLLECTION_ID_BYTES]  # the rows of several drops can be mixed
         seen = self._databases.setdefault(name, set())
         seen.add(collection)
         if is_new:

@@ -316,9 +316,10 @@ class Client:
         """Call `run(txn)` and commit; repeat both if another write interferes. Returns what `run` returns.
 
         `run` may be called several times, so it must have no other effect than its reads and writes through `txn`. Its
-        result or exception reaches the caller only if all of its reads show one moment. Raises Conflict if other
-        writes interfere until `timeout_s`. Raises InvalidRequest if the synchronous client gets an async function, or
-        the asyncio client a plain one.
+        result or exception reaches the caller only if all of its reads show one moment. A repetition reserves its
+        keys, so other writes to them wait for up to a second. Raises Conflict if other writes interfere until
+        `timeout_s`. Raises InvalidRequest if the synchronous client gets an async function, or the asyncio client a
+        plain one.
         """
         return transact(self.ask, run, self._timeout_ms / 1_000 if timeout_s is None else timeout_s)
 

@@ -14,6 +14,7 @@ LOCKS: Final = "locks"
 QUEUES: Final = "queues"
 CACHED_READS: Final = "cached reads"
 CHANGEFEEDS: Final = "changefeeds"
+RESERVATIONS: Final = "reservations"
 NATIVE_USES: Final = (
     PLAIN_WRITES,
     TRANSACTIONS,
@@ -24,6 +25,7 @@ NATIVE_USES: Final = (
     QUEUES,
     CACHED_READS,
     CHANGEFEEDS,
+    RESERVATIONS,
 )
 REDIS_TREES: Final = "Redis trees"
 DOCUMENTS: Final = "documents"

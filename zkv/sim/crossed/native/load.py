@@ -8,7 +8,7 @@ from typing import Final
 from zkv.core.client.steps import Steps
 from zkv.sim.backups import State
 from zkv.sim.crossed import matrix
-from zkv.sim.crossed.native import rows, transactions
+from zkv.sim.crossed.native import reservations, rows, transactions
 from zkv.sim.crossed.native.changefeeds import Consumer
 from zkv.sim.crossed.native.model import Found, Model
 from zkv.sim.crossed.native.queues import QUEUE_ROW, Queues
@@ -39,7 +39,8 @@ def native_limits(rng: Random, uses: Sequence[str]) -> dict[str, int]:
 class NativeLoad:
     """See `Load`. Two clients share the workers. They have read caches if the run has that use.
 
-    A lone caller has a third client, and works on the same rows as the uses.
+    A lone caller has a third client, and works on the same rows as the uses. So does the holder of reservations that
+    is paused and killed.
     """
 
     def __init__(self, scene: Scene, uses: Sequence[str]) -> None:
@@ -61,6 +62,7 @@ class NativeLoad:
             matrix.QUEUES: [self._queues.use] * 2,
             matrix.CACHED_READS: [rows.read_cached] * 2,
             matrix.CHANGEFEEDS: [consumer.read for consumer in self._consumers],
+            matrix.RESERVATIONS: [reservations.contend] * 2,
         }
         clients = [self._new_client(number, has_cache=matrix.CACHED_READS in uses) for number in (1, 2)]
         chosen = [(use, one_round) for use in uses for one_round in rounds[use]]
@@ -68,6 +70,12 @@ class NativeLoad:
             (Worker(scene, model, clients[number % 2], use, number), one_round)
             for number, (use, one_round) in enumerate(chosen)
         ]
+        self._holder: Worker | None = None
+        if matrix.RESERVATIONS in uses:
+            client = self._new_client(4, has_cache=False)
+            self._holder = Worker(scene, model, client, matrix.RESERVATIONS, len(chosen))
+            self._workers.append((self._holder, reservations.fail_while_holding))
+            reservations.watch_waits(scene)
         if scene.lone_callers is not None:
             lone = Worker(scene, model, self._new_client(3, has_cache=False), matrix.PLAIN_WRITES, len(chosen))
             lone.is_lone = True
@@ -104,6 +112,9 @@ class NativeLoad:
         """See `Load`."""
         scene = self._scene
         scene.wait("a worker", lambda: not any(worker.is_running for worker, _ in self._workers))
+        if self._holder is not None:
+            contenders = [worker for worker, one_round in self._workers if one_round is reservations.contend]
+            reservations.check_progress(scene, contenders, self._holder)
         if self._has_queue:
             scene.complete("the work on the last jobs", self._queues.empty())
         state = scene.complete("the last read of all tables", self._points.read_last())

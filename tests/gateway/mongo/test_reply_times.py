@@ -8,6 +8,8 @@ from bson import Timestamp
 
 from tests.gateway.mongo.secured import Document, Secured, frame
 from zkv.core.client.request import KeyRequest
+from zkv.core.client.scan import VersionedRow
+from zkv.documents.store.layout.keys import GATEWAY_MEMBERS
 
 
 def insert(number: int) -> Document:
@@ -29,7 +31,11 @@ def shop(secured: Secured) -> Secured:
     return secured
 
 
-def test_a_write_in_progress_is_not_before_the_time_of_a_reply(shop: Secured, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("reader", [0, 1])
+def test_a_write_in_progress_is_not_before_the_time_of_a_reply(
+    shop: Secured, monkeypatch: pytest.MonkeyPatch, reader: int
+) -> None:
+    shop.gateways[1].replica_set.has_others = True
     is_sent, may_commit, ask = asyncio.Event(), asyncio.Event(), shop.ask
 
     async def hold_first_write(request: Any, **options: object) -> Any:
@@ -41,17 +47,28 @@ def test_a_write_in_progress_is_not_before_the_time_of_a_reply(shop: Secured, mo
     monkeypatch.setattr(shop, "ask", hold_first_write)
     slow = shop.loop.create_task(shop.send("admin", frame(insert(1))))
     shop.loop.run_until_complete(is_sent.wait())
-    shop.ok("admin", insert(2))
-    read = shop.ok("admin", {"find": "people"})
+    shop.ok("admin", insert(2), gateway=reader)
+    read = shop.ok("admin", {"find": "people"}, gateway=reader)
     assert [one["_id"] for one in read["cursor"]["firstBatch"]] == [0, 2]
     may_commit.set()
     for reply in (read, shop.loop.run_until_complete(slow)):
         assert 1 in watch(shop, startAtOperationTime=reply["operationTime"])
 
 
-def test_a_stream_begins_with_the_write_whose_time_it_has(shop: Secured) -> None:
+@pytest.mark.parametrize("has_others", [False, True])
+def test_a_stream_begins_with_the_write_whose_time_it_has(shop: Secured, has_others: bool) -> None:
+    shop.gateways[0].replica_set.has_others = has_others
     times = [shop.ok("admin", insert(number))["operationTime"] for number in (1, 2)]
     assert [watch(shop, startAtOperationTime=time) for time in times] == [[1, 2], [2]]
+
+
+def test_a_gateway_knows_whether_it_is_alone(secured: Secured) -> None:
+    replica_set = secured.gateways[0].replica_set
+    own = [VersionedRow(key, b"a:1", 1) for key in replica_set._own_keys]
+    other = VersionedRow(GATEWAY_MEMBERS + b"other", b"a:1", 1)  # behind a load balancer, it has the same address
+    for rows, has_others in ((own, False), ([*own, other], True)):
+        secured.loop.run_until_complete(replica_set._apply(rows))
+        assert replica_set.has_others == has_others
 
 
 def test_a_write_follows_the_time_that_its_client_has_seen_within_limits(shop: Secured) -> None:

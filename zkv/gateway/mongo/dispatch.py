@@ -45,7 +45,7 @@ async def reply_to(gateway: Gateway, peer: Peer, request: Request) -> Reply:
     """Run the command. Errors of the command are replies too. Raises CloseConnection."""
     if "txnNumber" in request.body and peer.stalls != gateway.stalls.count:
         raise CloseConnection
-    since = gateway.times.since()
+    since = gateway.times.since_beside_others(request.name) if gateway.replica_set.has_others else gateway.times.since()
     failure = await _planned_failure(gateway.fail_points, peer, request) if gateway.fail_points else _NO_FAILURE
     if "errorCode" in failure:
         reply = _failed_reply(failure, _repetition(request))

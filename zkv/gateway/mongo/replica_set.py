@@ -73,11 +73,13 @@ class ReplicaSet:
         self.view = View(tuple(sorted(addresses)))
         self.process = ObjectId(machine.token_bytes(12))
         self.changes = 0  # of the view
+        self.has_others = False  # whether another gateway has a row
         self._client = client
         self._addresses = addresses
         name = GATEWAY_MARK + machine.token_bytes(8).hex().encode()
         rows = {GATEWAY_MEMBERS + name: addresses, GATEWAY_ROUTERS + name: routers}
         values = {key: " ".join(some) for key, some in rows.items() if some}
+        self._own_keys = {_PRIMARY, *rows}
         self._presence = Presence(client, lambda: values, Renewal(_TTL_S, _RENEWAL_S, _RENEWAL_S), TABLE)
         self._election = 0  # of this gateway's own row as the primary; 0: it has none
         self._changed = asyncio.Event()
@@ -158,6 +160,7 @@ class ReplicaSet:
         return [row async for row in self._client.scan(prefix=GATEWAYS, table=TABLE).with_versions()]
 
     async def _apply(self, rows: Sequence[VersionedRow]) -> None:
+        self.has_others = any(row.key not in self._own_keys for row in rows)
         view = view_of(rows, self._addresses)
         may_be_primary = bool(self._addresses) or not view.hosts
         if not may_be_primary:

@@ -3,6 +3,8 @@
 A write gets its stamp before it commits. So the time of a reply is not the gateway's last stamp, but the first one
 since the oldest write began that was in progress at the start of the command. Drivers send the latest time that they
 have seen with each command, and the stamps of its writes are later.
+
+A gateway does not know the writes in progress of other gateways. Beside those, a read has a time that says so.
 """
 
 from collections.abc import Mapping
@@ -12,11 +14,12 @@ from typing import Any, Final
 import bson
 from bson import Int64, Timestamp
 
-from zkv.documents.store.changes.clock import Clock, Moment, stamp_of, timestamp_of
+from zkv.documents.store.changes.clock import Clock, Moment, stamp_of, timestamp_of, uncertain_time
 from zkv.gateway.mongo.splicing import RawDocument
 from zkv.net import machine
 
 _SIGNATURE: Final = {"hash": bytes(20), "keyId": Int64(0)}
+_WRITES: Final = frozenset(("insert", "update", "delete", "findAndModify", "commitTransaction"))
 
 
 class ReplyTimes:
@@ -29,6 +32,14 @@ class ReplyTimes:
     def since(self) -> Moment:
         """For a command that begins: the moment after which all writes that it may not see get their stamps."""
         return next(iter(self._writes.values())) if self._writes else self._clock.now
+
+    def since_beside_others(self, command: str) -> Moment:
+        """As `since`, while other gateways run. The time of a write stays that of its event."""
+        if command in _WRITES:
+            return self.since()
+        moment = Moment()
+        moment.stamp = uncertain_time(int(machine.wall_s() * 1_000))
+        return moment
 
     def begin_write(self, call: object, command: Mapping[str, Any]) -> None:
         """A command begins that can write."""

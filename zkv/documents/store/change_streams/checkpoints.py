@@ -4,6 +4,9 @@ A changefeed has versions and no times, and it does not say since when it is com
 position with a stamp that is later than all changes before it. The search reads from the last checkpoint before the
 time. In each bucket, the stream then leaves out the events before the first one with that time or a later one.
 
+A write gets its stamp before it commits, so a read in another gateway can miss it and still have a later time. For the
+time of such a read, the stream leaves out only writes that must have ended by then.
+
 It refuses if there is no such checkpoint, if the changes since then are not kept, or if it cannot tell on which side of
 the time a write without a stamp was.
 """
@@ -22,7 +25,7 @@ from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.change_streams.options import Scope, history_lost
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken
 from zkv.documents.store.change_streams.row_events import Event, RowEvents
-from zkv.documents.store.changes.clock import AHEAD_MS_MAX, is_reading_time, wall_ms
+from zkv.documents.store.changes.clock import AHEAD_MS_MAX, is_reading_time, is_uncertain, stamp_before, wall_ms
 from zkv.documents.store.changes.feed import RowFeed, moved, present_position
 from zkv.documents.store.changes.records import DROP, RENAME, SHARD
 from zkv.documents.store.changes.succession import watch_row
@@ -33,8 +36,10 @@ from zkv.documents.store.layout.headers import as_bytes
 from zkv.documents.store.layout.keys import CATALOGUE_CHECKPOINTS, KEEP_CHANGES_S, SLASH, group_of
 from zkv.documents.store.layout.requests import Steps
 from zkv.errors import HistoryGone, NoSuchTable, TableExists, ZkvError
+from zkv.limits import TIMEOUT_EXTENSION_MS_MAX
 
 _STAMP_BYTES: Final = 8
+_COMMIT_MS_MAX: Final = TIMEOUT_EXTENSION_MS_MAX + 60_000  # with the timeout of one request, and different clocks
 _TTL_MS: Final = round(KEEP_CHANGES_S * 1_000)
 
 
@@ -89,7 +94,7 @@ def start_at(state: StoreState, scope: Scope, stamp: int) -> Steps[ResumeToken]:
     if not found:
         raise history_lost("no change stream had run on these collections by that time, so their changes are not kept")
     _, prefix, cursor = max(found)
-    search = _Search(state, scope, stamp)
+    search = _Search(state, scope, stamp_before(stamp, _COMMIT_MS_MAX) if is_uncertain(stamp) else stamp)
     feed, end = RowFeed(prefix, cursor), (yield from present_cursor(state, prefix))
     if decode_cursor(end)[0] != decode_cursor(cursor)[0]:
         raise history_lost("the table of the documents was replaced after that time")

@@ -91,6 +91,21 @@ def reading_time(now_ms: int) -> int:
     return now_ms // 1_000 << 32 | _OF_READING
 
 
+def uncertain_time(now_ms: int) -> int:
+    """The time of a read beside other gateways. It can have missed their writes with earlier stamps."""
+    return _first_stamp(now_ms) + _INCREMENTS_PER_MS - 1
+
+
+def is_uncertain(stamp: int) -> bool:
+    """Whether this is such a time. A write rarely has one too; a stream that begins there repeats events."""
+    return stamp == uncertain_time(wall_ms(stamp))
+
+
+def stamp_before(stamp: int, ms: int) -> int:
+    """The first stamp of the moment so long before this one."""
+    return _first_stamp(max(wall_ms(stamp) - ms, 0))
+
+
 def is_reading_time(stamp: int) -> bool:
     """Whether this is such a time, or the next one. It does not say where the write was among the others."""
     return stamp % 2**32 - _OF_READING in (0, 1)

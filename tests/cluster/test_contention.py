@@ -3,6 +3,7 @@
 import asyncio
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
 
 import pytest
 
@@ -42,6 +43,29 @@ def test_tasks_that_buy_from_one_row_need_few_attempts(zkv_cluster: Cluster) -> 
 
     assert asyncio.run(main()) == b"32"
     assert len(attempts) <= 3 * 32
+
+
+def test_row_of_a_conflict_is_reserved_at_the_first_attempt_of_the_same_function(
+    zkv_cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    now_s, held = [0.0], []
+    monkeypatch.setattr("zkv.client.transaction.machine", SimpleNamespace(monotonic_s=lambda: now_s[0], random=float))
+
+    def count_reservations(txn: zkv.Transaction) -> None:
+        txn.get("hot")
+        held.append(client.status()[leader]["reservations"])
+
+    def buy(txn: zkv.Transaction) -> None:
+        count_reservations(txn)
+        txn.increment("hot")
+        if len(held) == 1:
+            client.increment("hot")
+
+    leader = zkv_cluster.leader_of("hot")
+    with zkv_cluster.client() as client:
+        for function, now_s[0] in ((buy, 0), (buy, 1), (count_reservations, 1), (buy, 3)):
+            client.transact(function)
+    assert held == [0, 1, 1, 0, 0]
 
 
 def test_repeated_report_gets_one_moment_and_delays_no_write(zkv_cluster: Cluster) -> None:

@@ -3,7 +3,7 @@
 import asyncio
 import inspect
 from collections.abc import Awaitable, Callable, Coroutine, Generator
-from functools import partial
+from functools import cached_property, partial
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Concatenate, Generic, Literal, ParamSpec, Self, TypeVar, Unpack, cast, overload
 
@@ -38,6 +38,7 @@ from zkv.core.client.paging import Fetch
 from zkv.core.client.queues.settings import policy_of
 from zkv.core.client.request import Request
 from zkv.core.client.scan import Scan
+from zkv.core.client.transactions.hot_rows import HotRows
 from zkv.errors import Forked, InvalidRequest
 from zkv.net import machine
 from zkv.net.clock import now_ms
@@ -294,7 +295,13 @@ class AsyncClient:
     async def transact(
         self, run: Callable[[AsyncTransaction], Awaitable[T]], *, timeout_s: Duration | None = None
     ) -> T:
-        return await transact(self.ask, run, self._timeout_ms / 1_000 if timeout_s is None else timeout_s)
+        return await transact(
+            self.ask, run, self._timeout_ms / 1_000 if timeout_s is None else timeout_s, self._hot_rows
+        )
+
+    @cached_property
+    def _hot_rows(self) -> HotRows:
+        return HotRows()
 
     def snapshot(self, *tables: str, timeout_s: Duration | None = None) -> AsyncSnapshot:
         return AsyncSnapshot(self.ask, tables, self._fetch(), timeout_s)

@@ -13,11 +13,13 @@ from zkv.client.transaction import Transaction, attempts_of
 from zkv.client.twins import twin_of
 from zkv.core.client.durations import Duration
 from zkv.core.client.operations import Bytes
+from zkv.core.client.transactions.hot_rows import HotRows
 from zkv.core.client.transactions.repeated import repeat
 from zkv.core.client.transactions.reservation import Reservation
 from zkv.core.client.transactions.transaction import TransactionBuffer, scan_range
 from zkv.core.client.transactions.writes import TransactionWrites
 from zkv.errors import InvalidRequest
+from zkv.net import machine
 
 T = TypeVar("T")
 
@@ -68,7 +70,9 @@ class AsyncTransaction(TransactionWrites):
         await run_async(self._ask, self._buffer.leave(error), self._timeout_s)
 
 
-async def transact(ask: AsyncAsk, function: Callable[[AsyncTransaction], Awaitable[T]], timeout_s: Duration) -> T:
+async def transact(
+    ask: AsyncAsk, function: Callable[[AsyncTransaction], Awaitable[T]], timeout_s: Duration, hot: HotRows | None = None
+) -> T:
     """See `zkv.client.transaction.transact`."""
     attempts = attempts_of(function, timeout_s)
     last: TransactionBuffer | None = None
@@ -77,24 +81,30 @@ async def transact(ask: AsyncAsk, function: Callable[[AsyncTransaction], Awaitab
         transaction, reservation = AsyncTransaction(ask, timeout_s=attempts.left_s), attempts.reservation()
         buffer = transaction._buffer
         buffer.gives_way = True
+        if last is None and hot is not None and hot.by_code:
+            reservation = hot.begin(getattr(function, "__code__", None), buffer, attempts, machine.monotonic_s())
         with attempts.repeating(buffer.is_conflict):
-            if last is not None and reservation is not None:
-                return await _repeated(transaction, function, last, reservation)
+            if reservation is not None:
+                return await _reserving(transaction, function, last, reservation)
             async with transaction:
                 return await awaitable(function(transaction))
         last = buffer
+        if hot is not None:
+            hot.note(getattr(function, "__code__", None), buffer, machine.monotonic_s())
     raise attempts.conflict
 
 
-async def _repeated(
+async def _reserving(
     transaction: AsyncTransaction,
     function: Callable[[AsyncTransaction], Awaitable[T]],
-    last: TransactionBuffer,
+    last: TransactionBuffer | None,
     reservation: Reservation,
 ) -> T:
     try:
         async with transaction:
-            await run_async(transaction._ask, repeat(transaction._buffer, last, reservation), transaction._timeout_s)
+            if last is not None:
+                steps = repeat(transaction._buffer, last, reservation)
+                await run_async(transaction._ask, steps, transaction._timeout_s)
             return await awaitable(function(transaction))
     finally:
         await run_async(transaction._ask, reservation.release())

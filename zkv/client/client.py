@@ -1,7 +1,7 @@
 """The synchronous client. A lone call takes a lane; all others share one I/O thread."""
 
 from collections.abc import Callable
-from functools import partial
+from functools import cached_property, partial
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Concatenate, Literal, ParamSpec, Self, TypeVar, Unpack, cast, overload
 
@@ -35,6 +35,7 @@ from zkv.core.client.queues.settings import policy_of
 from zkv.core.client.request import KeyRequest, LongBatch, Request
 from zkv.core.client.scan import Scan
 from zkv.core.client.short_path import UNUSUAL
+from zkv.core.client.transactions.hot_rows import HotRows
 from zkv.errors import Forked, InvalidRequest, ZkvError
 from zkv.net import machine
 from zkv.net.clock import now_ms
@@ -321,7 +322,11 @@ class Client:
         `timeout_s`. Raises InvalidRequest if the synchronous client gets an async function, or the asyncio client a
         plain one.
         """
-        return transact(self.ask, run, self._timeout_ms / 1_000 if timeout_s is None else timeout_s)
+        return transact(self.ask, run, self._timeout_ms / 1_000 if timeout_s is None else timeout_s, self._hot_rows)
+
+    @cached_property
+    def _hot_rows(self) -> HotRows:
+        return HotRows()
 
     def snapshot(self, *tables: str, timeout_s: Duration | None = None) -> Snapshot:
         """Read tables as of one moment: `with client.snapshot("orders", "users") as view: view.scan("orders")`.

@@ -13,6 +13,7 @@ from zkv.client.runners import Ask, run
 from zkv.core.client.durations import Duration, seconds
 from zkv.core.client.operations import Bytes
 from zkv.core.client.transactions.attempts import Attempts
+from zkv.core.client.transactions.hot_rows import HotRows
 from zkv.core.client.transactions.repeated import repeat
 from zkv.core.client.transactions.reservation import Reservation
 from zkv.core.client.transactions.transaction import TransactionBuffer, scan_range
@@ -81,7 +82,7 @@ class Transaction(TransactionWrites):
         run(self._ask, self._buffer.leave(error), self._timeout_s)
 
 
-def transact(ask: Ask, function: Callable[[Transaction], T], timeout_s: Duration) -> T:
+def transact(ask: Ask, function: Callable[[Transaction], T], timeout_s: Duration, hot: HotRows | None = None) -> T:
     """Call the function with a new transaction and commit it; repeat both after a Conflict until `timeout_s`."""
     attempts = attempts_of(function, timeout_s)
     last: TransactionBuffer | None = None
@@ -90,21 +91,30 @@ def transact(ask: Ask, function: Callable[[Transaction], T], timeout_s: Duration
         transaction, reservation = Transaction(ask, timeout_s=attempts.left_s), attempts.reservation()
         buffer = transaction._buffer
         buffer.gives_way = True
+        if last is None and hot is not None and hot.by_code:
+            reservation = hot.begin(getattr(function, "__code__", None), buffer, attempts, machine.monotonic_s())
         with attempts.repeating(buffer.is_conflict):
-            if last is not None and reservation is not None:
-                return _repeated(transaction, function, last, reservation)
+            if reservation is not None:
+                return _reserving(transaction, function, last, reservation)
             with transaction:
                 return finished(function(transaction))
         last = buffer
+        if hot is not None:
+            hot.note(getattr(function, "__code__", None), buffer, machine.monotonic_s())
     raise attempts.conflict
 
 
-def _repeated(
-    transaction: Transaction, function: Callable[[Transaction], T], last: TransactionBuffer, reservation: Reservation
+def _reserving(
+    transaction: Transaction,
+    function: Callable[[Transaction], T],
+    last: TransactionBuffer | None,
+    reservation: Reservation,
 ) -> T:
     try:
         with transaction:
-            run(transaction._ask, repeat(transaction._buffer, last, reservation), transaction._timeout_s)
+            if last is not None:
+                steps = repeat(transaction._buffer, last, reservation)
+                run(transaction._ask, steps, transaction._timeout_s)
             return finished(function(transaction))
     finally:
         run(transaction._ask, reservation.release())

@@ -56,9 +56,12 @@ class Attempts:
         """A new reservation for the attempt that begins now. None: it is the first one."""
         self._reserves = True
         if self._repetitions:
-            age_s, wait_s = self._clock() - self._began_s, self._rest_s() - self._needed_s
-            self._reservation = Reservation(age_s, wait_s, self._clock)
+            self._reservation = self.new_reservation()
         return self._reservation
+
+    def new_reservation(self) -> Reservation:
+        """A reservation with the age of the transaction. Its waits leave time for the attempt."""
+        return Reservation(self._clock() - self._began_s, self._rest_s() - self._needed_s, self._clock)
 
     def repeating(self, is_conflict: Callable[[Exception], bool]) -> "Attempts":
         """A context that suppresses a conflict, so that the next attempt follows."""

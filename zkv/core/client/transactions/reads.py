@@ -23,12 +23,14 @@ class ReadValue(NamedTuple):
 class ReservedReads:
     """Reserves each key and range before its first read, and reads it only once.
 
-    `is_reserving` False: the reservation has ended, and only what was read before is kept.
+    `is_reserving` False: the reservation has ended, and only what was read before is kept. With a `hot` row, it
+    reserves only that one, for a write.
     """
 
-    def __init__(self, reservation: Reservation) -> None:
+    def __init__(self, reservation: Reservation, hot: RowKey | None = None) -> None:
         self.reservation = reservation
-        self.is_reserving = True
+        self.is_reserving = hot is None
+        self._hot = hot
         self._rows: dict[RowKey, ReadValue] = {}
         self._pages: dict[KeyRange, list[ScanPage]] = {}
 
@@ -36,6 +38,8 @@ class ReservedReads:
         """As `read_rows`."""
         if self.is_reserving:
             yield from self.reservation.keys(table, keys)
+        elif self._hot is not None and self._hot[0] == table and self._hot[1] in keys:
+            yield from self.reservation.keys(table, [self._hot[1]], to_write=True)
         known, given = self._rows, self.reservation.rows
         for key in keys:
             if (table, key) in given:

@@ -44,6 +44,7 @@ nav:
       - guides/changefeeds.md
       - guides/documents.md
       - guides/redis.md
+      - guides/redis-scripts.md
       - guides/mongodb.md
       - guides/change-streams.md
       - guides/http.md

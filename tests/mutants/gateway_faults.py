@@ -9,6 +9,36 @@ _SHORTCUT = _REDIS + "engine/shortcut/"
 
 FAULTS = (
     Mutant(
+        "repeated transaction checks no reads without a snapshot",
+        "74",
+        "a transaction whose reservation is lost sees a part of another one",
+        (
+            Edit(
+                _STORE + "transactions/transaction.py",
+                "if self.repeated is None or not self.repeated.is_on_snapshot:",
+                "if self.repeated is None:",
+            ),
+        ),
+        seeds=0,
+        why="the loads rarely lose a reservation between two reads",
+        tests=("tests/documents/store/test_repetitions.py",),
+    ),
+    Mutant(
+        "repeated transaction leaves its snapshot midway",
+        "74",
+        "a transaction returns rows of two moments",
+        (
+            Edit(
+                _STORE + "transactions/repetitions.py",
+                "if self._has_read and isinstance(error, TooCostly | DocumentError):",
+                "if isinstance(error, TooCostly):\n                return None\n            if False:",
+            ),
+        ),
+        seeds=0,
+        why="the snapshots of the loads are small",
+        tests=("tests/documents/store/test_repetitions.py",),
+    ),
+    Mutant(
         "tracking connection takes the short path",
         "73",
         "a client keeps a stale value in its cache",

@@ -1,8 +1,14 @@
 """The shipped gateways in the simulator: each load passes under faults, and a seed replays."""
 
+from collections import Counter
+from typing import Any
+
 import pytest
 
 from tests.sim.traces import traces_in_another_process
+from zkv.documents.store.transactions.repetitions import RepeatedAttempt
+from zkv.documents.store.writing.contention import Contention
+from zkv.gateway.redis.cluster.cluster_rows import ClusterRows
 from zkv.loads.kinds import LOADS
 from zkv.sim.plan import Plan
 from zkv.sim.run import simulate
@@ -16,6 +22,36 @@ def test_load_passes_while_gateways_are_killed(load: str) -> None:
     assert (report.result, report.failures) == ("passed", [])
     assert report.outcomes[f"{load} done"] > 0
     assert report.cache_hits > 50 or load != "redis hot keys"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("load", "paths"),
+    [
+        ("mongo bank", [(RepeatedAttempt, "before_commit"), (RepeatedAttempt, "_from_snapshot")]),
+        ("mongo appends", [(Contention, "_answer")]),
+        ("redis bank", [(ClusterRows, "reserve")]),
+    ],
+)
+def test_loads_reserve_after_conflicts(
+    monkeypatch: pytest.MonkeyPatch, load: str, paths: list[tuple[type, str]]
+) -> None:
+    calls: Counter[str] = Counter()
+
+    def count(owner: type, name: str) -> None:
+        method = getattr(owner, name)
+
+        def counted(*arguments: Any) -> Any:
+            calls[name] += 1
+            return method(*arguments)
+
+        monkeypatch.setattr(owner, name, counted)
+
+    for path in paths:
+        count(*path)
+    report = simulate(11, Plan(gateways=3, burst_ms=3_000, include=(load, "pause gateway", "quiet")))
+    assert (report.result, report.failures) == ("passed", [])
+    assert set(calls) == {name for _, name in paths}
 
 
 @pytest.mark.release

@@ -119,6 +119,9 @@ class _Session:
         return {"n": count, "nModified": result.modified_count}
 
     async def begin(self) -> None:
+        if self._session.in_transaction:
+            with _mongo_errors():
+                await self._session.abort_transaction()
         await self._session.start_transaction()
 
     async def commit(self) -> None:

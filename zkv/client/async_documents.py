@@ -17,6 +17,7 @@ from zkv.client.documents import (
     Scope,
     like,
     strict,
+    timed_out,
 )
 from zkv.client.runners import AsyncAsk, submit
 from zkv.client.transaction import attempts_of
@@ -24,9 +25,9 @@ from zkv.client.twins import twin_of
 from zkv.core.client.durations import Duration
 from zkv.core.client.steps import Steps
 from zkv.core.client.transactions.transaction import require_awaited
-from zkv.documents.errors import Code, DocumentError
 from zkv.documents.methods import CollectionMethods, CursorReader, Projection, QueryBuilder, SortSpec, Spec
 from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.transactions.transaction import DocumentTransaction
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -40,6 +41,12 @@ async def run(ask: AsyncAsk, steps: Steps[T]) -> T:
 async def _run(scope: Scope[AsyncAsk], steps: Steps[T]) -> T:
     async with scope.running:
         return await run(scope.ask, scope.within(steps))
+
+
+async def _commit(scope: Scope[AsyncAsk], transaction: DocumentTransaction) -> None:
+    async with scope.running:
+        require_awaited(scope.unawaited)
+        await run(scope.ask, transaction.commit())
 
 
 @twin_of(Database)
@@ -73,17 +80,20 @@ class AsyncDatabase:
 
     async def transact(self, change: "Callable[[AsyncDatabase], Awaitable[T]]", *, timeout_s: Duration = 5.0) -> T:
         attempts = attempts_of(change, timeout_s)
+        transaction = None
         for pause_s in attempts.pauses():
             await asyncio.sleep(pause_s)
-            scope, transaction = self._scope.begin()
+            scope, transaction = self._scope.begin(attempts, transaction)
             scope = scope._replace(running=asyncio.Lock(), unawaited=[])
-            with attempts.repeating(transaction.is_conflict):
-                result = await awaitable(change(AsyncDatabase(scope, self.name)))
-                async with scope.running:
-                    require_awaited(scope.unawaited)
-                    await run(scope.ask, transaction.commit())
-                return result
-        raise DocumentError("other writes interfered until the timeout", Code.WriteConflict)
+            try:
+                with attempts.repeating(transaction.is_conflict):
+                    result = await awaitable(change(AsyncDatabase(scope, self.name)))
+                    await _commit(scope, transaction)
+                    return result
+            finally:
+                if transaction.repeated is not None:
+                    await run(scope.ask, transaction.repeated.release())
+        raise timed_out(transaction)
 
 
 def _awaited(

@@ -18,8 +18,9 @@ from zkv.client.transaction import attempts_of, finished
 from zkv.client.twins import defined_by
 from zkv.core.client.durations import Duration
 from zkv.core.client.steps import Steps
+from zkv.core.client.transactions.attempts import Attempts
 from zkv.documents.environment import Environment
-from zkv.documents.errors import LIMITS_OF_PYTHON, Code, DocumentError, refusal_for
+from zkv.documents.errors import LIMITS_OF_PYTHON, Code, DocumentError, WriteConflict, refusal_for
 from zkv.documents.meter import CURRENT, Meter
 from zkv.documents.methods import (
     CollectionMethods,
@@ -33,6 +34,7 @@ from zkv.documents.methods import (
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.layout.bson_codec import Document as Document
 from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.transactions.repetitions import Repetition
 from zkv.documents.store.transactions.transaction import DocumentTransaction
 from zkv.net import machine
 
@@ -69,12 +71,19 @@ class Scope(NamedTuple, Generic[A]):
         """The scope of a cursor, which a forked child cannot continue."""
         return self._replace(ask=guards.in_this_process(self.ask))
 
-    def begin(self) -> tuple["Scope[A]", DocumentTransaction]:
-        """A new transaction and its scope."""
+    def begin(self, attempts: Attempts, last: DocumentTransaction | None) -> tuple["Scope[A]", DocumentTransaction]:
+        """The next attempt of a transaction, and its scope."""
         if self.transaction is not None:
             raise DocumentError("a transaction cannot have another one within it", Code.IllegalOperation)
-        transaction = self.store().begin_transaction()
+        repeats = None if last is None else Repetition(last.history(), attempts.reservation)
+        transaction = self.store().begin_transaction(None, repeats)
         return Scope(guards.in_this_process(self.ask), lambda: transaction.store, transaction), transaction
+
+
+def timed_out(last: DocumentTransaction | None) -> WriteConflict:
+    """The error of `transact` after its last attempt."""
+    reason = f" ({last.conflict})" if last is not None and last.conflict else ""
+    return WriteConflict(f"other writes interfered until the timeout{reason}")
 
 
 def run(ask: Ask, steps: Steps[T]) -> T:
@@ -161,18 +170,24 @@ class Database:
         """Call `change(database)` and write everything at its end. Repeat both if another write interferes.
 
         All operations on the database that `change` gets take effect together, or none does. `change` may be called
-        several times. Returns what it returns. Raises DocumentError (WriteConflict) after `timeout_s`, and
-        InvalidRequest if the synchronous client gets an async function, or the asyncio client a plain one.
+        several times. Returns what it returns. After `timeout_s`, it raises a DocumentError (WriteConflict) that is
+        also a Conflict. Raises InvalidRequest if the synchronous client gets an async function, or the asyncio client
+        a plain one.
         """
         attempts = attempts_of(change, timeout_s)
+        transaction = None
         for pause_s in attempts.pauses():
             time.sleep(pause_s)
-            scope, transaction = self._scope.begin()
-            with attempts.repeating(transaction.is_conflict):
-                result = finished(change(Database(scope, self.name)))
-                run(scope.ask, transaction.commit())
-                return result
-        raise DocumentError("other writes interfered until the timeout", Code.WriteConflict)
+            scope, transaction = self._scope.begin(attempts, transaction)
+            try:
+                with attempts.repeating(transaction.is_conflict):
+                    result = finished(change(Database(scope, self.name)))
+                    run(scope.ask, transaction.commit())
+                    return result
+            finally:
+                if transaction.repeated is not None:
+                    run(scope.ask, transaction.repeated.release())
+        raise timed_out(transaction)
 
 
 def _run(scope: Scope[Ask], steps: Steps[T]) -> T:

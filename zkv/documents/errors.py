@@ -6,7 +6,7 @@ from enum import IntEnum
 from types import MappingProxyType
 from typing import Final
 
-from zkv.errors import Effect, TooLarge, ZkvError
+from zkv.errors import Conflict, Effect, TooLarge, ZkvError
 
 
 class Code(IntEnum):
@@ -122,6 +122,15 @@ class UnsupportedArgument(DocumentError, TypeError):
 
 class DocumentTooLarge(DocumentError, TooLarge):
     """A document, write or transaction exceeds a limit. The code is BSONObjectTooLarge or TransactionTooLarge."""
+
+
+class WriteConflict(DocumentError, Conflict):
+    """Other writes have changed a document that a transaction or a write has read. The code is WriteConflict."""
+
+    advice = "repeat it"
+
+    def __init__(self, what: str) -> None:
+        super().__init__(what, Code.WriteConflict)
 
 
 LIMITS_OF_PYTHON: Final = (RecursionError, MemoryError, OverflowError, DecimalException)

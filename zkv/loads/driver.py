@@ -70,7 +70,7 @@ class MongoSession(Protocol):
         """Send an insert, update, delete or findAndModify as a retryable write."""
 
     async def begin(self) -> None:
-        """Begin a transaction with the next command."""
+        """Begin a transaction with the next command, in place of one that has failed."""
 
     async def commit(self) -> None:
         """Commit the transaction, with retries."""

@@ -18,6 +18,7 @@ _LISTS: Final = 3  # of one generation
 _ROOMS: Final = ("seats", "tables")
 _SEATS: Final = 2
 _FUNDS: Final = 4
+_REPETITIONS: Final = 4
 
 
 class Appends(MongoLoad):
@@ -122,7 +123,7 @@ class Bank(MongoLoad):
 
     def steps(self) -> Sequence[Step]:
         """See Load.steps."""
-        return [partial(self.transact, run) for run in (self._transfer, self._transfer, self._audit)] + [
+        return [partial(self.transact, run, _REPETITIONS) for run in (self._transfer, self._transfer, self._audit)] + [
             self._book,
             self._audit_by_command,
         ]
@@ -162,7 +163,9 @@ class Bank(MongoLoad):
         room = self.rng.choice(_ROOMS)
         await self.command({"delete": room, "deletes": [{"q": {}, "limit": self.rng.choice((0, 1))}]})
         with suppress(Unanswered):
-            await self.together([*[partial(self.transact, partial(self._take_seat, room))] * 3, self._wait])
+            await self.together(
+                [*[partial(self.transact, partial(self._take_seat, room), _REPETITIONS)] * 3, self._wait]
+            )
         await self.transact(partial(self._seats_taken, room))
 
     async def _wait(self) -> None:

@@ -46,20 +46,34 @@ class MongoLoad(Load):
         async with self.session() as session:
             return await all_of(session, await session.command(command))
 
-    async def transact(self, run: Callable[[MongoSession], Awaitable[T]]) -> T:
-        """One attempt of a transaction."""
+    async def transact(self, run: Callable[[MongoSession], Awaitable[T]], repetitions: int = 0) -> T:
+        """A transaction. After a conflict, it is repeated so often in its session, as a driver does."""
         async with self.session(is_hasty=self.rng.random() < self.hasty_share / 2) as session:
-            await session.begin()
-            try:
-                result = await run(session)
-            except Unanswered as error:
-                raise Unanswered(str(error), "none") from error
-            except Refused as error:
-                if error.code == _TOO_LARGE:
-                    raise Unanswered(str(error), "none") from error
+            return await _repeated(session, run, repetitions)
+
+
+async def _repeated(session: MongoSession, run: Callable[[MongoSession], Awaitable[T]], repetitions: int) -> T:
+    for _ in range(repetitions):
+        try:
+            return await _attempt(session, run)
+        except Unanswered as error:
+            if error.effect != "none" or "WriteConflict" not in str(error):
                 raise
-            await session.commit()
-            return result
+    return await _attempt(session, run)
+
+
+async def _attempt(session: MongoSession, run: Callable[[MongoSession], Awaitable[T]]) -> T:
+    await session.begin()
+    try:
+        result = await run(session)
+    except Unanswered as error:
+        raise Unanswered(str(error), "none") from error
+    except Refused as error:
+        if error.code == _TOO_LARGE:
+            raise Unanswered(str(error), "none") from error
+        raise
+    await session.commit()
+    return result
 
 
 async def all_of(session: MongoSession, reply: Document, *, batch: int = 4) -> list[Document]:

@@ -22,6 +22,7 @@ from zkv.core.client.request import (
 from zkv.core.client.scan import ScanPage, ScanWindow, bounds
 from zkv.core.client.steps import Pause, TimeLimited, Together
 from zkv.core.client.transactions.open_snapshot import OpenSnapshot, ShardPin
+from zkv.core.client.transactions.reservation import ReleaseCall, ReserveCall
 from zkv.core.client.transactions.snapshot_requests import (
     CloseRequest,
     EntryPage,
@@ -80,6 +81,7 @@ class MemoryStore:
         self.random = random.Random(1)
         self.changes: list[tuple[bytes, int, bytes | None]] = []
         self.snapshots: dict[int, list[SnapshotEntry]] = {}  # the open ones
+        self.reserved: dict[object, list[ReserveCall]] = {}  # by reservation; no write waits for them
         self.wait: Callable[[float], None] = lambda seconds: None  # a changefeed waits for changes, and there are none
         self.before: Callable[[Request[Any]], None] = lambda request: None
 
@@ -120,6 +122,8 @@ class MemoryStore:
         self.before(request)
         if isinstance(request, AdminRequest):
             return self.administer(request.command)
+        if isinstance(request, ReserveCall | ReleaseCall):
+            return self.reserve(request)
         if isinstance(request, NewUploadId):
             return self.requests
         if not self.has_table:
@@ -129,6 +133,23 @@ class MemoryStore:
         if isinstance(request, SnapshotRequest | PageRequest | CloseRequest):
             return self.snapshot(request)
         return self.on_rows(request)
+
+    def reserve(self, request: ReserveCall | ReleaseCall) -> Any:
+        """Give or end a reservation."""
+        if isinstance(request, ReleaseCall):
+            self.reserved.pop(request.holding, None)
+            return None
+        request.holding.shards[1] = None
+        self.reserved.setdefault(request.holding, []).append(request)
+        return {}
+
+    def is_reserved(self, key: bytes, *, to_write: bool = False) -> bool:
+        """Whether a leader would delay a write of the key; with `to_write`, also another reservation of it."""
+        calls = [call for own in self.reserved.values() for call in own]
+        if any((TABLE, key) in call.written for call in calls):
+            return True
+        is_in_range = any(start <= key < end for call in calls for _, start, end in call.ranges)
+        return not to_write and (is_in_range or any((TABLE, key) in call.read for call in calls))
 
     def administer(self, command: object) -> Any:
         """The coordinator's answer."""

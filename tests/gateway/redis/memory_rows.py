@@ -56,7 +56,8 @@ class MemoryRows:
     """Implements `zkv.gateway.redis.model.store.Rows`. `now_ms`, the clock of the shards, moves on by hand.
 
     A load of more than LOAD_ROWS_MAX rows takes several requests. `between` is awaited before each request.
-    `listed` counts the head rows that were read for their names.
+    `listed` counts the head rows that were read for their names. `reserved` has the rows of each reservation, and
+    whether they are for a write; no write waits for them. `passed`: those of the last commit.
     """
 
     def __init__(self):
@@ -69,6 +70,8 @@ class MemoryRows:
         self.events = EventSetting()
         self.quota = Quota("redis-0")
         self.commits = self.loads = self.snapshots = self.listed = 0
+        self.reserved = {}
+        self.passed = None
         self.places = Places()
         self._sorted = None, []
 
@@ -112,7 +115,14 @@ class MemoryRows:
         await self.between()
         return all(version_of(self._get(address)) == version for address, version in versions.items())
 
-    async def commit(self, required, writes, flushed=(), in_parts=False):
+    async def reserve(self, reservation, rows, written):
+        self.reserved.setdefault(reservation, {}).update({one: one in written for one in rows})
+
+    def release(self, reservation):
+        self.reserved.pop(reservation, None)
+
+    async def commit(self, required, writes, flushed=(), in_parts=False, reservation=None):
+        self.passed = self.reserved.get(reservation)
         if not in_parts and len(required) + len(writes) > BATCH_OPERATIONS_MAX:
             count = len(required) + len(writes)
             raise TooLarge(f"the transaction has {count} operations; the maximum is {BATCH_OPERATIONS_MAX}")

@@ -61,7 +61,7 @@ def test_an_error_of_the_cluster_is_the_reply_of_the_whole_transaction(redis, ro
     redis("SET", "a", "1")
     redis("RPUSH", "log", "x")
 
-    async def commit(required, writes, flushed, in_parts):
+    async def commit(required, writes, flushed, in_parts, reservation):
         raise Unavailable("no leader")
 
     monkeypatch.setattr(rows, "commit", commit)

@@ -217,7 +217,7 @@ def test_a_write_that_always_conflicts_fails_without_an_effect(redis, remote, ro
     monkeypatch.setattr(limits, "REQUEST_S", 0)
     monkeypatch.setattr("zkv.gateway.redis.engine.attempts._PAUSE_S", 0)
     beside(rows, lambda number: remote.ask("SET", "text", "x"))
-    assert redis("APPEND", "text", "y").startswith("LOADING zkv: other clients changed the keys")
+    assert redis("APPEND", "text", "y").startswith("LOADING zkv: other clients changed the key 'text'")
 
 
 # Expiry: the clock of the shards stands still, as during an outage ----------------------------------------------------

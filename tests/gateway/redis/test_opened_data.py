@@ -50,11 +50,11 @@ class WatchedRows(MemoryRows):
         self.read.add(database)
         return super()._heads(database)
 
-    async def commit(self, required, writes, flushed=(), in_parts=False):
+    async def commit(self, required, writes, flushed=(), in_parts=False, reservation=None):
         self.changed |= {database for database, _ in writes}
         for key in [one.key for database, one in writes if database == SYSTEM_DATABASE]:
             self.system_keys.add(next((known for known in (FLUSHED, STORED) if known in key), key))
-        return await super().commit(required, writes, flushed, in_parts)
+        return await super().commit(required, writes, flushed, in_parts, reservation)
 
     async def flush(self, databases):
         self.changed |= {*databases}

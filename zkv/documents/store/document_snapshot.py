@@ -6,6 +6,7 @@ need no check. If the snapshot cannot answer, the operation fails.
 
 from collections.abc import Sequence
 from contextlib import suppress
+from math import inf
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from zkv.core.client.request import PIECE, READ, SCAN, AdminRequest, KeyRequest, Request
@@ -28,11 +29,15 @@ T = TypeVar("T")
 
 
 class DocumentSnapshot:
-    """One moment: that of its first operation. All operations come from `store`, and run one after the other."""
+    """One moment: that of its first operation. All operations come from `store`, and run one after the other.
 
-    def __init__(self, store: "DocumentStore", disk: Disk) -> None:
+    `cost_max`: see KeptRows.
+    """
+
+    def __init__(self, store: "DocumentStore", disk: Disk, cost_max: float = inf) -> None:
         self.store = store
         self._disk = disk
+        self._cost_max = cost_max
         self._is_taken = False
         self._snapshot: OpenSnapshot | None = None
         self._rows: KeptRows | None = None  # None, once it is taken: there was no table
@@ -71,7 +76,7 @@ class DocumentSnapshot:
         if not self._is_taken:
             with suppress(NoSuchTable):
                 snapshot = self._snapshot = yield SnapshotRequest([TABLE])
-                self._rows = KeptRows(snapshot, self._disk)
+                self._rows = KeptRows(snapshot, self._disk, self._cost_max)
             self._is_taken = True
 
     def _answer(self, request: Request[Any]) -> Steps[Any]:

@@ -21,6 +21,7 @@ from zkv.documents.store.catalogue.catalogue import Catalogue
 from zkv.documents.store.catalogue.recent_documents import LargeReads, RecentDocuments, RecentEntries
 from zkv.documents.store.catalogue.recent_plans import RecentPlans
 from zkv.documents.store.catalogue.segments import RecentSegments
+from zkv.documents.store.catalogue.snapshot_turns import SnapshotTurns
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.catalogue.usage import Reads
 from zkv.documents.store.catalogue.view import IsView, View
@@ -56,6 +57,7 @@ from zkv.documents.store.reading.matches import Matches, Query
 from zkv.documents.store.reading.tailing import open_tail
 from zkv.documents.store.spreading import cuts, shard_keys
 from zkv.documents.store.spreading.distribution import ShardPart, distribution
+from zkv.documents.store.transactions.repetitions import RepeatedAttempt, Repetition
 from zkv.documents.store.transactions.transaction import DocumentTransaction
 from zkv.documents.store.writing import statements
 from zkv.documents.store.writing.insert import insert
@@ -86,6 +88,7 @@ class DocumentStore:
             LargeReads(),
             RecentPlans(),
             {},
+            SnapshotTurns(),
         )
 
     def restore_of(self, saved: SavedCollection, target: Namespace) -> CollectionRestore:
@@ -96,7 +99,7 @@ class DocumentStore:
         """The same store. Its operations raise AccessDeniedError where they open more than `authority` permits."""
         return self._with(self._state._replace(catalogue=self._state.catalogue.acting_for(authority)))
 
-    def begin_transaction(self, retry: RetryId | None = None) -> DocumentTransaction:
+    def begin_transaction(self, retry: RetryId | None = None, repeats: Repetition | None = None) -> DocumentTransaction:
         """Begin a transaction of several operations. Raises DocumentError if the session has a higher number."""
         if retry is not None:
             self._state.sessions.begin(retry)
@@ -104,7 +107,11 @@ class DocumentStore:
         journal = Journal(1 + int(self._state.environment().random() * 2**53))
         state = store._state._replace(catalogue=self._state.catalogue.copy(), is_in_transaction=True, journal=journal)
         store._state = state
-        return DocumentTransaction(store, state, self._state.sessions)
+        if repeats is None:
+            return DocumentTransaction(store, state, self._state.sessions)
+        snapshot_of = partial(DocumentSnapshot, store, repeats.disk or self._state.required_disk)
+        repeated = RepeatedAttempt(self._state, repeats, snapshot_of)
+        return DocumentTransaction(store, state, self._state.sessions, repeated)
 
     def begin_snapshot(self, disk: Disk | None = None) -> DocumentSnapshot:
         """Begin reads that all show one moment. `disk` gets the copy of their rows; default: the store's."""
@@ -412,6 +419,8 @@ class DocumentStore:
     def _writing(self, namespace: Namespace) -> StoreState:
         """The state for a write. Without the right, it is refused before it reads, also if it would change nothing."""
         self._state.catalogue.authority.require(Right.WRITE, namespace)
+        if self._state.journal is not None:
+            self._state.journal.has_writer = True
         return self._state
 
     def _variables(self, let: Mapping[str, Any] | None = None) -> dict[str, Any]:

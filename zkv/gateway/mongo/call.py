@@ -11,6 +11,7 @@ from bson import Int64
 
 from zkv.client.aio import AsyncClient
 from zkv.client.documents import new_store
+from zkv.client.runners import start
 from zkv.core.access.rules import CLUSTER, Right
 from zkv.core.access.scram import ServerLogin
 from zkv.documents.errors import Code, DocumentError
@@ -119,7 +120,7 @@ class Gateway:
         self.times = ReplyTimes(self.store.clock)
         memory = memory_shares()
         self.cursors = Cursors(memory)
-        self.transactions = Transactions(memory, self.cursors.delete)
+        self.transactions = Transactions(memory, self.cursors.delete, start=self._start)
         self.snapshots = Snapshots(self.cursors, self.temporary_files)
         self.access.on_change.append(self._forget_removed_users)
 
@@ -132,6 +133,9 @@ class Gateway:
         """Create a temporary file for a command. `login`: that of the connection when the command began."""
         account = owner_of(login, peer.host).account
         return self.temporary_files.new_file(account, has_rights=authority.may_some(Right.READ))
+
+    def _start(self, steps: Steps[None]) -> None:
+        start(run_steps(self.client, steps, Allowance()))
 
     def _forget_removed_users(self) -> None:
         rules = self.access.rules

@@ -65,6 +65,7 @@ HELLO_STREAM_S = 0.5  # the least time between two replies of a streamed `hello`
 # Open transactions of one gateway. Above it, a new one fails with ExceededMemoryLimit.
 TRANSACTIONS_MAX = 2_000
 TRANSACTION_IDLE_S: Final = 60.0
+REPETITION_S: Final = 10.0  # so long after a conflict, the next transaction of the session counts as its repetition
 
 # Snapshots of `readConcern: snapshot` that one gateway keeps. Above it, the user's least recently used one without a
 # cursor ends. If there is none, the read fails with ExceededMemoryLimit.

@@ -7,11 +7,14 @@ from functools import partial
 
 from zkv.budget import Charge
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.spilling.files import Disk
 from zkv.documents.store.document_store import DocumentStore
+from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.sessions import RetryId
 from zkv.documents.store.transactions.transaction import DocumentTransaction
 from zkv.gateway.mongo import limits
 from zkv.gateway.mongo.owners import Owner, Selection, Shares, keep
+from zkv.gateway.mongo.repetitions import Failure, Repetitions
 from zkv.gateway.mongo.rights import Opened
 from zkv.net import machine
 
@@ -22,12 +25,14 @@ class OpenTransaction:
 
     `running` is held by a command. A driver that got no answer can send the next one meanwhile. `opened`: the
     rights that its commands have used. `cursors`: those that end with it. `size`: the bytes that its owner is charged.
+    `began`: when its first attempt began.
     """
 
     retry: RetryId
     owner: Owner
     documents: DocumentTransaction
     used: float
+    began: float
     running: asyncio.Lock = field(default_factory=asyncio.Lock)
     opened: Opened = field(default_factory=dict)
     cursors: list[int] = field(default_factory=list)
@@ -36,14 +41,20 @@ class OpenTransaction:
 
 
 class Transactions:
-    """The transactions of all connections. One that is idle for 60 seconds is aborted."""
+    """The transactions of all connections. One that is idle for 60 seconds is aborted.
+
+    `start` runs steps in the background.
+    """
 
     def __init__(
         self,
         memory: Shares,
         close_cursor: Callable[[int], None],
         clock: Callable[[], float] = lambda: machine.monotonic_s(),
+        start: Callable[[Steps[None]], object] = id,
     ) -> None:
+        self._start = start
+        self._repetitions = Repetitions(clock)
         self._memory = memory
         self._close_cursor = close_cursor
         self._slots = Shares(lambda: limits.TRANSACTIONS_MAX, "open transactions")
@@ -51,19 +62,20 @@ class Transactions:
         self._open: dict[bytes, OpenTransaction] = {}  # by owner and session, the least recently used first
         self._aborted: dict[RetryId, None] = {}  # the latest that an error has ended, the oldest first
 
-    def begin(self, retry: RetryId, owner: Owner, store: DocumentStore) -> None:
+    def begin(self, retry: RetryId, owner: Owner, store: DocumentStore, disk: Disk | None = None) -> None:
         """Begin a transaction. An earlier one of the session is aborted. Raises DocumentError."""
         self.abort_idle()
         earlier = self._open.get(retry.owned_session)
         if earlier is not None and earlier.retry.number >= retry.number:
             what = f"Transaction {retry.number} is not newer than {earlier.retry.number}, which is in progress"
             raise DocumentError(what, Code.TransactionTooOld)
-        transaction = OpenTransaction(retry, owner, store.begin_transaction(retry), self._clock())
+        repeats, began = self._repetitions.take(retry.owned_session, disk)
+        transaction = OpenTransaction(retry, owner, store.begin_transaction(retry, repeats), self._clock(), began)
         if earlier is not None:
             self._remove(earlier)
         self._aborted.pop(retry, None)
         self._slots.add(owner.account, 1)
-        transaction.documents.reserve = partial(self._reserve, retry)
+        transaction.documents.count_memory = partial(self._count_memory, retry)
         self._open[retry.owned_session] = transaction
 
     async def enter(self, retry: RetryId) -> OpenTransaction:
@@ -128,7 +140,7 @@ class Transactions:
             raise _no_such_transaction(retry)
         return found
 
-    def _reserve(self, retry: RetryId, size: int) -> None:
+    def _count_memory(self, retry: RetryId, size: int) -> None:
         transaction = self._find(retry)
         self._memory.add(transaction.owner.account, size - transaction.size)
         transaction.size = size
@@ -140,6 +152,12 @@ class Transactions:
         self._memory.add(transaction.owner.account, -transaction.size)
         transaction.charge.set(0)
         self._close_cursors(transaction)
+        documents = transaction.documents
+        if documents.conflict:
+            failure = Failure(documents.history(), transaction.began, self._clock())
+            self._repetitions.add(transaction.retry.owned_session, failure)
+        if documents.repeated is not None:
+            self._start(documents.repeated.release())
 
     def _close_cursors(self, transaction: OpenTransaction) -> None:
         """They would keep the caches of the transaction in memory."""

@@ -13,6 +13,7 @@ import hiredis
 from zkv.client.aio import AsyncClient, connect_async
 from zkv.client.client import Client
 from zkv.core.client import admin
+from zkv.core.client.transactions.reservation import Reservation
 from zkv.core.shard.large_values.messages import LargeValue
 from zkv.errors import NotPossible, Overloaded, Timeout, Unavailable
 from zkv.gateway.redis.cluster.cluster_rows import ClusterRows
@@ -66,10 +67,11 @@ class _LockedRows(ClusterRows):
         writes: Sequence[Placed],
         flushed: Sequence[int] = (),
         in_parts: bool = False,
+        reservation: Reservation | None = None,
         flushed_bytes_max: float = inf,
     ) -> Sequence[int] | None:
         """See Rows.commit. Raises NotPossible if the lock is lost."""
-        versions = await super().commit(required, writes, flushed, in_parts, flushed_bytes_max)
+        versions = await super().commit(required, writes, flushed, in_parts, reservation, flushed_bytes_max)
         if versions is None:
             self._state.require_lock()
         return versions

@@ -115,6 +115,10 @@ class Catalogue:
         self.authority.require(Right.READ, namespace)
         return self._collections.get(namespace)
 
+    def name_of(self, key: bytes) -> Namespace | None:
+        """The name of the cached collection that has this key, for a message."""
+        return next((name for name, one in self._collections.items() if key.startswith(one.id)), None)
+
     def find_to_write(self, namespace: Namespace) -> Steps[Collection | None]:
         """See `find`."""
         self.authority.require(Right.WRITE, namespace)

@@ -5,12 +5,13 @@ from typing import Any, NamedTuple
 
 from zkv.documents.collation import Collation
 from zkv.documents.environment import Environment
-from zkv.documents.errors import Code, DocumentError
+from zkv.documents.errors import WriteConflict
 from zkv.documents.spilling.files import Disk
 from zkv.documents.store.catalogue.catalogue import Catalogue
 from zkv.documents.store.catalogue.recent_documents import LargeReads, RecentDocuments, RecentEntries
 from zkv.documents.store.catalogue.recent_plans import RecentPlans
 from zkv.documents.store.catalogue.segments import RecentSegments
+from zkv.documents.store.catalogue.snapshot_turns import SnapshotTurns
 from zkv.documents.store.catalogue.usage import Reads
 from zkv.documents.store.changes.journal import Journal
 from zkv.documents.store.layout import limits
@@ -36,6 +37,7 @@ class StoreState(NamedTuple):
     large_reads: LargeReads
     plans: RecentPlans
     queues: dict[tuple[Namespace, bytes], list[Any]]  # the jobs of each document that is being changed
+    snapshot_turns: SnapshotTurns
     validates: bool = True
     collation: Collation | None = None
     is_in_transaction: bool = False
@@ -63,6 +65,6 @@ class StoreState(NamedTuple):
 
 
 def attempts() -> Iterator[int]:
-    """Count the attempts of an operation that other writes interfere with. Raises DocumentError after too many."""
+    """Count the attempts of an operation that other writes interfere with. Raises WriteConflict after too many."""
     yield from range(limits.ATTEMPTS_MAX)
-    raise DocumentError("other writes of the same documents interfered too often", Code.WriteConflict)
+    raise WriteConflict("other writes of the same documents interfered too often")

@@ -60,12 +60,14 @@ class Journal:
     """`size` and `count`: the bytes and, at most, the rows that it adds to those of the documents.
 
     `commit`: the random number of a transaction; 0: its buckets need no order.
+    `has_writer`: an operation of its transaction has begun to write documents.
     """
 
-    __slots__ = ("_commit", "_last", "_runs", "_runs_by_key", "count", "size")
+    __slots__ = ("_commit", "_last", "_runs", "_runs_by_key", "count", "has_writer", "size")
 
     def __init__(self, commit: int = 0) -> None:
         self.size = self.count = 0
+        self.has_writer = False
         self._commit = commit
         self._runs: list[_Run] = []
         self._last: dict[bytes, _Run] = {}  # by head

@@ -133,6 +133,11 @@ def bucket_prefixes(collection_id: bytes, *, is_sharded: bool) -> tuple[bytes, .
     return tuple(b"%b%x/" % (collection_id, bucket) for bucket in range(BUCKETS))
 
 
+def is_in_bucket(key: bytes) -> bool:
+    """Whether the key is one of a collection."""
+    return len(group_of(key)) >= COLLECTION_ID_BYTES
+
+
 def is_in_head(key: bytes) -> bool:
     """Whether this key of a collection is in a head."""
     return key[COLLECTION_ID_BYTES : COLLECTION_ID_BYTES + 1] == HEAD

@@ -92,6 +92,14 @@ LEASE_MS = 30_000  # after so long without its client, others finish an index bu
 COMMIT_ATTEMPTS = 60  # of a transaction that meets locks, or writes of documents that its searches do not find
 RECHECKED_BYTES = 16 * 1024  # of rows that a transaction checks one by one; above this, it checks their buckets
 
+# Transactions that are repeated after a conflict
+REMEMBERED_KEY_BYTES = 8 * 1024  # of the keys that earlier attempts have written; the next one shares further keys
+RESERVATION_REQUESTS = 3  # for the first read; then the attempt goes on without a reservation
+REPEATED_SNAPSHOT_ROWS = 10_000  # that one without writes takes from a snapshot, unless a reservation was too short
+REPEATED_SNAPSHOTS = 8  # of one client at a time
+REPEATED_SNAPSHOT_MS = 100  # between two of them
+WASTED_SNAPSHOT_MS = 10_000  # the same after one that was of no use
+
 WILDCARD_PATH_BYTES = 256  # of a path in the entries of a wildcard index; it must not change while a table exists
 
 # Large values. Stored headers depend on ROW_BYTES: it must not change while a table exists.

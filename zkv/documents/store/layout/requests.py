@@ -110,7 +110,7 @@ def is_one_entry(operations: Sequence[AtomicOperation]) -> bool:
     )
 
 
-def commit(operations: Sequence[AtomicOperation], size: int) -> Request[Outcome]:
+def commit(operations: Sequence[AtomicOperation], size: int) -> CommitRequest[Outcome]:
     """A transaction with any conditions and writes. `size`: that of all operations."""
     return CommitRequest(tuple([(TABLE, operation) for operation in each(operations)]), _outcome, size)
 

@@ -10,13 +10,14 @@ from zkv.documents.meter import tick
 from zkv.documents.query import Filter
 from zkv.documents.scalars.depth import check_depth
 from zkv.documents.store.layout.bson_codec import Document, decode, encode, require_size
-from zkv.documents.store.layout.collection import Collection
+from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.exact_bson import exact_form, with_id, with_id_first
 from zkv.documents.store.layout.headers import is_header
 from zkv.documents.store.layout.keys import DOCUMENT
 from zkv.documents.values import encode_key, is_exact
 
 _SHORT_BYTES: Final = 1_024  # decoding more needs a tick
+_SHOWN_CHARACTERS: Final = 200  # of an `_id` in a message
 _LEVEL_BYTES: Final = 7  # of BSON, at least: a type, an empty name, a length and an end
 
 
@@ -128,6 +129,18 @@ def encoded_id(value: object) -> bytes:
     if not is_exact(encoded):
         raise DocumentError("the _id is too long: it needs more than 1,984 bytes in a key", 17280)
     return encoded
+
+
+def shown(value: object) -> str:
+    """A value in a message."""
+    return f'"{value}"' if isinstance(value, str) else "null" if value is None else str(value)
+
+
+def document_name(namespace: Namespace, value: bytes) -> str:
+    """The document with this row, for a message. b"": it is not known."""
+    if not value or is_header(value):
+        return f"a document of {namespace}"
+    return f"the document {{ _id: {shown(decode(value)['_id'])[:_SHOWN_CHARACTERS]} }} of {namespace}"
 
 
 def document_key(collection: Collection, bucket: int, encoded: bytes) -> bytes:

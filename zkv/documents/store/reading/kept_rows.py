@@ -6,6 +6,7 @@ in blocks. Only the last key of each block stays in memory.
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
+from math import inf
 from typing import Final
 
 from zkv.core.client.scan import ScanPage, ScanRow, ScanWindow, bounds
@@ -19,7 +20,7 @@ from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.headers import as_bytes
 from zkv.documents.store.layout.keys import TABLE
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.reading.snapshot_rows import border_after, position_after, shard_of
+from zkv.documents.store.reading.snapshot_rows import TooCostly, border_after, cost_of, position_after, shard_of
 from zkv.limits import SCAN_PAGE_BYTES_MAX
 
 _BLOCK_OVERHEAD_BYTES: Final = 200  # of the Python objects that name a block
@@ -36,13 +37,17 @@ class _Shard:
 
 
 class KeptRows:
-    """The rows of the table `documents`. The methods run one after the other, and also work after an error."""
+    """The rows of the table `documents`. The methods run one after the other, and also work after an error.
 
-    def __init__(self, snapshot: OpenSnapshot, disk: Disk) -> None:
+    They raise TooCostly if they need further rows after `cost_max`: see `cost_of`.
+    """
+
+    def __init__(self, snapshot: OpenSnapshot, disk: Disk, cost_max: float = inf) -> None:
         pins = snapshot.tables[TABLE][1]
         self._shards = [_Shard(TableReader(snapshot, TABLE, place, headers=True)) for place in range(len(pins))]
         self._starts = [pin.info.start for pin in pins]
         self._file = SpillFile(disk)
+        self._cost_left = cost_max
         self._hold = Hold()
         self._recent: dict[Place, list[ScanRow]] = {}  # the least recently used first
 
@@ -90,8 +95,11 @@ class KeptRows:
     def _block_from(self, shard: _Shard, key: bytes) -> Steps[int]:
         """The number of the first block that has this key or a later one; without one, the number of blocks."""
         while not (shard.last_keys and shard.last_keys[-1] >= key) and (request := shard.reader.next_request()):
+            if self._cost_left <= 0:
+                raise TooCostly
             page: EntryPage = yield request
             blocks = list(_blocks_of(page.entries))
+            self._cost_left -= cost_of(len(page.entries), limits.SNAPSHOT_BLOCK_BYTES * len(blocks))
             places = [self._file.write(block) for block in blocks]
             self._hold.add(sum([len(block[-1][0]) + _BLOCK_OVERHEAD_BYTES for block in blocks]))
             shard.last_keys += [block[-1][0] for block in blocks]

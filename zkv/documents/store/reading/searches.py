@@ -35,6 +35,14 @@ class Searching(Request[Any]):
         self.filter = filter
 
 
+class Changed(Conflict):
+    """Another write has changed the row with this key, or the range that begins there."""
+
+    def __init__(self, key: bytes) -> None:
+        super().__init__("a row that the transaction has read was changed")
+        self.key = key
+
+
 class Search(NamedTuple):
     """A filter, and the sum of hashes of the keys and versions that it has found in a range."""
 
@@ -80,7 +88,7 @@ def scan_again(check: CheckRange, searches: Sequence[Search]) -> Steps[dict[Chec
         pages[covered], position = tuple([search_of(one.filter, page.rows) for one in searches]), page.position
     for place, search in enumerate(searches):
         if sum(found[place].found for found in pages.values()) != search.found:
-            raise Conflict("a search of the transaction has another result now")
+            raise Changed(check.start)
     return pages
 
 

@@ -2,6 +2,7 @@
 
 from bisect import bisect_left, insort
 from collections.abc import Iterable, Sequence
+from itertools import chain
 from typing import Final
 
 from zkv.core.client.scan import ScanPage, ScanRow
@@ -72,6 +73,15 @@ class Overlay:
     def has_writes(self) -> bool:
         """Whether the transaction has written a row."""
         return bool(self._written)
+
+    def written_keys(self) -> Iterable[bytes]:
+        """The keys that the transaction has written."""
+        return chain(self._increments, self._written)
+
+    def content(self, key: bytes) -> bytes:
+        """The value of a row as it was read, or else as it was written; b"": neither."""
+        row = self._read.get(key) or self._written.get(key)
+        return b"" if row is None else row.value
 
     def unknown(self, keys: Iterable[bytes]) -> list[bytes]:
         """The keys whose rows must still be read."""

@@ -13,8 +13,9 @@ of that check, and needs no further one.
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
-from typing import Final
+from typing import Final, cast
 
+from zkv.core.client.request import CommitRequest
 from zkv.core.client.steps import Pause
 from zkv.core.client.transactions.transaction import operation_bytes
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckRange, CheckVersion
@@ -31,15 +32,19 @@ from zkv.documents.store.layout.keys import (
     bucket_prefixes,
     group_of,
     head_of,
+    is_in_bucket,
     kind_of,
 )
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.reading.searches import Search, scan_again
+from zkv.documents.store.reading.searches import Changed, Search, scan_again
 from zkv.documents.store.transactions.overlay import ROW_OVERHEAD_BYTES, require_size
+from zkv.documents.store.transactions.repetitions import key_of
 from zkv.errors import Conflict, NoSuchTable
 from zkv.limits import BATCH_OPERATIONS_MAX
 
 Versions = dict[bytes, int]  # by key; 0: there is no row
+Batches = Iterable[Sequence[AtomicOperation]]
+BeforeCommit = Callable[[CommitRequest[requests.Outcome]], Steps[None]]
 _PAUSE_S: Final = 0.004  # after the first lock, at most; it doubles each time
 _PAUSE_S_MAX: Final = 0.25
 _SEARCHES_MAX: Final = 16  # of one range; with more, all of its rows count
@@ -88,7 +93,7 @@ class Reads:
             return
         is_large = sum(self._loose.values()) > limits.RECHECKED_BYTES
         wanted = _markers_of(key for key in self._loose if is_large or not self._rows[key])
-        are_covered = not wanted and all(_is_in_bucket(one.start) for one in self.ranges)
+        are_covered = not wanted and all(is_in_bucket(one.start) for one in self.ranges)
         loose = {key: self._rows[key] for key in self._loose} if are_covered else {}
         found = yield from _versions([*self._markers, *wanted, *loose])
         if not (are_covered and self._markers.items() <= found.items() and loose.items() <= found.items()):
@@ -101,27 +106,30 @@ class Reads:
                 self._checked_up_to[group_of(key)] = max(version, self._checked_up_to.get(group_of(key), 0))
         self._is_checked = True
 
-    def commit(self, batches: Callable[[], Iterable[Sequence[AtomicOperation]]]) -> Steps[None]:
+    def commit(self, batches: Callable[[], Batches], before: BeforeCommit | None = None) -> Steps[None]:
         """Commit batches that have `ranges` as conditions. Raises Conflict if something that was read has changed.
 
         A lock is no conflict: transactions without a common document still share counts and descriptions.
+        `before` gets each request before it is sent.
         """
         pause_s, has_searched = _PAUSE_S, False
         for _ in range(limits.COMMIT_ATTEMPTS):
-            failed = yield from _first_failure(batches())
+            failed = yield from _first_failure(batches(), before)
             if failed is None:
                 return
             if failed == requests.LOCKED:
                 yield Pause(pause_s * self._random())
                 pause_s = min(2 * pause_s, _PAUSE_S_MAX)
+                if len(self._rows) <= limits.READ_ROWS:  # a commit that must fail would lock the rows of others
+                    yield from _require_versions(self._rows)
                 continue
             if not isinstance(failed, CheckRange) or not self.ranges.get(failed):
-                break
+                raise Changed(key_of(cast(AtomicOperation, failed)))
             # A commit names only one changed range, and others have often changed too.
             for check in [failed] if has_searched else [one for one, searches in self.ranges.items() if searches]:
                 yield from self._search_again(check)
             has_searched = True
-        raise Conflict("a row that the transaction has read was changed")
+        raise Conflict("other writes interfered with each attempt of the commit")
 
     def _add_range(self, check: CheckRange, searches: tuple[Search, ...]) -> None:
         earlier = self.ranges.get(check)
@@ -147,7 +155,7 @@ class Reads:
         Several batches show one moment only if the `markers` outlast them. Otherwise one large transaction follows.
         """
         # An absent name counts as a row: a lock in the catalogue would delay the creation of collections.
-        rows = {key: version for key, version in self._rows.items() if version or not _is_in_bucket(key)}
+        rows = {key: version for key, version in self._rows.items() if version or not is_in_bucket(key)}
         absent = [CheckVersion(key, 0) for key in self._rows if key not in rows]
 
         def batches(size: int) -> list[list[AtomicOperation]]:
@@ -160,19 +168,21 @@ class Reads:
                 yield from self.commit(lambda: batches(len(self.ranges) + len(absent)))
             except DocumentTooLarge as error:
                 raise Conflict("the transaction has read too much to check it beside other writes") from error
-        if (yield from _versions(list(rows))) != rows:
-            raise Conflict("a row that the transaction has read was changed")
+        yield from _require_versions(rows)
 
     def _is_marked(self, key: bytes) -> bool:
         return all(prefix + INDEXES in self._markers for prefix in _writers_of(key))
 
 
-def _first_failure(batches: Iterable[Sequence[AtomicOperation]]) -> Steps[AtomicOperation | int | None]:
+def _first_failure(batches: Batches, before: BeforeCommit | None) -> Steps[AtomicOperation | int | None]:
     """Commit one batch after the other. The result: the operation that has failed, LOCKED, or None."""
     for operations in batches:
         size = sum(map(operation_bytes, each(operations)))
         require_size(len(operations), size)
-        outcome: requests.Outcome = yield requests.commit(operations, size)
+        request = requests.commit(operations, size)
+        if before is not None:
+            yield from before(request)
+        outcome: requests.Outcome = yield request
         if outcome.failed is not None:
             return outcome.failed if outcome.failed == requests.LOCKED else operations[outcome.failed]
     return None
@@ -180,10 +190,6 @@ def _first_failure(batches: Iterable[Sequence[AtomicOperation]]) -> Steps[Atomic
 
 def _size(check: CheckRange, searches: Sequence[Search]) -> int:
     return len(check.start) + len(check.end) + ROW_OVERHEAD_BYTES * (1 + len(searches))
-
-
-def _is_in_bucket(key: bytes) -> bool:
-    return len(group_of(key)) >= COLLECTION_ID_BYTES
 
 
 def _writers_of(key: bytes) -> Sequence[bytes]:
@@ -195,7 +201,7 @@ def _writers_of(key: bytes) -> Sequence[bytes]:
 
 
 def _markers_of(keys: Iterable[bytes]) -> list[bytes]:
-    prefixes = dict.fromkeys(prefix for key in keys if _is_in_bucket(key) for prefix in _writers_of(key))
+    prefixes = dict.fromkeys(prefix for key in keys if is_in_bucket(key) for prefix in _writers_of(key))
     return [prefix + kind for prefix in prefixes for kind in MARKERS]
 
 
@@ -203,6 +209,11 @@ def _with_heads(markers: Versions) -> Steps[Versions]:
     """The markers, and those in the heads of the buckets that have no index row."""
     heads = [head_of(key) for key, version in markers.items() if not version and kind_of(key) == INDEXES]
     return markers | (yield from _versions([key for key in _markers_of(heads) if key not in markers]))
+
+
+def _require_versions(rows: Versions) -> Steps[None]:
+    if (found := (yield from _versions(list(rows)))) != rows:
+        raise Changed(next(key for key, version in rows.items() if found[key] != version))
 
 
 def _versions(keys: Sequence[bytes]) -> Steps[Versions]:

@@ -15,19 +15,22 @@ from zkv.core.client.steps import Together, result_of
 from zkv.core.shard.atomic_batch import AtomicOperation
 from zkv.core.shard.commands import Failed, Increment, Put
 from zkv.core.shard.key_layout import Row
-from zkv.documents.errors import Code, DocumentError, DocumentTooLarge
+from zkv.documents.errors import Code, DocumentError, DocumentTooLarge, WriteConflict
 from zkv.documents.meter import each
 from zkv.documents.query import Filter
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.changes.records import commit_fields
 from zkv.documents.store.layout import limits, requests
+from zkv.documents.store.layout.keys import DOCUMENT, is_in_bucket, kind_of
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.sessions import RetryId, Sessions
+from zkv.documents.store.layout.stored_documents import document_name
 from zkv.documents.store.reading.aside import Probing
-from zkv.documents.store.reading.searches import Searching, range_check, search_of
+from zkv.documents.store.reading.searches import Changed, Searching, range_check, search_of
 from zkv.documents.store.transactions.outcomes import ABORTED, COMMITTED, read_outcome
 from zkv.documents.store.transactions.overlay import Overlay
 from zkv.documents.store.transactions.reads import Reads
+from zkv.documents.store.transactions.repetitions import History, RepeatedAttempt
 from zkv.errors import Conflict, NoSuchTable, Unavailable, ValueReplaced, ZkvError
 from zkv.limits import BATCH_OPERATIONS_MAX
 
@@ -42,17 +45,23 @@ _REPLY: Final = ReplyInfo(0, "")
 class DocumentTransaction:
     """One transaction. All of its operations come from `store`, and run within it, one after the other.
 
-    `reserve` is told the bytes of the rows in memory after each request. It ends the operation by a DocumentError.
+    `count_memory` is told the bytes of the rows in memory after each request. It ends the operation by a DocumentError.
+    `conflict`: why the transaction must be repeated; all further operations raise WriteConflict with this text.
+    `repeated`: earlier attempts have failed. The caller then runs its `release` in any case.
     """
 
-    def __init__(self, store: "DocumentStore", state: StoreState, sessions: Sessions) -> None:
+    def __init__(
+        self, store: "DocumentStore", state: StoreState, sessions: Sessions, repeated: RepeatedAttempt | None = None
+    ) -> None:
         assert state.journal is not None
         self.store = store
-        self.reserve: Callable[[int], object] = int
-        self._has_conflict = False  # then all further operations raise WriteConflict
+        self.count_memory: Callable[[int], object] = int
+        self.conflict = ""
+        self.repeated = repeated
         self._too_large = ""  # an operation has stopped halfway for this reason, so the commit is refused
         self._sessions = sessions
         self._state = state
+        self._journal = state.journal
         self._overlay = Overlay(state.journal)
         self._reads = Reads(lambda: state.environment().random())
 
@@ -78,16 +87,25 @@ class DocumentTransaction:
 
     def is_conflict(self, error: Exception) -> bool:
         """Whether to repeat the transaction after this error. Callers can raise their own in place of WriteConflict."""
-        return self._has_conflict or (isinstance(error, DocumentError) and error.code == Code.WriteConflict)
+        return bool(self.conflict) or (isinstance(error, DocumentError) and error.code == Code.WriteConflict)
+
+    def history(self) -> History:
+        """What the next attempt should know, after this one has failed."""
+        earlier = History() if self.repeated is None else self.repeated.history()
+        return (
+            earlier.with_writes(self._overlay.written_keys())
+            if self._journal.has_writer or self.has_writes
+            else earlier
+        )
 
     def commit(self, retry: RetryId | None = None) -> Steps[None]:
         """Write everything. `retry`: the outcome is kept for a repetition: see `commit_again`.
 
-        Raises DocumentError with the code WriteConflict if something that was read has changed. Then nothing was
-        written, and the caller repeats the transaction with all of its operations.
+        Raises WriteConflict if something that was read has changed, or another transaction has reserved what this one
+        writes. Then nothing was written, and the caller repeats the transaction with all of its operations.
         """
-        if self._has_conflict:
-            raise _write_conflict()
+        if self.conflict:
+            raise WriteConflict(self.conflict)
         if self._too_large:
             raise DocumentTooLarge(self._too_large, Code.TransactionTooLarge)
         try:
@@ -96,10 +114,35 @@ class DocumentTransaction:
             elif self.has_writes:
                 yield from self._commit_with(())
         except Conflict as error:
-            raise _write_conflict() from error
+            raise self._fail(error) from error
         except NoSuchTable as error:
             if self.has_writes:
-                raise _write_conflict() from error
+                raise self._fail(error) from error
+
+    def _fail(self, cause: ZkvError) -> WriteConflict:
+        """Without a changed row, the cause is mostly the reservation of a document that the transaction writes."""
+        if isinstance(cause, Changed):
+            what = f"another write has changed {self._name_of(cause.key)} since the transaction has read it"
+        elif key := next((key for key in self._overlay.written_keys() if kind_of(key) == DOCUMENT), b""):
+            what = f"another transaction or write has interfered with the one that writes {self._name_of(key)}"
+        else:
+            what = "another write has changed what the transaction has read"
+        self.conflict = self.conflict or f"WriteConflict: {what}"
+        return WriteConflict(self.conflict)
+
+    def _name_of(self, key: bytes) -> str:
+        namespace = self._state.catalogue.name_of(key) if is_in_bucket(key) else None
+        if namespace is None:
+            return "a collection"
+        content = self._overlay.content(key) if kind_of(key) == DOCUMENT else b""
+        return document_name(namespace, content) if content else f"the collection {namespace}"
+
+    def _before_commit(self, request: CommitRequest[Any]) -> Steps[None]:
+        """A first attempt does not wait for a reservation: its repetition joins the queue."""
+        if self.repeated is None:
+            request.gives_way = True
+        elif self.has_writes:
+            yield from self.repeated.before_commit(request)
 
     def _commit_with(self, further: Sequence[AtomicOperation], retry: RetryId | None = None) -> Steps[None]:
         def batches() -> list[list[AtomicOperation]]:
@@ -107,7 +150,7 @@ class DocumentTransaction:
             shared = commit_fields(catalogue.stamp() if catalogue.clock.is_wanted else 0, retry)
             return [[*self._overlay.commit_operations(self._reads.ranges, shared), *further]]
 
-        return self._reads.commit(batches)
+        return self._reads.commit(batches, self._before_commit)
 
     def _commit_once(self, retry: RetryId) -> Steps[None]:
         for _ in attempts():
@@ -124,24 +167,24 @@ class DocumentTransaction:
 
     def _run(self, steps: Steps[T]) -> Steps[T]:
         answer: Any = None
-        while not self._has_conflict:
+        while not self.conflict:
             try:
                 request = steps.throw(answer) if isinstance(answer, ZkvError) else steps.send(answer)
             except StopIteration as end:
                 return cast(T, end.value)
             answer = yield from self._answer_or_error(request)
-            self.reserve(self._overlay.size + self._reads.size)
-        raise _write_conflict()
+            self.count_memory(self._overlay.size + self._reads.size)
+        raise WriteConflict(self.conflict)
 
     def _check(self) -> Steps[None]:
         """Raise WriteConflict unless all that the operations have seen was there at one moment."""
+        if self.conflict:
+            raise WriteConflict(self.conflict)
         try:
-            if not self._has_conflict:
+            if self.repeated is None or not self.repeated.is_on_snapshot:
                 yield from self._reads.check()
-        except (Conflict, NoSuchTable):
-            self._has_conflict = True
-        if self._has_conflict:
-            raise _write_conflict()
+        except (Conflict, NoSuchTable) as error:
+            raise self._fail(error) from None
 
     def _answer_or_error(self, request: Request[Any], filter: Filter | None = None) -> Steps[Any]:
         try:
@@ -169,8 +212,10 @@ class DocumentTransaction:
             return (yield from self._piece(request))
         if request.kind == SCAN:
             window = cast(ScanWindow, request.items[0])
-            yield from self._reads.before_scan(window.start)
-            page: ScanPage = yield request
+            page: ScanPage | None = None if self.repeated is None else (yield from self._repeat(self.repeated, request))
+            if page is None:
+                yield from self._reads.before_scan(window.start)
+                page = yield from result_of(cast(Request[ScanPage], request))
             check = range_check(window, page)
             self._reads.add_range(check, search_of(filter, page.rows) if filter is not None else None)
             return self._overlay.merge(page, check, reverse=window.reverse)
@@ -185,14 +230,25 @@ class DocumentTransaction:
         try:
             return (yield from result_of(request))
         except ValueReplaced as error:
-            self._has_conflict = True
-            raise _write_conflict() from error
+            raise self._fail(error) from error
+
+    def _repeat(self, repeated: RepeatedAttempt, request: KeyRequest[Any], *, is_shown: bool = True) -> Steps[Any]:
+        """See `RepeatedAttempt.read`."""
+        try:
+            return (yield from repeated.read(request, is_shown=is_shown))
+        except Conflict as error:
+            raise self._fail(error) from error
+
+    def _load(self, keys: Sequence[bytes], *, is_shown: bool) -> Steps[dict[bytes, Row | None]]:
+        request = requests.read_rows(keys)
+        rows = None if self.repeated is None else (yield from self._repeat(self.repeated, request, is_shown=is_shown))
+        return cast(dict[bytes, Row | None], (yield request) if rows is None else rows)
 
     def _read(self, keys: Sequence[bytes]) -> Steps[dict[bytes, Row | None]]:
         unknown = self._overlay.unknown(keys)
         if unknown:
             try:
-                rows = yield requests.read_rows(unknown)
+                rows = yield from self._load(unknown, is_shown=True)
             except NoSuchTable:
                 self._overlay.add_rows(dict.fromkeys(unknown))
                 self._reads.add_rows(dict.fromkeys(unknown), is_fresh=True)
@@ -208,8 +264,8 @@ class DocumentTransaction:
         """Write to the overlay. A write that succeeds shows nothing of the rows, so only the commit checks them."""
         keys = [one.key for one in each(operations) if not isinstance(one, Increment | Put)]
         unknown = self._overlay.unknown(keys)
-        if unknown:
-            self._overlay.add_rows((yield from requests.read_many_rows(unknown, limits.READ_ROWS)))
+        for start in range(0, len(unknown), limits.READ_ROWS):
+            self._overlay.add_rows((yield from self._load(unknown[start : start + limits.READ_ROWS], is_shown=False)))
         results = self._overlay.write(operations)
         for start in range(0, len(keys) if isinstance(results[0], Failed) else 0, BATCH_OPERATIONS_MAX):
             yield from self._read(keys[start : start + BATCH_OPERATIONS_MAX])
@@ -232,8 +288,3 @@ def commit_again(retry: RetryId, *, aborts: bool = True) -> Steps[bool]:
             raise Unavailable(f"the commit of transaction {retry.number} is in progress", effect="unknown") from error
         raise
     return False
-
-
-def _write_conflict() -> DocumentError:
-    what = "WriteConflict: another write has changed what the transaction has read; repeat it"
-    return DocumentError(what, Code.WriteConflict)

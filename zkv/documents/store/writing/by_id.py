@@ -11,6 +11,7 @@ from functools import partial
 from itertools import takewhile
 from typing import Final
 
+from zkv.core.client.steps import Pause
 from zkv.core.shard.key_layout import Row
 from zkv.documents.errors import LIMITS_OF_PYTHON, DocumentError, after_writes
 from zkv.documents.meter import CURRENT, NotBrief, tick
@@ -37,6 +38,8 @@ from zkv.documents.store.writing.effects import Effect, Modification, effect_of
 from zkv.errors import NoSuchTable, TooLarge, Unavailable, ZkvError
 
 Documents = dict[bytes, Stored | None]  # by encoded `_id`; None: there is none
+_ROUND_TRIPS: Final = 30  # of a job that waits for others; then these probably wait for a reservation, so it pauses
+_PAUSE_S: Final = 0.01
 _NEEDS_QUERY: Final[Answer] = {}  # the collection has a default collation, which a job does not regard
 
 
@@ -101,6 +104,7 @@ def modify_by_id(state: StoreState, namespace: Namespace, job: Job) -> Steps[Ans
     """Do a job, together with those of other callers for the same document. The result is its answer."""
     queue = state.queues.setdefault((namespace, job.encoded_id), [])
     queue.append(job)
+    waits = 0
     try:
         while job.outcome is None:
             if next(one for one in queue if one.outcome is None) is job:
@@ -108,7 +112,8 @@ def modify_by_id(state: StoreState, namespace: Namespace, job: Job) -> Steps[Ans
                     namespace, job
                 )
             else:
-                yield from _wait(state, namespace, job)
+                waits += 1
+                yield from _wait(state, namespace, job, pauses=waits > _ROUND_TRIPS)
     except NotBrief:
         pass
     finally:
@@ -321,9 +326,11 @@ def _interrupt(jobs: Sequence[Job]) -> None:
             job.outcome = Unavailable("the write of another caller with this one was interrupted", effect="unknown")
 
 
-def _wait(state: StoreState, namespace: Namespace, job: Job) -> Steps[None]:
+def _wait(state: StoreState, namespace: Namespace, job: Job, *, pauses: bool) -> Steps[None]:
     """Wait for one round trip to the shard that has the document."""
     try:
+        if pauses:
+            yield Pause(_PAUSE_S)
         collection = yield from state.catalogue.find(namespace)
         if collection is not None:
             with suppress(NoSuchTable):

@@ -17,7 +17,7 @@ from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import ID_INDEX, Collection, Index
 from zkv.documents.store.layout.keys import COUNT, DESCRIPTION, DOCUMENT, SLASH, UNIQUE_ENTRY, index_number_of, kind_of
 from zkv.documents.store.layout.large_values import piece_keys
-from zkv.documents.store.layout.stored_documents import NewDocument, Stored, document_key
+from zkv.documents.store.layout.stored_documents import NewDocument, Stored, document_key, shown
 from zkv.documents.store.writing.effects import Effect
 from zkv.limits import VALUE_BYTES_MAX
 
@@ -223,10 +223,6 @@ def _merged_entries(changes: Sequence[Change], owners: Mapping[bytes, Row | None
 
 
 def _duplicate_key(collection: Collection, name: str, pattern: Document, value: Document) -> DocumentError:
-    shown = ", ".join(f"{path}: {_shown(one)}" for path, one in value.items())
-    what = f"E11000 duplicate key error collection: {collection.namespace} index: {name} dup key: {{ {shown} }}"
+    fields = ", ".join(f"{path}: {shown(one)}" for path, one in value.items())
+    what = f"E11000 duplicate key error collection: {collection.namespace} index: {name} dup key: {{ {fields} }}"
     return DocumentError(what, Code.DuplicateKey, details={"keyPattern": pattern, "keyValue": value})
-
-
-def _shown(value: object) -> str:
-    return f'"{value}"' if isinstance(value, str) else "null" if value is None else str(value)

@@ -12,7 +12,7 @@ from zkv.core.client.several_shards import SeveralShards
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion, ExtendTtl, PutWithTtl
 from zkv.core.shard.commands import Delete, PutIf
 from zkv.core.shard.key_layout import Row
-from zkv.documents.errors import FAILURES, Code, DocumentError, DocumentTooLarge
+from zkv.documents.errors import FAILURES, Code, DocumentError, DocumentTooLarge, WriteConflict
 from zkv.documents.store.capped.options import Cap, cap_of, refuse_in_transaction
 from zkv.documents.store.catalogue.catalogue import check, is_current
 from zkv.documents.store.catalogue.state import StoreState, attempts
@@ -24,9 +24,11 @@ from zkv.documents.store.layout.keys import DOCUMENT, INDEXES, PIECE, SESSION, S
 from zkv.documents.store.layout.large_values import piece_keys, write_pieces
 from zkv.documents.store.layout.requests import LOCKED, Steps
 from zkv.documents.store.layout.sessions import Answer, Outcome, RetryableWrite, read_sessions, store_placeholders
+from zkv.documents.store.layout.stored_documents import Stored
 from zkv.documents.store.sources.open_collection import ChangedCollection
 from zkv.documents.store.writing.capped_writes import capped_write, in_queue
 from zkv.documents.store.writing.changes import Change, NewMultikey, duplicate, operations_of, record, shared_entries
+from zkv.documents.store.writing.contention import Contention
 from zkv.documents.store.writing.former_collections import read_former, without_collection
 from zkv.documents.store.writing.pending_pieces import discard_pieces, keep_pieces
 from zkv.errors import NoSuchTable, TooLarge, Unavailable
@@ -35,10 +37,19 @@ T = TypeVar("T")
 _WITH_VALUE: Final = (PutIf, PutWithTtl)
 _LOCKED_READ: Final = 20  # rows
 AGAIN: Final = b""  # instead of a key: something else has changed, so read and compute again
+CONTENDED: Final = SLASH  # the same, because another write has changed or locked a row
 
 
 class Interfered(Exception):
     """Something that the attempt has relied on has changed. Nothing was written."""
+
+
+class Contended(Interfered):
+    """Another write has changed or locked one of these documents, which the attempt has read. By their keys."""
+
+    def __init__(self, documents: dict[bytes, Stored]) -> None:
+        super().__init__()
+        self.documents = documents
 
 
 class Refused(Exception):
@@ -78,6 +89,7 @@ def until_done(
 
     Without a collection, the attempt is `if_missing`.
     """
+    contention: Contention | None = None
     try:
         for _ in attempts():
             if creates:
@@ -87,7 +99,11 @@ def until_done(
             if collection is not None and retry is not None and not retry.knows_former(collection):
                 yield from read_former(state, collection, retry)
             try:
-                return (yield from attempt(collection) if collection is not None else if_missing())
+                steps = attempt(collection) if collection is not None else if_missing()
+                return (yield from steps if contention is None else contention.within(steps))
+            except Contended as found:
+                contention = contention or Contention(state)
+                contention.add(found.documents)
             except Interfered:
                 pass
             except NewMultikey as found:
@@ -96,9 +112,12 @@ def until_done(
             except (ChangedCollection, NoSuchTable):
                 state.catalogue.forget(namespace)
     except DocumentError as error:
-        if retry is not None and error.code == Code.WriteConflict:  # not stored, so another attempt can take effect
-            raise Unavailable(error.what, effect="unknown") from error
-        raise
+        if error.code != Code.WriteConflict or (retry is None and contention is None):
+            raise
+        what = error.what if contention is None else f"other writes changed {contention.name(namespace)} too often"
+        if retry is not None:  # not stored, so another attempt can take effect
+            raise Unavailable(what, effect="unknown") from error
+        raise WriteConflict(what) from error
     return None
 
 
@@ -189,7 +208,8 @@ def _commit_all(
     for change in changes:
         if change.after is not None and failed in change.new_keys:
             raise Refused(duplicate(collection, failed, change.after.document), failed)
-    raise Interfered
+    read = {change.key: change.before for change in changes if change.before is not None}
+    raise Contended(read) if failed == CONTENDED and read and not state.is_in_transaction else Interfered
 
 
 def refuse(
@@ -235,7 +255,7 @@ def commit(
     in_parts: bool = False,
     is_cut: bool = False,
 ) -> Steps[bytes | None]:
-    """Write to these buckets. The result: None, or a key that had to be new and is not, or AGAIN.
+    """Write to these buckets. The result: None, or a key that had to be new and is not, AGAIN, or CONTENDED.
 
     `in_parts`: it may exceed one log entry. Several changes may not: smaller commits need no locks.
     `is_cut`: a bucket is in several shards, although `collection` has no heads.
@@ -276,7 +296,7 @@ def commit(
     if outcome.failed == LOCKED:
         # A read waits until the outcome of the other transaction is known.
         yield requests.read_rows([cast(PutIf, operation).key for operation in batch[:_LOCKED_READ]])
-        return AGAIN
+        return CONTENDED
     failed = cast(PutIf, batch[outcome.failed])
     kind = kind_of(failed.key)
     if kind == INDEXES:
@@ -288,7 +308,7 @@ def commit(
         if earlier is not None and kind_of(earlier.key) == INDEXES:
             state.catalogue.forget(collection.namespace)
         return failed.key if earlier is None else AGAIN if earlier.version else earlier.key
-    return AGAIN
+    return CONTENDED if kind == DOCUMENT else AGAIN
 
 
 def _only_deletes(operations: Sequence[AtomicOperation]) -> bool:

@@ -1,5 +1,6 @@
 """Transactions of several commands: each names its session and number, and `commitTransaction` ends them."""
 
+from functools import partial
 from typing import Final
 
 from zkv.core.access.rules import Right
@@ -24,7 +25,8 @@ async def run_in_transaction(call: Call) -> Reply:
         raise DocumentError(what, Code.OperationNotSupportedInTransaction)
     transactions, retry = call.gateway.transactions, call.retry_id
     if call.command.get("startTransaction"):
-        transactions.begin(retry, call.owner, call.gateway.store)
+        disk = partial(call.gateway.new_file, call.peer, call.peer.login, call.authority)
+        transactions.begin(retry, call.owner, call.gateway.store, disk)
     opened = await transactions.enter(retry)
     call.transaction = opened.documents
     has_failed = True

@@ -1,13 +1,14 @@
 """The rows of the Redis databases in zkv: a range table for each database, split by hash slots."""
 
 import asyncio
-from collections.abc import AsyncIterator, Collection, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Collection, Container, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from math import inf
 from typing import Any, Final, TypeVar
 
 from zkv.budget import Charge, no_memory
+from zkv.client import runners
 from zkv.client.aio import AsyncClient
 from zkv.client.runners import run_async
 from zkv.core.client import admin
@@ -16,6 +17,7 @@ from zkv.core.client.key_counts import count_keys
 from zkv.core.client.request import LINEARIZABLE, ONLY_KEYS, WRITE, CommitRequest, KeyRequest, ReplyInfo
 from zkv.core.client.several_shards import SeveralShards
 from zkv.core.client.transactions.open_snapshot import OpenSnapshot
+from zkv.core.client.transactions.reservation import Reservation
 from zkv.core.client.transactions.snapshot_requests import SnapshotEntry, TableReader
 from zkv.core.client.transactions.transaction import commit_request, operation_bytes, parts_s, require_transaction_size
 from zkv.core.client.transactions.waiting import wait_for_row
@@ -314,12 +316,27 @@ class ClusterRows:
 
     # Writes ----------------------------------------------------------------------------------------------------------
 
+    async def reserve(
+        self, reservation: Reservation, rows: Sequence[RowAddress], written: Container[RowAddress]
+    ) -> None:
+        """See Rows.reserve."""
+        items = _named(
+            [(one.database, Delete(one.key) if one in written else CheckVersion(one.key, 0)) for one in rows]
+        )
+        await run_async(self._client.ask, reservation.take(items), limits.REQUEST_S)
+        reservation.rows.clear()
+
+    def release(self, reservation: Reservation) -> None:
+        """See Rows.release."""
+        runners.start(run_async(self._client.ask, reservation.release(), limits.REQUEST_S))
+
     async def commit(
         self,
         required: Versions,
         writes: Sequence[Placed],
         flushed: Sequence[int] = (),
         in_parts: bool = False,
+        reservation: Reservation | None = None,
         flushed_bytes_max: float = inf,
     ) -> Sequence[int] | None:
         """See Rows.commit. Raises TooLarge if a flushed database has more than `flushed_bytes_max`."""
@@ -332,7 +349,7 @@ class ClusterRows:
             before += emptying
             absent = sorted({*flushed}.difference([one for one, _ in emptying])) if before or writes else ()
         try:
-            return await self._commit(before, writes, unused=absent, in_parts=in_parts)
+            return await self._commit(before, writes, unused=absent, in_parts=in_parts, reservation=reservation)
         except Conflict:
             pass
         except NoSuchTable as error:
@@ -343,10 +360,16 @@ class ClusterRows:
         return None
 
     async def _commit(
-        self, before: Sequence[Placed], writes: Sequence[Placed], *, unused: Sequence[int] = (), in_parts: bool = False
+        self,
+        before: Sequence[Placed],
+        writes: Sequence[Placed],
+        *,
+        unused: Sequence[int] = (),
+        in_parts: bool = False,
+        reservation: Reservation | None = None,
     ) -> Sequence[int]:
         """Raises Conflict if one of the operations `before` fails, or a database of `unused` can have a table."""
-        if not before and not unused and not self._conditions and len(writes) == 1:
+        if not before and not unused and not self._conditions and len(writes) == 1 and reservation is None:
             database, write = writes[0]
             if isinstance(write, Put):  # shares a batch with the writes of other clients
                 put = ops.put(write.key, write.value, table=table_name(database))
@@ -369,7 +392,9 @@ class ClusterRows:
 
         request.convert = with_versions
         began_s = machine.monotonic_s()
-        if writes and (batch := self._small.batch_of(request)) is not None:
+        if reservation is not None:
+            request.reservation = reservation
+        elif writes and (batch := self._small.batch_of(request)) is not None:
             try:
                 await self._client.ask(batch, timeout_s=limits.REQUEST_S)
             except SeveralShards as error:

@@ -22,6 +22,7 @@ from zkv.documents.meter import NotBrief
 from zkv.errors import NotPossible, Overloaded, QuotaExceeded, StorageError, TooLarge, ValueReplaced, ZkvError
 from zkv.gateway import client_log
 from zkv.gateway.redis.engine.reply_copies import ReplyCopies
+from zkv.gateway.redis.engine.reserved_keys import ReservedKeys
 from zkv.gateway.redis.model.collections import HashValue
 from zkv.gateway.redis.model.event_rows import key_of
 from zkv.gateway.redis.model.expired_keys import delete_expired
@@ -74,6 +75,7 @@ class Attempts(Generic[T]):
 
     `run` executes the commands on a view. `used` has the rows so far. `is_divisible`: the commands need not take effect
     together. `is_shared`: they are of several clients. `long_executions` limits the runs that pause.
+    `has_watch`: see ReservedKeys.
     `written`: the rows of the commit, after `result` has returned. The caller calls `release` in any case.
     """
 
@@ -87,6 +89,7 @@ class Attempts(Generic[T]):
         *,
         is_divisible: bool,
         is_shared: bool = False,
+        has_watch: bool = False,
     ) -> None:
         self._rows = rows
         self._recent = recent
@@ -99,6 +102,8 @@ class Attempts(Generic[T]):
         self._began_s = machine.monotonic_s()
         self._generation = machine.token_bytes(8)  # see View
         self._conflicts = 0.0
+        self._has_watch = has_watch
+        self._reserved: ReservedKeys | None = None  # None: no commit of loaded rows has failed
         self._has_writes = False  # the last execution that has ended
         self._may_only_read = used.has_reads  # otherwise a snapshot is of no use: the commit checks the versions
         self._snapshot_ms = 0  # when the snapshot began that has the loaded rows; 0: they are not of a snapshot
@@ -112,14 +117,18 @@ class Attempts(Generic[T]):
 
         Raises RedisError if the commands cannot take effect together, and nothing was written. Raises ZkvError.
         """
-        while True:
-            self._drop_view()
-            while self._used.wanted:
-                await self._load()
-            run = await self._run()
-            if run is not None and await self._commit(run):
-                return run.result
-            del run  # its memory is not counted any more
+        try:
+            while True:
+                self._drop_view()
+                while self._used.wanted:
+                    await self._load()
+                run = await self._run()
+                if run is not None and await self._commit(run):
+                    return run.result
+                del run  # its memory is not counted any more
+        finally:
+            if self._reserved is not None:
+                self._reserved.release()
 
     def release(self, error: BaseException | None = None) -> None:
         """The execution has ended. An `error` becomes a reply, so its traceback must not keep the rows in memory."""
@@ -166,7 +175,9 @@ class Attempts(Generic[T]):
         used, self._snapshot_ms = self._used, 0
         self._may_only_read |= len(used.loaded) + len(used.wanted) > limits.LOAD_ROWS_MAX  # it may never end to tell
         if self._has_writes or not self._may_only_read or self._conflicts < limits.READ_CONFLICTS_MAX:
-            load = await self._load_rows(used.next_load())
+            load = await (
+                self._load_rows(used.next_load()) if self._reserved is None else self._load_again(self._reserved)
+            )
             if not await on_rows(len(load.rows) + len(used.loaded), used.add, load):
                 self._count_conflict(_SMALL_CONFLICT if load.is_one_moment and used.only_reads else 1)
             return
@@ -176,6 +187,19 @@ class Attempts(Generic[T]):
         if rows is not None:
             await on_rows(len(rows), used.replace, rows)
             self._snapshot_ms = began_ms
+
+    async def _load_again(self, reserved: ReservedKeys) -> Loaded:
+        addresses = self._used.next_load()
+        await reserved.reserve(addresses)
+        self._used.is_reserved = reserved.is_held
+        load = await self._load_rows(addresses)
+        await on_rows(len(load.rows), reserved.note_load, load.rows)
+        return load
+
+    def _release_keys(self) -> None:
+        """Call it before a write that is not the commit, which would wait for the reservation."""
+        if self._reserved is not None:
+            self._reserved.release()
 
     def _load_rows(self, addresses: Sequence[RowAddress]) -> Coroutine[Any, Any, Loaded]:
         """A read of one key is worth its content, because the read cache can then answer the next one."""
@@ -292,6 +316,7 @@ class Attempts(Generic[T]):
         if used.assumed:
             await on_rows(len(used.assumed), UsedRows.conflict, used)
         else:
+            self._release_keys()
             self._count_conflict()
             await asyncio.sleep(machine.random() * _PAUSE_S)
         await on_rows(len(used.loaded) + len(used.assumed), partial(UsedRows.restart, keeps_content=True), used)
@@ -304,6 +329,7 @@ class Attempts(Generic[T]):
 
     async def _delete_expired(self, view: View) -> None:
         """Delete keys before a reply treats them as expired, so that no gateway with an earlier time uses them."""
+        self._release_keys()
         try:
             await delete_expired(self._rows, view.expired)
         except ZkvError as error:
@@ -311,6 +337,7 @@ class Attempts(Generic[T]):
 
     async def _expire_fields(self, view: View) -> None:
         """Record the expiry of fields before a reply hides them, in all hashes that were loaded."""
+        self._release_keys()
         used, had_full_disk = self._used, self._used.has_full_disk
         used.fields_ms = view.fields_ms
         heads = await on_rows(len(used.loaded) + len(used.assumed), used.due_hashes, used.fields_ms)
@@ -346,8 +373,10 @@ class Attempts(Generic[T]):
                 writes = [*writes, *await self._uploaded(view.large_writes)]
             except ValueReplaced:
                 return False
-        versions = await self._rows.commit(view.required, writes, view.flushed, self._may_have_parts)
+        reservation = None if self._reserved is None else self._reserved.reservation
+        versions = await self._rows.commit(view.required, writes, view.flushed, self._may_have_parts, reservation)
         if versions is None:
+            await self._note_failure(view, writes)
             return False
         if view.left_pages:
             self._rows.sweep_at(view.left_pages)
@@ -368,6 +397,14 @@ class Attempts(Generic[T]):
             self._recent.written({one.address: StoredRow(b"", 0) for one in view.large_writes})
         return True
 
+    async def _note_failure(self, view: View, writes: Sequence[Placed]) -> None:
+        """An outdated cache or guess shows no contention."""
+        if self._used.assumed:
+            return
+        if self._reserved is None:
+            self._reserved = ReservedKeys(self._rows, self._began_s, has_watch=self._has_watch)
+        await on_rows(len(view.required) + len(writes), partial(self._reserved.note_failure, view.required), writes)
+
     async def _uploaded(self, writes: Sequence[LargeWrite]) -> list[Placed]:
         """Uploads of an earlier attempt are used again. Otherwise a busy key would change during each of them."""
         large, copies = self._rows.large, self._copies
@@ -384,11 +421,12 @@ class Attempts(Generic[T]):
 
     def _count_conflict(self, weight: float = 1) -> None:
         self._conflicts += weight
-        is_late = self._conflicts >= limits.CONFLICTS_MAX and machine.monotonic_s() - self._began_s >= limits.REQUEST_S
+        lost = 0 if self._reserved is None else self._reserved.lost
+        has_tried = self._conflicts >= limits.CONFLICTS_MAX or lost >= limits.RESERVED_CONFLICTS_MAX
+        is_late = has_tried and machine.monotonic_s() - self._began_s >= limits.REQUEST_S
         if is_late or (self._is_divisible and self._conflicts >= limits.PIPELINE_CONFLICTS_MAX):
-            raise RedisError(
-                f"LOADING zkv: other clients changed the keys during each of {self._conflicts:.0f} attempts"
-            )
+            name = "the keys" if self._reserved is None else self._reserved.name
+            raise RedisError(f"LOADING zkv: other clients changed {name} during each of {self._conflicts:.0f} attempts")
 
 
 async def expire_fields(rows: Rows, recent: RecentRows, head: RowAddress, until_ms: int, count: int = 0) -> bool:

@@ -173,15 +173,15 @@ class Executor:
 
         `locks`: the batches have scripts.
         """
-        if locks is None:
-            run: _Execution = partial(self._outcomes, batches)
-        else:
-            run = partial(self._script_outcomes, batches, locks, count(1))
         is_divisible = len(batches) == 1 and batches[0].is_divisible
         key = next(iter(batches[0].keys), None) if batches[0].writes else None
         if key in self._busy.turns and (pause_s := self._busy.pause_s(key, machine.monotonic_s())):
             await asyncio.sleep(pause_s)
         used, began_s = await self._used_rows(batches), machine.monotonic_s()
+        if locks is None:
+            run: _Execution = partial(self._outcomes, batches)
+        else:
+            run = partial(self._script_outcomes, batches, locks, used, count(1))
         attempts = Attempts[list[_Outcome]](
             self.rows,
             self.recent,
@@ -190,6 +190,7 @@ class Executor:
             self._long_executions,
             is_divisible=is_divisible,
             is_shared=len(batches) > 1,
+            has_watch=bool(batches[0].watched),
         )
         try:
             outcomes: list[_Outcome] | RedisError | ZkvError = await attempts.result()
@@ -308,7 +309,7 @@ class Executor:
         view.count_reply(outcome.replies[-1])
 
     async def _script_outcomes(
-        self, batches: Sequence[CommandBatch], locks: ScriptLocks, misses: Iterator[int], view: View
+        self, batches: Sequence[CommandBatch], locks: ScriptLocks, rows: UsedRows, misses: Iterator[int], view: View
     ) -> list[_Outcome]:
         """Run the scripts on one view. A conflict or a missing page of one makes the others run again.
 
@@ -324,7 +325,8 @@ class Executor:
             if next(misses) > limits.SHARED_MISSES_MAX and may_halve:
                 raise Abandoned("the scripts lack too many pages to share a commit") from None
             raise
-        await locks.ended()
+        if not rows.is_reserved:  # otherwise a command that has a lock can be waiting for this commit
+            await locks.ended()
         return outcomes
 
     async def _script_outcome(self, view: View, batch: CommandBatch, used: ViewMemory) -> _Outcome:

@@ -1,8 +1,9 @@
 """What commands need from the tables of the databases."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
+from zkv.core.client.transactions.reservation import Reservation
 from zkv.core.protocol.quotas import Quota, WhenFull
 from zkv.core.shard.atomic_batch import AtomicOperation
 from zkv.core.shard.key_counts import KeyCounts
@@ -94,8 +95,21 @@ class Rows(Protocol):
         Raises TooLarge or NotPossible if more of them are absent than a transaction can check.
         """
 
+    async def reserve(
+        self, reservation: Reservation, rows: Sequence[RowAddress], written: Container[RowAddress]
+    ) -> None:
+        """Delay other writes of these rows until the commit or `release`. No other holder shares the `written` ones."""
+
+    def release(self, reservation: Reservation) -> None:
+        """End a reservation, without waiting for that."""
+
     async def commit(
-        self, required: Versions, writes: Sequence[Placed], flushed: Sequence[int] = (), in_parts: bool = False
+        self,
+        required: Versions,
+        writes: Sequence[Placed],
+        flushed: Sequence[int] = (),
+        in_parts: bool = False,
+        reservation: Reservation | None = None,
     ) -> Sequence[int] | None:
         """If the rows have the required versions, delete all keys of the `flushed` databases and then write.
 

@@ -37,6 +37,7 @@ class UsedRows:
         self._command = command
         self._has_changed = False
         self.has_restarted = False
+        self.is_reserved = False  # other writes of the loaded keys wait for the commit
         self.wanted: Sequence[RowAddress] = ()
         self.loaded: dict[RowAddress, StoredRow | None] = {}
         self.assumed: dict[RowAddress, StoredRow | None] = {}

@@ -1,0 +1,94 @@
+"""Commands whose commits fail reserve their keys."""
+
+import pytest
+
+from zkv.gateway.redis.model.rows import head_key
+from zkv.gateway.redis.model.store import RowAddress
+from zkv.gateway.redis.protocol import limits
+
+COPY = "return redis.call('INCRBY', KEYS[1], redis.call('GET', 'price'))"
+PRICE, TOTAL = RowAddress(0, head_key(b"price")), RowAddress(0, head_key(b"total"))
+
+
+@pytest.fixture
+def contend(rows, redis, remote, clock, monkeypatch):
+    """Lets another gateway increment a key before each commit, unless it is reserved. The list gets the commits."""
+
+    def begin(key, *, waits=True, seconds=2 * limits.UNRESERVED_S):
+        commit, commits = rows.commit, []
+
+        async def contended(*arguments):
+            commits.append(arguments)
+            clock.now_s += seconds
+            if not waits or not any(RowAddress(0, head_key(key.encode())) in one for one in rows.reserved.values()):
+                rows.commit = commit
+                await remote.ask("INCR", key)
+                rows.commit = contended
+            return await commit(*arguments)
+
+        monkeypatch.setattr(rows, "commit", contended)
+        return commits
+
+    remote("MSET", "price", 10, "total", 0)
+    return begin
+
+
+def test_slow_script_reserves_what_it_reads_and_writes(redis, rows, contend):
+    commits = contend("price")
+    assert redis("EVAL", COPY, 1, "total") == 11
+    assert len(commits) == 2
+    assert rows.passed == {PRICE: False, TOTAL: True}
+    assert not rows.reserved
+
+
+def test_slow_transaction_reserves_after_its_first_conflict(redis, rows, contend):
+    contend("total")
+    redis("MULTI"), redis("INCRBY", "total", 100), redis("GET", "price")
+    assert redis("EXEC") == [101, b"10"]
+    assert rows.passed == {PRICE: False, TOTAL: True}
+
+
+def test_quick_command_reserves_after_several_conflicts(redis, contend):
+    contend("total", seconds=0)
+    assert redis("INCRBY", "total", 100) == 100 + limits.UNRESERVED_CONFLICTS
+
+
+def test_outdated_cache_causes_no_reservation(redis, remote, rows):
+    redis("MSET", "price", 10, "total", 0)
+    assert redis("EVAL", COPY, 1, "total") == 10
+    remote("INCR", "total")
+    assert redis("EVAL", COPY, 1, "total") == 21
+    assert rows.passed is None
+
+
+def test_change_of_a_watched_key_aborts_without_a_reservation(redis, rows, contend, monkeypatch):
+    redis("WATCH", "price"), redis("MULTI"), redis("INCR", "total")
+    monkeypatch.setattr(rows, "reserve", None)
+    contend("price")
+    assert redis("EXEC") is None
+    assert redis("GET", "total") == b"0"
+
+
+def test_watch_aborts_in_spite_of_a_reservation(redis, remote, rows, contend, monkeypatch):
+    reserve = rows.reserve
+
+    async def after_a_change(*arguments):
+        await remote.ask("SET", "price", 20)
+        await reserve(*arguments)
+
+    redis("WATCH", "price"), redis("MULTI"), redis("INCRBY", "total", 100)
+    monkeypatch.setattr(rows, "reserve", after_a_change)
+    contend("total")
+    assert redis("EXEC") is None
+    assert int(redis("GET", "total")) < 100
+    assert not rows.reserved
+
+
+def test_contention_ends_with_the_name_of_the_key(redis, rows, contend):
+    commits = contend("price", waits=False, seconds=limits.REQUEST_S / 4)
+    assert (
+        redis("EVAL", COPY, 1, "total")
+        == "LOADING zkv: other clients changed the key 'price' during each of 4 attempts"
+    )
+    assert len(commits) == 1 + limits.RESERVED_CONFLICTS_MAX
+    assert not rows.reserved

@@ -1,0 +1,84 @@
+"""Reserves the documents of a write outside transactions, once other writes have changed them twice under it."""
+
+from collections.abc import Sequence
+from typing import Any, TypeVar, cast
+
+from zkv.core.client.request import WRITE, CommitRequest, KeyRequest, Request
+from zkv.core.client.transactions.reservation import Reservation
+from zkv.core.shard.atomic_batch import AtomicOperation, ExtendTtl
+from zkv.core.shard.commands import Delete, PutIf
+from zkv.documents.store.catalogue.state import StoreState
+from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.layout.keys import TABLE
+from zkv.documents.store.layout.requests import LOCKED, Outcome, Steps
+from zkv.documents.store.layout.stored_documents import Stored, document_name
+from zkv.errors import Conflict, ZkvError
+
+T = TypeVar("T")
+
+
+class Contention:
+    """The conflicts of one write. A single one can come from a cache, or be on a document that no longer matches."""
+
+    def __init__(self, state: StoreState) -> None:
+        self._environment = state.environment
+        self._began_ms = state.environment().now_ms
+        self._last: dict[bytes, Stored] = {}
+        self._reserved: dict[bytes, Stored] = {}
+
+    def add(self, documents: dict[bytes, Stored]) -> None:
+        """The commit of these documents, by their keys, has failed."""
+        self._reserved = {key: stored for key, stored in documents.items() if key in self._last}
+        self._last = documents
+
+    def name(self, namespace: Namespace) -> str:
+        """A document of the last commit, for a message."""
+        return document_name(namespace, next(iter((self._reserved or self._last).values())).row.value)
+
+    def within(self, attempt: Steps[T]) -> Steps[T]:
+        """Do the next attempt."""
+        if not self._reserved:
+            return (yield from attempt)
+        reservation = Reservation(max(self._environment().now_ms - self._began_ms, 0) / 1_000)
+        try:
+            yield from reservation.keys(TABLE, self._reserved, to_write=True)
+            result = yield from self._run(attempt, reservation)
+        except Exception:
+            yield from reservation.release()
+            raise
+        finally:
+            attempt.close()
+        yield from reservation.release()
+        return result
+
+    def _run(self, attempt: Steps[T], reservation: Reservation) -> Steps[T]:
+        answer: Any = None
+        while True:
+            try:
+                request = attempt.throw(answer) if isinstance(answer, ZkvError) else attempt.send(answer)
+            except StopIteration as end:
+                return cast(T, end.value)
+            try:
+                answer = yield from self._answer(request, reservation)
+            except ZkvError as error:
+                answer = error
+
+    def _answer(self, request: Request[Any], reservation: Reservation) -> Steps[Any]:
+        """Send the write of the documents as the commit of the reservation. Otherwise it would wait for that."""
+        if isinstance(request, CommitRequest):
+            operations: Sequence[AtomicOperation] = [operation for _, operation in request.items]
+        elif isinstance(request, KeyRequest) and request.kind == WRITE and request.is_atomic and not request.single:
+            operations = cast(Sequence[AtomicOperation], request.items)
+        else:
+            return (yield request)
+        if not any(isinstance(one, PutIf | Delete) and one.key in self._reserved for one in operations):
+            return (yield request)
+        if ExtendTtl in map(type, operations):  # it keeps the pieces of a large document, which needs one batch
+            yield from reservation.release()
+            return (yield request)
+        commit = CommitRequest[Outcome](tuple([(TABLE, one) for one in operations]), request.convert, request.size)
+        commit.reservation = reservation
+        try:
+            return (yield commit)
+        except Conflict:  # an older transaction has taken a key
+            return Outcome(LOCKED, ())

@@ -9,7 +9,7 @@ from tests.mutants.catalogue import MUTANTS
 
 ROOT = Path(__file__).parents[1]
 DOCS = ROOT / "docs/internals"
-RULES = range(1, 74)
+RULES = range(1, 75)
 WITHOUT_MUTANT = {31}
 
 _HEADING = re.compile(r"^### Rule (\d+): .+$", re.MULTILINE)

@@ -29,6 +29,8 @@ def test_many_turns_are_steady_and_equal_to_those_of_the_twin(kinds: tuple[str, 
     assert (report.result, report.failures) == ("passed", [])
     assert set(kinds) <= set(report.kinds)
     share = 0.03 if kinds[0] in matrix.GATEWAY_USES else 0.1  # most turns of so short a run start the cluster
+    if kinds[0] == matrix.RESERVATIONS:  # its callers contend, so they are rarely alone at a node
+        share = 0
     assert report.steady_turns > share * report.turns
 
 

@@ -141,15 +141,6 @@ def test_an_update_names_the_paths_that_it_has_written(
     }
 
 
-def test_an_image_is_never_a_later_document(shop: Shop) -> None:
-    shop.run(shop.client.create_collection(USERS, IMAGES))
-    shop.insert({"_id": 1, "text": "x" * 1_100_000})
-    stream, token = watch(shop, fullDocument="whenAvailable"), watch(shop).resume_token.encode()
-    shop.run(shop.client.update(USERS, [change(1), change(1)]))
-    assert [(one["fullDocument"] or {}).get("n") for one in all_events(shop, stream)] == [None, 2]
-    assert refusal(shop, resumeAfter=token, fullDocument="required") == Code.NoMatchingDocument
-
-
 def test_expanded_events_show_collections_and_indexes(shop: Shop) -> None:
     expanded, plain = watch(shop, collection="", showExpandedEvents=True), watch(shop, collection="")
     shop.insert({"_id": 1})

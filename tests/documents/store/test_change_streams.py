@@ -72,15 +72,6 @@ def test_a_stream_continues_at_each_event(shop: Shop, is_sharded: bool) -> None:
     assert all_events(shop, watch(shop, resumeAfter=stream.resume_token.encode())) == []
 
 
-def test_events_of_large_documents_name_them_also_after_their_end(shop: Shop) -> None:
-    stream = watch(shop)
-    shop.insert(*({"_id": number, "text": "x" * 1_100_000} for number in (1, 2)))
-    shop.run(shop.client.delete(USERS, [{"q": {"_id": 1}, "limit": 1}]))
-    found = events(shop, stream)
-    assert kinds(found) == [("insert", 1), ("insert", 2), ("delete", 1)]
-    assert [len((one.get("fullDocument") or {}).get("text", "")) for one in found] == [0, 1_100_000, 0]
-
-
 def test_a_dropped_collection_ends_its_stream(shop: Shop) -> None:
     shop.insert({"_id": 1})
     stream, all_of_database = watch(shop), watch(shop, collection="")

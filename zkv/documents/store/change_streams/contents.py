@@ -7,15 +7,18 @@ from typing import Any, Final
 from bson import DBRef, Int64
 from bson.binary import UUID_SUBTYPE, Binary
 
+from zkv.core.client.changefeeds.changefeed import Change
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import each
 from zkv.documents.store.change_streams.options import FINAL, REQUIRED, StreamOptions
 from zkv.documents.store.change_streams.row_events import Event
+from zkv.documents.store.changes.kept_pieces import kept_content
 from zkv.documents.store.changes.records import DELETE, DROP, DROP_DATABASE, INSERT, RENAME, REPLACE, UPDATE, dotted
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.exact_bson import exact_document
 from zkv.documents.store.layout.headers import is_header
+from zkv.documents.store.layout.keys import is_in_head
 from zkv.documents.store.layout.large_values import read_pieces
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.sources.large_documents import complete_content
@@ -48,20 +51,27 @@ def name_fields(namespace: Namespace) -> Document:
     return {"db": namespace.database, "coll": namespace.collection}
 
 
-def document_fields(event: Event, namespace: Namespace, options: StreamOptions) -> Steps[tuple[str, Document]]:
-    """The type and the fields of the event of a document. Raises DocumentError if it lacks a required image."""
+def document_fields(
+    event: Event, change: Change, namespace: Namespace, options: StreamOptions
+) -> Steps[tuple[str, Document]]:
+    """The type and the fields of the event of a document. Raises DocumentError if it lacks what it must have."""
     record = event.record
-    needs_state = event.type != DELETE and ("updated" not in record or options.after != "default")
-    state, is_exact = (yield from _state(event)) if needs_state else (None, False)
+    needs_state = event.type != DELETE and "updated" not in record
+    shows_state = event.type != DELETE and (
+        options.after == _LOOKUP or (options.after != "default" and "before" in record)
+    )
+    state = (yield from _state(event, change)) if needs_state or shows_state else None
+    if state is None and (needs_state or (shows_state and options.after == REQUIRED)):
+        raise _document_gone(namespace, Code.ChangeStreamHistoryLost if needs_state else Code.NoMatchingDocument)
     identity = record if "_id" in record else state
     fields: Document = {"ns": name_fields(namespace), "documentKey": {"_id": identity["_id"]} if identity else {}}
-    if "updated" in record or ("places" in record and is_exact):
+    if "updated" in record or "places" in record:
         kind = UPDATE
         fields["updateDescription"] = _update_description(record, state, is_expanded=options.is_expanded)
         if options.after == _LOOKUP:
-            fields["fullDocument"] = state
+            fields["fullDocument"] = state or _decoded((yield from complete_content(event.key, event.value)))
         elif options.after != "default":
-            image = state if is_exact and "before" in record else None
+            image = state if "before" in record else None
             fields["fullDocument"] = _image(image, options.after, "post", namespace)
     else:
         kind = event.type
@@ -71,14 +81,25 @@ def document_fields(event: Event, namespace: Namespace, options: StreamOptions) 
     return kind, fields
 
 
-def _state(event: Event) -> Steps[tuple[Document | None, bool]]:
-    """The document, and whether it is the one right after the event. The pieces of a large one can be gone."""
-    content = event.value
-    if content is not None and is_header(content):
-        content = yield from read_pieces(event.key, content)
-    is_exact = content is not None
-    content = content or (yield from complete_content(event.key, event.value))
-    return exact_document(content) if content is not None else None, is_exact
+def _state(event: Event, change: Change) -> Steps[Document | None]:
+    """The document right after the event; None: it is large, and its pieces are neither stored nor kept."""
+    key, value = event.key, event.value
+    if value is None or not is_header(value):
+        return _decoded(value)
+    version = None if is_in_head(change.key) else change.version
+    return _decoded((yield from read_pieces(key, value)) or (yield from kept_content(key, value, version)))
+
+
+def _decoded(content: bytes | None) -> Document | None:
+    return exact_document(content) if content is not None else None
+
+
+def _document_gone(namespace: Namespace, code: Code) -> DocumentError:
+    what = (
+        f"an event of {namespace} needs a document above 960 KiB that has changed again, and whose content is not among"
+        " the kept changes: open a new change stream, copy the collection again, and read the events sooner"
+    )
+    return DocumentError(what, code, details=FINAL)
 
 
 def _update_description(record: Mapping[str, Any], state: Document | None, *, is_expanded: bool) -> Document:

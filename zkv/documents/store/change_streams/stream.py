@@ -96,6 +96,10 @@ class ChangeStream:
                 yield from self._read(left_ms / 1_000)
             except HistoryGone as error:
                 raise history_lost(f"the resume point may no longer be kept: {error.what}") from error
+            except DocumentError as error:
+                if not self._ready or error.code != Code.ChangeStreamHistoryLost:
+                    raise
+                break  # the earlier events come first; the next batch meets the error again
         batch: list[bytes] = []
         size = 0
         while self._ready and len(batch) < count:
@@ -193,7 +197,7 @@ class ChangeStream:
                         if lane is self._main
                         else progress.after_detour(change)
                     )
-                yield from self._add(event, namespace, self._shown(token))
+                yield from self._add(event, change, namespace, self._shown(token))
             lane.events.popleft()
         if not lane.events and lane is self._main:
             progress.advance(lane.changes.popleft(), is_settled=is_settled)
@@ -234,9 +238,9 @@ class ChangeStream:
             return False
         return scope.has(namespace)
 
-    def _add(self, event: Event, namespace: Namespace, token: ResumeToken) -> Steps[None]:
+    def _add(self, event: Event, change: Change, namespace: Namespace, token: ResumeToken) -> Steps[None]:
         if event.key:
-            kind, fields = yield from document_fields(event, namespace, self._options)
+            kind, fields = yield from document_fields(event, change, namespace, self._options)
         else:
             kind, fields = event.type, collection_fields(event, namespace, self._options)
         if self._options.is_expanded and event.collection and event.type != DROP_DATABASE:

@@ -5,6 +5,7 @@ The changefeed of a shard has every row that a commit writes, in order. So a com
 - A description says what an operation has done: `records`. `differences` gives it the changed fields of an update.
 - The state of the document after the operation follows. That is the document's own row, or, if the same commit changes
   the document again, a copy: `copies`. `journal` puts both in order. A state without a description is an insert.
+- The row of a large document only names its pieces. `kept_pieces` finds those that a later write has deleted.
 - `steps` gives the operations of a transaction their order across buckets.
 - `notes` says what was done to a collection or its indexes. `succession` connects the collections of one name.
 

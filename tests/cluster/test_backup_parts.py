@@ -117,6 +117,18 @@ def test_collection_returns_whole(cluster: Cluster, shop: Database, tmp_path: Pa
     assert sorted(shop.list_collection_names()) == ["later", "log", "old", "users", "view"]
 
 
+def test_stream_has_a_restored_large_document_after_its_deletion(
+    cluster: Cluster, shop: Database, tmp_path: Path
+) -> None:
+    shop.client.drop_database("shop")
+    shop.users.insert_one(USERS[-1])
+    assert command(cluster, "backup", tmp_path / "a", "-t", "documents") == 0
+    with shop.watch() as changes:
+        assert command(cluster, "restore", tmp_path / "a", "--collection", "shop.users", "--as", "shop.old") == 0
+        shop.old.delete_many({})
+        assert [next(changes)["fullDocument"] == USERS[-1]] == [True]
+
+
 @pytest.mark.parametrize("is_dropped", [False, True], ids=["interrupted", "lease lost"])
 def test_failed_restore_keeps_the_collection_and_leaves_no_rows(
     cluster: Cluster, client: zkv.Client, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_dropped: bool

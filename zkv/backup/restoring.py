@@ -26,12 +26,12 @@ from zkv.core.shardmap.known_tables import is_redis_database
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.keys import TABLE as DOCUMENTS
 from zkv.documents.store.operations.collection_restores import SavedCatalogue, SavedCollection
-from zkv.documents.store.operations.restores import SavedRow, is_restored_last, restore_catalogue
+from zkv.documents.store.operations.restores import SavedRow, follows_pieces, is_restored_last, restore_catalogue
 from zkv.errors import NoSuchTable, TableExists, ZkvError
 from zkv.monitoring import gateways
 from zkv.monitoring.process_status import NodeStatus
 
-_OWNERS_AT_A_TIME: Final = 100
+_ROWS_AT_A_TIME: Final = 100
 
 Report = Callable[[int], None]  # gets the number of rows so far
 
@@ -98,6 +98,7 @@ class Restore:
         self.skipped = [quota.name for quota in checked.quotas if quota not in self._quotas]
         self._lost: dict[str, None] = {}  # the tables that it can have dropped
         self._has_written = False
+        self._large: list[ArchivedRow] = []  # the rows of documents that wait for their pieces
         self._require_no_obstacles()
 
     def _require_no_obstacles(self) -> None:
@@ -152,6 +153,7 @@ class Restore:
                 rows += rows_in(piece)
                 report(rows)
             writer.finish()
+            self._write_all(writer, DOCUMENTS, self._large)
             if order.has_late and not writer.stops:
                 self._write_late(archive, writer, order.owners)
             if not writer.stops:
@@ -182,23 +184,29 @@ class Restore:
             elif self._checked.collections and (saved := self._checked.header.tables[piece.table]).name == DOCUMENTS:
                 yield saved, self._collections.moved(piece)
 
+    def _write_all(self, writer: RowWriter, table: str, rows: list[ArchivedRow]) -> None:
+        for start in range(0, len(rows), _ROWS_AT_A_TIME):
+            writer.write(table, rows[start : start + _ROWS_AT_A_TIME])
+        writer.finish()
+
     def _write_late(self, archive: Archive, writer: RowWriter, owners: Mapping[str, list[ArchivedRow]]) -> None:
         for name, rows in owners.items():
-            for start in range(0, len(rows), _OWNERS_AT_A_TIME):
-                writer.write(name, rows[start : start + _OWNERS_AT_A_TIME])
-        writer.finish()
+            self._write_all(writer, name, rows)
         order = PageOrder()
         for table, piece in self._selected(archive, writer):
             self._write_piece(writer, table, order.split(table.name, piece)[1], [])
         writer.finish()
 
     def _write_piece(self, writer: RowWriter, table: ArchivedTable, piece: Content, last: list[SavedRow]) -> None:
-        """The rows of the catalogue of documents are only added to `last`."""
+        """The rows of the catalogue of documents are only added to `last`, and those of large documents wait."""
         if isinstance(piece, LargePart):
             writer.write_part(table.name, piece)
         else:
             kept = {row.key: row for row in piece.rows if table.delimiter and is_restored_last(table.name, row.key)}
             last += [SavedRow(row.key, row.value, row.ttl_ms) for row in kept.values()]
+            large = {row.key: row for row in piece.rows if follows_pieces(table.name, row.key, row.value)}
+            self._large += large.values()
+            kept |= large
             rows = [row for row in piece.rows if row.key not in kept and not gateways.is_report(table.name, row.key)]
             writer.write(table.name, self._queues.adjusted(table.name, rows))
 

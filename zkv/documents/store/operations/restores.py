@@ -14,6 +14,7 @@ from zkv.documents.store.catalogue.authority import ALL_RIGHTS
 from zkv.documents.store.catalogue.catalogue import Catalogue
 from zkv.documents.store.changes.feed import RESTORED
 from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.layout.headers import is_header
 from zkv.documents.store.layout.keys import (
     CATALOGUE_CHECKPOINTS,
     CATALOGUE_NAMES,
@@ -21,6 +22,7 @@ from zkv.documents.store.layout.keys import (
     CATALOGUE_SUCCESSION,
     COLLECTION_ID_BYTES,
     COPIES,
+    DOCUMENT,
     HAS_HEAD,
     NOTES,
     SLASH,
@@ -45,6 +47,11 @@ class SavedRow(NamedTuple):
 def is_restored_last(table: str, key: bytes) -> bool:
     """Whether the row is for `restore_catalogue`."""
     return table == TABLE and (key.startswith(_CATALOGUE) or _kind(key) in (COPIES, HAS_HEAD, NOTES))
+
+
+def follows_pieces(table: str, key: bytes, value: bytes) -> bool:
+    """Whether this is the row of a large document. A change stream that reads it needs its pieces to be there."""
+    return table == TABLE and is_header(value) and _kind(key) == DOCUMENT
 
 
 def restore_catalogue(rows: Iterable[SavedRow], environment: Callable[[], Environment]) -> Steps[None]:

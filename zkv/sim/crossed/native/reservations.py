@@ -17,7 +17,7 @@ from zkv.core.client.transactions.reservation import Reservation
 from zkv.core.client.transactions.transaction import TransactionBuffer, commit_request, scan_range
 from zkv.core.shard.atomic_batch import CheckVersion
 from zkv.core.shard.commands import Put
-from zkv.errors import Conflict
+from zkv.errors import Conflict, Overloaded
 from zkv.sim.crossed.native.model import Found, Operation, version_of
 from zkv.sim.crossed.native.tables import TABLES
 from zkv.sim.crossed.native.worker import Worker
@@ -80,13 +80,13 @@ def check_progress(scene: Scene, workers: Sequence[Worker], holder: Worker) -> N
 
     def write() -> Steps[None]:
         while any(one.is_running for one in transactions):
-            operation = holder.begin("put")
-            operation.writes[row] = operation.value()
-            yield from holder.write(operation, op.put(row[1], operation.value(), table=row[0]))
+            operation = yield from _put(holder, row)
             if operation.ended_ns - operation.began_ns > _WRITE_MS_MAX * 1_000_000:
                 raise InvariantViolation(f"{operation} has waited too long for reservations")
             yield Pause(0.04)
 
+    recovery = start(holder, _until_written(holder, [row, other]))
+    scene.wait("a write", lambda: not recovery.is_running)
     reserving = start(holder, _reserve(holder, Reservation(60), [row], holder.begin("killed")))
     scene.wait("a reservation", lambda: not reserving.is_running)
     holder.client.crash()
@@ -101,6 +101,23 @@ def check_progress(scene: Scene, workers: Sequence[Worker], holder: Worker) -> N
         raise InvariantViolation(f"transactions have needed {[one.result for one in transactions]} attempts")
     services = [node.node.service.grants for node in scene.cluster.alive()]
     scene.wait("a reservation", lambda: not any(grants.figures()["reservation_bytes"] for grants in services))
+
+
+def _put(worker: Worker, row: Key) -> Steps[Operation]:
+    operation = worker.begin("put")
+    operation.writes[row] = operation.value()
+    yield from worker.write(operation, op.put(row[1], operation.value(), table=row[0]))
+    return operation
+
+
+def _until_written(worker: Worker, rows: list[Key]) -> Steps[None]:
+    """A leader refuses writes until it has learnt that a full disk has room again."""
+    while rows:
+        try:
+            yield from _put(worker, rows[-1])
+            rows.pop()
+        except Overloaded:
+            yield Pause(0.1)
 
 
 def _transact(worker: Worker, rows: list[Key], written: list[Key], work_s: float, timeout_s: float) -> Steps[int]:

@@ -133,6 +133,14 @@ class WriteConflict(DocumentError, Conflict):
         super().__init__(what, Code.WriteConflict)
 
 
+class Changed(Conflict):
+    """Another write has changed the row with this key, or the range that begins there."""
+
+    def __init__(self, key: bytes) -> None:
+        super().__init__("a row that the transaction has read was changed")
+        self.key = key
+
+
 LIMITS_OF_PYTHON: Final = (RecursionError, MemoryError, OverflowError, DecimalException)
 FAILURES: Final = (ZkvError, *LIMITS_OF_PYTHON)  # each step of a computation can end with one
 

@@ -18,7 +18,7 @@ class _CopiedRows(MemoryRows):
         super().__init__()
         self._trio = trio
 
-    async def commit(self, required, writes, flushed=(), in_parts=False):
+    async def commit(self, required, writes, flushed=(), in_parts=False, reservation=None):
         if not await self.hold(required):
             return None
         if isinstance(reply := self._trio.write(*[operation for _, operation in writes]), Rejected):

@@ -12,14 +12,14 @@ from zkv.core.client.request import Request
 from zkv.core.client.scan import ScanPage, ScanRow, ScanWindow
 from zkv.core.shard.atomic_batch import CheckRange
 from zkv.core.shard.key_layout import Row
-from zkv.documents.errors import DocumentError
+from zkv.documents.errors import Changed, DocumentError
 from zkv.documents.meter import each
 from zkv.documents.query import Filter
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.keys import DOCUMENT, kind_of
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored
-from zkv.errors import Conflict, ZkvError
+from zkv.errors import ZkvError
 
 T = TypeVar("T")
 
@@ -33,14 +33,6 @@ class Searching(Request[Any]):
         super().__init__()
         self.request = request
         self.filter = filter
-
-
-class Changed(Conflict):
-    """Another write has changed the row with this key, or the range that begins there."""
-
-    def __init__(self, key: bytes) -> None:
-        super().__init__("a row that the transaction has read was changed")
-        self.key = key
 
 
 class Search(NamedTuple):

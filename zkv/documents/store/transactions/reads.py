@@ -20,7 +20,7 @@ from zkv.core.client.steps import Pause
 from zkv.core.client.transactions.transaction import operation_bytes
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckRange, CheckVersion
 from zkv.core.shard.key_layout import Row
-from zkv.documents.errors import DocumentTooLarge
+from zkv.documents.errors import Changed, DocumentTooLarge
 from zkv.documents.meter import each
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.keys import (
@@ -36,7 +36,7 @@ from zkv.documents.store.layout.keys import (
     kind_of,
 )
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.reading.searches import Changed, Search, scan_again
+from zkv.documents.store.reading.searches import Search, scan_again
 from zkv.documents.store.transactions.overlay import ROW_OVERHEAD_BYTES, require_size
 from zkv.documents.store.transactions.repetitions import key_of
 from zkv.errors import Conflict, NoSuchTable

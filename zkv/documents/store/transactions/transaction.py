@@ -15,7 +15,7 @@ from zkv.core.client.steps import Together, result_of
 from zkv.core.shard.atomic_batch import AtomicOperation
 from zkv.core.shard.commands import Failed, Increment, Put
 from zkv.core.shard.key_layout import Row
-from zkv.documents.errors import Code, DocumentError, DocumentTooLarge, WriteConflict
+from zkv.documents.errors import Changed, Code, DocumentError, DocumentTooLarge, WriteConflict
 from zkv.documents.meter import each
 from zkv.documents.query import Filter
 from zkv.documents.store.catalogue.state import StoreState, attempts
@@ -26,7 +26,7 @@ from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.sessions import RetryId, Sessions
 from zkv.documents.store.layout.stored_documents import document_name
 from zkv.documents.store.reading.aside import Probing
-from zkv.documents.store.reading.searches import Changed, Searching, range_check, search_of
+from zkv.documents.store.reading.searches import Searching, range_check, search_of
 from zkv.documents.store.transactions.outcomes import ABORTED, COMMITTED, read_outcome
 from zkv.documents.store.transactions.overlay import Overlay
 from zkv.documents.store.transactions.reads import Reads

@@ -93,10 +93,17 @@ def _with_errors(reply: Any) -> Any:
 
 
 class _Mongo(_Connection):
+    def __init__(self) -> None:
+        super().__init__()
+        self._unread = b""
+
     def data_received(self, data: bytes) -> None:
-        """The gateway writes each reply at once."""
-        self._replies.append(bson.decode(data[_BODY_AT:]))
-        self._wake()
+        """A large reply arrives in parts."""
+        self._unread += data
+        while len(self._unread) >= HEADER.size and len(self._unread) >= (size := HEADER.unpack_from(self._unread)[0]):
+            self._replies.append(bson.decode(self._unread[_BODY_AT:size]))
+            self._unread = self._unread[size:]
+            self._wake()
 
     async def ask(self, command: Document, timeout_s: float) -> Document:
         body = bson.encode(command)

@@ -4,6 +4,7 @@ from collections.abc import Callable
 from typing import Any, TypeVar, cast
 
 from zkv.core.client.request import Request
+from zkv.core.client.steps import result_of
 from zkv.documents.store.layout.requests import Steps
 from zkv.errors import ZkvError
 
@@ -27,6 +28,11 @@ def without_probing(steps: Steps[T]) -> Steps[T]:
 
 def with_requests(steps: Steps[T], change: Callable[[Any], Any]) -> Steps[T]:
     """Do the steps with other requests in place of theirs."""
+    return with_answers(steps, lambda request: result_of(change(request)))
+
+
+def with_answers(steps: Steps[T], answer_to: Callable[[Any], Steps[Any]]) -> Steps[T]:
+    """Do the steps, and answer each of their requests by further steps. They get a ZkvError of those as their own."""
     answer: Any = None
     while True:
         try:
@@ -34,6 +40,6 @@ def with_requests(steps: Steps[T], change: Callable[[Any], Any]) -> Steps[T]:
         except StopIteration as end:
             return cast(T, end.value)
         try:
-            answer = yield change(request)
+            answer = yield from answer_to(request)
         except ZkvError as error:
             answer = error

@@ -12,7 +12,8 @@ from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.keys import TABLE
 from zkv.documents.store.layout.requests import LOCKED, Outcome, Steps
 from zkv.documents.store.layout.stored_documents import Stored, document_name
-from zkv.errors import Conflict, ZkvError
+from zkv.documents.store.reading.aside import with_answers
+from zkv.errors import Conflict
 
 T = TypeVar("T")
 
@@ -42,7 +43,7 @@ class Contention:
         reservation = Reservation(max(self._environment().now_ms - self._began_ms, 0) / 1_000)
         try:
             yield from reservation.keys(TABLE, self._reserved, to_write=True)
-            result = yield from self._run(attempt, reservation)
+            result = yield from with_answers(attempt, lambda request: self._answer(request, reservation))
         except Exception:
             yield from reservation.release()
             raise
@@ -50,18 +51,6 @@ class Contention:
             attempt.close()
         yield from reservation.release()
         return result
-
-    def _run(self, attempt: Steps[T], reservation: Reservation) -> Steps[T]:
-        answer: Any = None
-        while True:
-            try:
-                request = attempt.throw(answer) if isinstance(answer, ZkvError) else attempt.send(answer)
-            except StopIteration as end:
-                return cast(T, end.value)
-            try:
-                answer = yield from self._answer(request, reservation)
-            except ZkvError as error:
-                answer = error
 
     def _answer(self, request: Request[Any], reservation: Reservation) -> Steps[Any]:
         """Send the write of the documents as the commit of the reservation. Otherwise it would wait for that."""

@@ -4,11 +4,12 @@ import asyncio
 from typing import Any
 
 import pytest
-from bson import Timestamp
+from bson import Binary, Int64, Timestamp
 
 from tests.gateway.mongo.secured import Document, Secured, frame
 from zkv.core.client.request import KeyRequest
 from zkv.core.client.scan import VersionedRow
+from zkv.documents.errors import Code
 from zkv.documents.store.layout.keys import GATEWAY_MEMBERS
 
 
@@ -60,6 +61,19 @@ def test_a_stream_begins_with_the_write_whose_time_it_has(shop: Secured, has_oth
     shop.gateways[0].replica_set.has_others = has_others
     times = [shop.ok("admin", insert(number))["operationTime"] for number in (1, 2)]
     assert [watch(shop, startAtOperationTime=time) for time in times] == [[1, 2], [2]]
+
+
+def test_no_stream_begins_at_the_time_of_a_reply_that_can_show_an_earlier_moment(shop: Secured) -> None:
+    session = {"lsid": {"id": Binary(bytes(16), 4)}, "txnNumber": Int64(1), "autocommit": False}
+    cursor = shop.ok("admin", {"find": "people", "batchSize": 0})["cursor"]
+    for command in (
+        {"getMore": cursor["id"], "collection": "people"},
+        {"find": "people", "startTransaction": True, **session},
+        {"find": "people", "readConcern": {"level": "snapshot"}},
+    ):
+        stage = {"$changeStream": {"startAtOperationTime": shop.ok("admin", command)["operationTime"]}}
+        reply = shop.run("admin", {"aggregate": "people", "pipeline": [stage], "cursor": {}})
+        assert reply.get("code") == Code.ChangeStreamHistoryLost
 
 
 def test_a_gateway_knows_whether_it_is_alone(secured: Secured) -> None:

@@ -6,6 +6,7 @@ from functools import partial
 from typing import Any, Final
 
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.store.changes.clock import Moment
 from zkv.documents.store.layout.exact_bson import Inexact, with_exact_literals
 from zkv.documents.store.layout.parallel import at_once
 from zkv.errors import ZkvError
@@ -45,7 +46,7 @@ async def reply_to(gateway: Gateway, peer: Peer, request: Request) -> Reply:
     """Run the command. Errors of the command are replies too. Raises CloseConnection."""
     if "txnNumber" in request.body and peer.stalls != gateway.stalls.count:
         raise CloseConnection
-    since = gateway.times.since_beside_others(request.name) if gateway.replica_set.has_others else gateway.times.since()
+    since = _moment_of(gateway, request.name, request.body)
     failure = await _planned_failure(gateway.fail_points, peer, request) if gateway.fail_points else _NO_FAILURE
     if "errorCode" in failure:
         reply = _failed_reply(failure, _repetition(request))
@@ -58,6 +59,19 @@ async def reply_to(gateway: Gateway, peer: Peer, request: Request) -> Reply:
             reply |= {"errorLabels": failure["errorLabels"]} if "errorLabels" in failure else {}
     reply.update(gateway.times.fields(since))
     return reply
+
+
+def _moment_of(gateway: Gateway, name: str, body: Mapping[str, Any]) -> Moment:
+    """What decides the `operationTime` of a command that begins. Its fields are not checked yet."""
+    if "autocommit" in body:
+        shows_earlier = name != "commitTransaction"
+    elif "readConcern" in body and isinstance(body["readConcern"], Mapping):
+        shows_earlier = wants_snapshot(body)
+    else:
+        shows_earlier = name == "getMore"
+    if shows_earlier:
+        return gateway.times.unknown()
+    return gateway.times.since_beside_others(name) if gateway.replica_set.has_others else gateway.times.since()
 
 
 async def _run(gateway: Gateway, peer: Peer, request: Request) -> Reply:

@@ -5,6 +5,7 @@ since the oldest write began that was in progress at the start of the command. D
 have seen with each command, and the stamps of its writes are later.
 
 A gateway does not know the writes in progress of other gateways. Beside those, a read has a time that says so.
+A reply that can show an earlier moment than that of its command has a time at which no stream begins.
 """
 
 from collections.abc import Mapping
@@ -14,7 +15,7 @@ from typing import Any, Final
 import bson
 from bson import Int64, Timestamp
 
-from zkv.documents.store.changes.clock import Clock, Moment, stamp_of, timestamp_of, uncertain_time
+from zkv.documents.store.changes.clock import Clock, Moment, reading_time, stamp_of, timestamp_of, uncertain_time
 from zkv.gateway.mongo.splicing import RawDocument
 from zkv.net import machine
 
@@ -39,6 +40,12 @@ class ReplyTimes:
             return self.since()
         moment = Moment()
         moment.stamp = uncertain_time(int(machine.wall_s() * 1_000))
+        return moment
+
+    def unknown(self) -> Moment:
+        """As `since`, for a command that continues a transaction, a snapshot or a cursor."""
+        moment = Moment()
+        moment.stamp = reading_time(int(machine.wall_s() * 1_000))
         return moment
 
     def begin_write(self, call: object, command: Mapping[str, Any]) -> None:

@@ -11,9 +11,9 @@ import zmq
 from hypothesis import HealthCheck, settings
 
 from tests.small_disk import SmallDisk
-from zkv.bench.peers.zkv_builds import is_compiled
 from zkv.core.client import retry_policy
 from zkv.core.protocol import versions
+from zkv.lab.bench.peers.zkv_builds import is_compiled
 from zkv.net import sockets
 from zkv.server.process_tuning import tune_gc
 

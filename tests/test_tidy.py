@@ -35,11 +35,11 @@ LARGE_FILES: dict[str, int] = {
 }
 DEEP_FUNCTIONS = {
     "zkv/core/placement/table_placement.py:_chain_of_handovers": 5,
-    "zkv/checkers/linearizability.py:_enabled": 4,
+    "zkv/lab/checkers/linearizability.py:_enabled": 4,
 }
 
 # Top level of a process, of a simulation or of a script: every error ends it and is reported as its result.
-TOP_LEVEL = {"zkv/server/run.py", "zkv/sim/run.py", "zkv/gateway/redis/commands/scripts/worker_handles.py"}
+TOP_LEVEL = {"zkv/server/run.py", "zkv/lab/sim/run.py", "zkv/gateway/redis/commands/scripts/worker_handles.py"}
 # Top level of a client's command: every error becomes its reply and a line of the log.
 TOP_LEVEL |= {f"zkv/gateway/{folder}/connection.py" for folder in ("connections", "http", "mongo", "redis/server")}
 TOP_LEVEL |= {"zkv/gateway/redis/server/command_queue.py"}
@@ -59,9 +59,9 @@ ENTRY_POINTS = {
     "zkv.__main__",
     "zkv.server.restarter",
     "zkv.gateway.redis.commands.scripts.worker_main",
-    "zkv.bench.ceiling_worker",
-    "zkv.bench.load_worker",
-    "zkv.bench.peers.load_worker",
+    "zkv.lab.bench.ceiling_worker",
+    "zkv.lab.bench.load_worker",
+    "zkv.lab.bench.peers.load_worker",
     "zkv.testing.fixtures",
 }
 

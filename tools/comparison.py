@@ -10,7 +10,7 @@ from pathlib import Path
 
 import msgspec
 
-from zkv.bench.peers.ratios import RowResult, markdown
+from zkv.lab.bench.peers.ratios import RowResult, markdown
 
 _PAGE = Path(__file__).parents[1] / "docs/operate/performance.md"
 _TABLE = re.compile(r"(?<=<!-- written by tools/comparison.py -->\n)(\|.*\n)*")

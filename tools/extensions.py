@@ -60,7 +60,7 @@ _INTERPRETED: Final = re.compile(
     r"|^@dataclass.*\nclass \w+\(Generic\[|^class \w+\([^)]*\b(tag|frozen)=",
     re.MULTILINE,
 )
-_WITH_ASYNCIO: Final = ("zkv/sim/gateways", "zkv/sim/crossed")  # they have or use heirs of asyncio's classes
+_WITH_ASYNCIO: Final = ("zkv/lab/sim/gateways", "zkv/lab/sim/crossed")  # they have or use heirs of asyncio's classes
 # Not compiled: instances of these classes are weakly referenced, or the modules take values from callers and report a
 # wrong type as InvalidRequest, or the simulator replaces their functions.
 _CALLED: Final = (
@@ -125,7 +125,7 @@ def compilable(tree: Path, *, everything: bool = False) -> list[str]:
         for name, text in texts.items()
         if not name.endswith(("__init__.py", *_CALLED)) and not _INTERPRETED.search(text)
     }
-    packages = (*_HOT, "zkv/core", "zkv/sim") if everything else _HOT
+    packages = (*_HOT, "zkv/core", "zkv/lab/sim") if everything else _HOT
     files = {name for name in able if name.startswith(packages) and (everything or not _COLD.search(name))}
     files = {name for name in files if not name.startswith(_WITH_ASYNCIO)}
     files |= able & {f"zkv/gateway/redis/{name}.py" for name in HOT_IN_REDIS}

@@ -22,8 +22,8 @@ PIP = ("-m", "pip", "--quiet", "--disable-pip-version-check")
 _BUILD_FILES = ("pyproject.toml", "setup.py", "README.md", "LICENSE", "tools/__init__.py", "tools/extensions.py")
 # A seed of the simulator gives the same run with and without compilation.
 _TRACES = """
-from zkv.sim.plan import Plan
-from zkv.sim.run import simulate
+from zkv.lab.sim.plan import Plan
+from zkv.lab.sim.run import simulate
 for plan in (Plan(), Plan(elastic=True, coordinators=3)):
     report = simulate(1, plan)
     print(report.result, report.trace)

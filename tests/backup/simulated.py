@@ -10,9 +10,9 @@ from zkv.backup.points.segment import Point, read_segment
 from zkv.core.client import operations as op
 from zkv.core.client.steps import Steps
 from zkv.errors import ZkvError
-from zkv.sim.backups import Files
-from zkv.sim.environment.world import MS, SECOND
-from zkv.sim.processes.operation import SimOperation
+from zkv.lab.sim.backups import Files
+from zkv.lab.sim.environment.world import MS, SECOND
+from zkv.lab.sim.processes.operation import SimOperation
 
 
 class Backup(Site):

@@ -18,8 +18,8 @@ from zkv.core.client.transactions import shard_calls
 from zkv.core.client.transactions.snapshot_requests import PointRequest
 from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.errors import InvalidRequest
-from zkv.sim.environment.world import MS
-from zkv.sim.faults.swarm import small_limits
+from zkv.lab.sim.environment.world import MS
+from zkv.lab.sim.faults.swarm import small_limits
 
 
 @pytest.fixture

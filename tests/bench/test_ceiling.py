@@ -3,8 +3,8 @@
 import pytest
 from msgspec import structs
 
-from zkv.bench.ceiling import Kind, Shape, measure, rate_of
 from zkv.cli.main import run
+from zkv.lab.bench.ceiling import Kind, Shape, measure, rate_of
 
 pytestmark = pytest.mark.timing
 

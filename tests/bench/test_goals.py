@@ -6,10 +6,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from zkv.bench import ceiling, goals
-from zkv.bench.goals import Effort, Goal, share_of
-from zkv.bench.plan import Plan, Shell, Workload
 from zkv.cli.main import run
+from zkv.lab.bench import ceiling, goals
+from zkv.lab.bench.goals import Effort, Goal, share_of
+from zkv.lab.bench.plan import Plan, Shell, Workload
 
 TINY = Effort(
     turns=3, seconds=0.2, warmup=0.1, few_keys=10_000, many_keys=1_000, sustained_s=3.0, many_shards=13, many_clients=3

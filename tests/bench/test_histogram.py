@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 
-from zkv.bench.histogram import Histogram
+from zkv.lab.bench.histogram import Histogram
 
 CLOSE = 0.005  # a little more than half a bucket
 

@@ -7,11 +7,11 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from zkv.bench import goals, idle_restart
-from zkv.bench.goals import Effort, Goal, Report
-from zkv.bench.load import Result, loaded_table, run_load
-from zkv.bench.plan import BATCH, Plan, Shell, Workload
 from zkv.cli.main import run
+from zkv.lab.bench import goals, idle_restart
+from zkv.lab.bench.goals import Effort, Goal, Report
+from zkv.lab.bench.load import Result, loaded_table, run_load
+from zkv.lab.bench.plan import BATCH, Plan, Shell, Workload
 from zkv.testing import Cluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.release]  # they test the benchmark, which is run by hand

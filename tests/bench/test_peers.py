@@ -5,12 +5,12 @@ from typing import Any
 import msgspec
 import pytest
 
-from zkv.bench.peers import stores
-from zkv.bench.peers.etcd import field
-from zkv.bench.peers.result import PeerResult, in_turns
-from zkv.bench.peers.stores import StoreName
-from zkv.bench.plan import Plan, Workload
-from zkv.bench.workloads import Stream
+from zkv.lab.bench.peers import stores
+from zkv.lab.bench.peers.etcd import field
+from zkv.lab.bench.peers.result import PeerResult, in_turns
+from zkv.lab.bench.peers.stores import StoreName
+from zkv.lab.bench.plan import Plan, Workload
+from zkv.lab.bench.workloads import Stream
 
 SHORT: dict[str, Any] = {"outstanding": 4, "seconds": 0.3, "warmup": 0.1, "keys": 50, "value_bytes": 20}
 

@@ -6,12 +6,12 @@ import sys
 
 import pytest
 
-from zkv.bench.peers import stores
-from zkv.bench.peers.ratios import FLOOR, OTHER, RowResult, alternating, markdown, result_of
-from zkv.bench.peers.rows import ROWS, Build
-from zkv.bench.peers.stores import StoreName
-from zkv.bench.peers.zkv_side import Figure, checked_rate
 from zkv.errors import Unavailable
+from zkv.lab.bench.peers import stores
+from zkv.lab.bench.peers.ratios import FLOOR, OTHER, RowResult, alternating, markdown, result_of
+from zkv.lab.bench.peers.rows import ROWS, Build
+from zkv.lab.bench.peers.stores import StoreName
+from zkv.lab.bench.peers.zkv_side import Figure, checked_rate
 
 
 def result(row: str, own: list[float], other: list[float], build: Build = Build.compiled) -> RowResult:

@@ -2,15 +2,15 @@
 
 import pytest
 
-from zkv.bench import loops
-from zkv.bench.histogram import Histogram
-from zkv.bench.loops import open_slots, send_at_rate
-from zkv.bench.plan import Plan, Workload
-from zkv.bench.recorder import LatencyRecorder
 from zkv.client.callback_client import Done
 from zkv.core.client import operations
 from zkv.core.client.request import Request
 from zkv.errors import Overloaded
+from zkv.lab.bench import loops
+from zkv.lab.bench.histogram import Histogram
+from zkv.lab.bench.loops import open_slots, send_at_rate
+from zkv.lab.bench.plan import Plan, Workload
+from zkv.lab.bench.recorder import LatencyRecorder
 
 
 def next_request() -> Request[object]:

@@ -5,13 +5,13 @@ from random import Random
 
 import pytest
 
-from zkv.bench.plan import BATCH, Plan, Shell, Workload
-from zkv.bench.workloads import Stream, key_of, zipfian
 from zkv.core.client.operations import Put
 from zkv.core.client.operations import key_of as key_in
 from zkv.core.client.request import KeyRequest
 from zkv.core.client.scan import ScanWindow
 from zkv.errors import InvalidRequest
+from zkv.lab.bench.plan import BATCH, Plan, Shell, Workload
+from zkv.lab.bench.workloads import Stream, key_of, zipfian
 
 
 def requests(workload: Workload, count: int, keys: int = 1_000, part: int = 0) -> list[KeyRequest[object]]:

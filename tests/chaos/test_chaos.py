@@ -11,10 +11,10 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from zkv.chaos.history_stats import FINAL
-from zkv.chaos.verdict import RunData, judge_run
-from zkv.checkers.history import Call, Verb, from_lines
-from zkv.loads.kinds import REAL_LOADS
+from zkv.lab.chaos.history_stats import FINAL
+from zkv.lab.chaos.verdict import RunData, judge_run
+from zkv.lab.checkers.history import Call, Verb, from_lines
+from zkv.lab.loads.kinds import REAL_LOADS
 from zkv.testing import Cluster
 from zkv.testing.ports import ClaimedPorts
 

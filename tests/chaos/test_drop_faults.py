@@ -2,8 +2,8 @@
 
 import pytest
 
-from zkv.chaos.drop_faults import wrong_moves
 from zkv.errors import Effect
+from zkv.lab.chaos.drop_faults import wrong_moves
 
 BOTH = {"a/row", "z/row"}
 

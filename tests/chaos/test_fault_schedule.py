@@ -5,9 +5,9 @@ from random import Random
 
 import pytest
 
-from zkv.chaos.fault_schedule import fault_sequence, select_kinds
-from zkv.chaos.faults import FAULTS, Needs
 from zkv.errors import InvalidRequest
+from zkv.lab.chaos.fault_schedule import fault_sequence, select_kinds
+from zkv.lab.chaos.faults import FAULTS, Needs
 
 
 def test_sequence_repeats_no_kind_before_all_occurred() -> None:

@@ -2,7 +2,7 @@
 
 import zmq
 
-from zkv.chaos.garbage import Garbage
+from zkv.lab.chaos.garbage import Garbage
 from zkv.net import sockets
 from zkv.testing.ports import ClaimedPorts
 

@@ -1,8 +1,8 @@
 """Tests of the statistics of a history, on small handwritten histories."""
 
-from zkv.chaos.event_log import FaultInterval
-from zkv.chaos.history_stats import FINAL, duplicated, longest_pauses, lost, outcomes, pauses, without_final_read
-from zkv.checkers.history import Args, Call, Outcome, Verb
+from zkv.lab.chaos.event_log import FaultInterval
+from zkv.lab.chaos.history_stats import FINAL, duplicated, longest_pauses, lost, outcomes, pauses, without_final_read
+from zkv.lab.checkers.history import Args, Call, Outcome, Verb
 
 MS = 1_000_000
 

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from tests.chaos.datagrams import CUT, LINKS, NAMES
-from zkv.chaos.network import CLIENTS
-from zkv.chaos.proxy import SOCKETS
-from zkv.chaos.proxy_network import Proxies
+from zkv.lab.chaos.network import CLIENTS
+from zkv.lab.chaos.proxy import SOCKETS
+from zkv.lab.chaos.proxy_network import Proxies
 
 pytestmark = pytest.mark.timing
 

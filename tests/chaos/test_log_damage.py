@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 from tests.storage.disk_logs import ONE, SEGMENT, create_log, read_log
-from zkv.chaos.log_damage import flip, tear
+from zkv.lab.chaos.log_damage import flip, tear
 from zkv.storage.errors import CorruptionError
 from zkv.storage.log import Log
 

@@ -4,10 +4,10 @@ from typing import cast
 
 import pytest
 
-from zkv.chaos import membership_faults
-from zkv.chaos.fault_context import FaultContext
 from zkv.core.client.request import Request
 from zkv.errors import NotPossible
+from zkv.lab.chaos import membership_faults
+from zkv.lab.chaos.fault_context import FaultContext
 
 
 class Refusing:

@@ -1,6 +1,6 @@
 """The count of steady turns in a verdict."""
 
-from zkv.chaos.steady_turns import SteadyTurnCount
+from zkv.lab.chaos.steady_turns import SteadyTurnCount
 
 
 def test_turns_before_a_restart_stay_counted() -> None:

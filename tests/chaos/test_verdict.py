@@ -6,10 +6,10 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from zkv.chaos.event_log import FaultInterval
-from zkv.chaos.history_stats import FINAL
-from zkv.chaos.verdict import RunData, RunVerdict, judge_run
-from zkv.checkers.history import Args, Call, Outcome, Verb
+from zkv.lab.chaos.event_log import FaultInterval
+from zkv.lab.chaos.history_stats import FINAL
+from zkv.lab.chaos.verdict import RunData, RunVerdict, judge_run
+from zkv.lab.checkers.history import Args, Call, Outcome, Verb
 
 History = list[Call]
 

@@ -216,14 +216,14 @@ def test_get_imports_no_engine_and_no_other_command() -> None:
     assert "zkv.cli.data" in loaded
     assert loaded & {"rocksdict", "sqlite3", "rich", "pydantic", "asyncio"} == set()
     assert loaded & {"pytest", "hypothesis", "numpy"} == set()
-    assert loaded & {"zkv.sim", "zkv.bench", "zkv.chaos", "zkv.tour", "zkv.server.node"} == set()
+    assert loaded & {"zkv.lab.sim", "zkv.lab.bench", "zkv.lab.chaos", "zkv.lab.tour", "zkv.server.node"} == set()
 
 
 @pytest.mark.slow
 def test_node_imports_no_client_and_no_benchmark() -> None:
     loaded = modules_after("from zkv.cli import main; main.app_for('node'); import zkv.server.run")
     assert "zkv.server.node" in loaded
-    assert loaded & {"asyncio", "zkv.client", "zkv.sim", "zkv.bench", "zkv.chaos", "zkv.testing"} == set()
+    assert loaded & {"asyncio", "zkv.client", "zkv.lab.sim", "zkv.lab.bench", "zkv.lab.chaos", "zkv.testing"} == set()
 
 
 @pytest.mark.slow

@@ -13,7 +13,7 @@ from tests.cluster.waits import wait_until
 from tests.docs.pages import blocks_of
 from tests.docs.runner import Shell
 from tests.shared_data import SHARED
-from zkv.chaos import isolation
+from zkv.lab.chaos import isolation
 
 NO_NETWORK = 77  # the exit status if the system has no private networks
 LESSON = SHARED / "seed.md"

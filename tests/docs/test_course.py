@@ -17,8 +17,8 @@ import pytest
 from tests.docs.course_runner import LESSON, NO_NETWORK, is_shown, program_of_lesson
 from tests.docs.pages import ROOT, blocks_of, prose_of
 from zkv.cli.main import run
+from zkv.lab.tour.ring_model import ModelRing, node_names, token_of
 from zkv.local.process_reaper import ProcessReaper
-from zkv.tour.ring_model import ModelRing, node_names, token_of
 
 ENGLISH, SPANISH = ROOT / "docs/start/course.md", ROOT / "docs/start/course.es.md"
 _RUN_S_MAX = 900

@@ -6,7 +6,6 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tests.fuzz.random_values import RandomValues
-from zkv.checkers.history import Call, from_lines, to_lines
 from zkv.core.client.scan import Scan
 from zkv.core.coordinator.state.state import MapCommand, decode_command
 from zkv.core.protocol.frames import PeerFrame
@@ -18,6 +17,7 @@ from zkv.core.snapshot.messages import ResumeCredit, SnapshotChunk, SnapshotDige
 from zkv.errors import BadFrame, InvalidRequest
 from zkv.files.formats import Format, read_lines, write_row
 from zkv.ids import NodeId
+from zkv.lab.checkers.history import Call, from_lines, to_lines
 from zkv.storage import recovery, segment_format
 from zkv.storage.disk import Disk
 from zkv.storage.errors import CorruptionError

@@ -3,9 +3,9 @@
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from zkv.loads.driver import ErrorReply
-from zkv.sim.plan import Plan
-from zkv.sim.run import Run
+from zkv.lab.loads.driver import ErrorReply
+from zkv.lab.sim.plan import Plan
+from zkv.lab.sim.run import Run
 
 
 class Simulation:

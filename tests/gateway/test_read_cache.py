@@ -17,7 +17,7 @@ from zkv.core.access.rules import Right
 from zkv.gateway import limits
 from zkv.gateway.read_cache import count_in_budget
 from zkv.gateway.redis.protocol import limits as redis_limits
-from zkv.sim.gateways import program
+from zkv.lab.sim.gateways import program
 from zkv.testing import Cluster
 from zkv.testing.ports import ClaimedPorts
 

@@ -8,7 +8,7 @@ _NODE = "zkv/core/node/node.py"
 _LIFECYCLE = "zkv/core/multiraft/replica_lifecycle.py"
 _SNAPSHOTS = "zkv/core/multiraft/snapshots.py"
 _ROW_STREAM = "zkv/core/snapshot/row_stream.py"
-_SIMULATED_DISK = "zkv/sim/environment/storage.py"
+_SIMULATED_DISK = "zkv/lab/sim/environment/storage.py"
 
 FAULTS = (
     Mutant(

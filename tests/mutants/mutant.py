@@ -38,7 +38,7 @@ class Mutant:
 
     The simulator finds the fault within `seeds` seeds, counted from 1. With `seeds` 0 the simulator does not find it:
     `why` gives the reason, and `tests` find it. `elastic` simulates with `zkv sim --elastic`. `include`: kinds of load
-    and faults that every seed has; "quiet": no faults. With a load of `zkv.loads`, the seeds have two gateways.
+    and faults that every seed has; "quiet": no faults. With a load of `zkv.lab.loads`, the seeds have two gateways.
     With "cache", "crossed" or "lone", they are those of `zkv sim` with that option.
     """
 

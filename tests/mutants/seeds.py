@@ -8,9 +8,9 @@ import sys
 
 from msgspec.structs import replace
 
-from zkv.loads.kinds import LOADS
-from zkv.sim.plan import Plan, for_caches
-from zkv.sim.run import simulate
+from zkv.lab.loads.kinds import LOADS
+from zkv.lab.sim.plan import Plan, for_caches
+from zkv.lab.sim.run import simulate
 
 
 def first_failure(first: int, count: int, plan: Plan) -> dict[str, object] | None:

@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 
-from zkv.chaos.isolation import run
+from zkv.lab.chaos.isolation import run
 
 ROOT = Path(__file__).parents[2]
 BRIDGE_ADDRESS = "10.88.0.1"

@@ -72,7 +72,7 @@ def compiled_build():
     if missing := missing_for_compiler():
         pytest.skip(f"needs {missing}")
     subprocess.run([wheels.TREE / "bin/compile", "--hot"], check=True)
-    is_compiled = "from zkv.bench.peers.zkv_builds import is_compiled; assert is_compiled()"
+    is_compiled = "from zkv.lab.bench.peers.zkv_builds import is_compiled; assert is_compiled()"
     subprocess.run([wheels.TREE / "bin/with-build", "--required", sys.executable, "-c", is_compiled], check=True)
 
 

@@ -4,20 +4,20 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from types import SimpleNamespace
 
-from zkv.checkers.history import Recorder
 from zkv.core.client.admin import create_table
 from zkv.core.raft.ready import Timing
 from zkv.core.shard.descriptor import ShardState
 from zkv.core.shardmap.messages import CoordinatorAddresses, MapDelta, MapVersion
 from zkv.core.shardmap.shard_map import ShardMap
-from zkv.sim.checkers.raft_invariants import RaftInvariants
-from zkv.sim.environment.network import ReceivedFrame
-from zkv.sim.environment.storage import DiskSpeed
-from zkv.sim.environment.world import MS, SECOND, World
-from zkv.sim.processes.client import SimClient
-from zkv.sim.processes.cluster import Cluster
-from zkv.sim.processes.coordinator import SimCoordinator
-from zkv.sim.processes.process import Process
+from zkv.lab.checkers.history import Recorder
+from zkv.lab.sim.checkers.raft_invariants import RaftInvariants
+from zkv.lab.sim.environment.network import ReceivedFrame
+from zkv.lab.sim.environment.storage import DiskSpeed
+from zkv.lab.sim.environment.world import MS, SECOND, World
+from zkv.lab.sim.processes.client import SimClient
+from zkv.lab.sim.processes.cluster import Cluster
+from zkv.lab.sim.processes.coordinator import SimCoordinator
+from zkv.lab.sim.processes.process import Process
 from zkv.wire import codec
 
 SUBSCRIBER = "ear"

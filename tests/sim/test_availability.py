@@ -13,8 +13,8 @@ from zkv.core.raft.read_index import StalenessBound
 from zkv.core.raft.ready import Ready
 from zkv.core.raft.replica import Replica
 from zkv.ids import ReplicaId
-from zkv.sim.plan import Plan
-from zkv.sim.run import simulate
+from zkv.lab.sim.plan import Plan
+from zkv.lab.sim.run import simulate
 
 Plant = Callable[[pytest.MonkeyPatch], None]
 

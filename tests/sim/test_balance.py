@@ -5,7 +5,7 @@ from itertools import count
 import pytest
 
 from zkv.core.placement.range_balancer import BalancerSettings
-from zkv.sim.balance import ROUND_MS, BalanceScenario, BalanceSimulation, hours, outcome
+from zkv.lab.sim.balance import ROUND_MS, BalanceScenario, BalanceSimulation, hours, outcome
 
 SMALL = BalanceScenario(nodes=20, shards=400, still=1.0, moving=1.0, rest=1.0)
 HOUR = 3_600_000 // ROUND_MS

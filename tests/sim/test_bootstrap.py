@@ -4,8 +4,8 @@ import pytest
 
 from zkv.core.coordinator.nodes.node_view import NodeView
 from zkv.core.coordinator.operators import replace
-from zkv.sim.plan import Plan
-from zkv.sim.run import simulate
+from zkv.lab.sim.plan import Plan
+from zkv.lab.sim.run import simulate
 
 SEED = 54  # starts with one node, and a joining node fails
 PLAN = Plan(burst_ms=300, elastic=True, without=("trial",))

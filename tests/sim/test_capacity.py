@@ -6,7 +6,7 @@ import pytest
 
 from zkv import limits
 from zkv.ids import NodeId
-from zkv.sim.capacity.events import CapacitySimulation
+from zkv.lab.sim.capacity.events import CapacitySimulation
 
 
 @pytest.mark.slow

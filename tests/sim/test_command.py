@@ -11,9 +11,9 @@ import pytest
 from tests.cluster.waits import wait_until
 from tests.processes import is_running
 from zkv.cli.main import run
-from zkv.sim import run as runs
-from zkv.sim.plan import Plan
-from zkv.sim.report import Report
+from zkv.lab.sim import run as runs
+from zkv.lab.sim.plan import Plan
+from zkv.lab.sim.report import Report
 
 QUICK = ["--plan", '{"burst_ms":500,"clients":2,"without":["trial","last node","no word","large values"]}']
 
@@ -63,7 +63,7 @@ def test_search_stops_at_first_seed_that_does_not_pass(
         report = real(seed, plan)
         return replace(report, result=result) if seed == 4 else report  # type: ignore[arg-type]
 
-    monkeypatch.setattr("zkv.sim.search.simulate", simulate)
+    monkeypatch.setattr("zkv.lab.sim.search.simulate", simulate)
     assert run(["sim", "--seed", "3", "--runs", "9", *QUICK]) == 1
     output = capsys.readouterr()
     assert output.out.startswith(f"seed 4: {result}")

@@ -2,8 +2,8 @@
 
 import pytest
 
-from zkv.sim.plan import Plan
-from zkv.sim.run import simulate
+from zkv.lab.sim.plan import Plan
+from zkv.lab.sim.run import simulate
 
 SEED = 424  # draws all the expected faults
 PLAN = Plan(

@@ -10,8 +10,8 @@ from zkv.core.raft.replica import Role
 from zkv.core.shard.descriptor import ShardState
 from zkv.core.shardmap.messages import MapDelta, NodeState
 from zkv.ids import NodeId, ReplicaId
-from zkv.sim.environment.network import both_ways
-from zkv.sim.environment.world import SECOND
+from zkv.lab.sim.environment.network import both_ways
+from zkv.lab.sim.environment.world import SECOND
 
 
 def test_new_leader_completes_table_creation() -> None:

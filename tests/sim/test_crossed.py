@@ -6,11 +6,11 @@ import pytest
 
 from tests.sim.traces import traces_in_another_process
 from zkv.cli.main import run
-from zkv.sim.crossed import matrix
-from zkv.sim.crossed.loads import KINDS
-from zkv.sim.crossed.matrix import EVENTS, REASONS, USES, Matrix
-from zkv.sim.plan import Plan
-from zkv.sim.run import simulate
+from zkv.lab.sim.crossed import matrix
+from zkv.lab.sim.crossed.loads import KINDS
+from zkv.lab.sim.crossed.matrix import EVENTS, REASONS, USES, Matrix
+from zkv.lab.sim.plan import Plan
+from zkv.lab.sim.run import simulate
 
 _SEEDS_MAX = 30  # to fill the cells of one event
 

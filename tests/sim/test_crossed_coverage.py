@@ -4,8 +4,8 @@ from zkv.core.raft.messages import Membership
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shardmap.messages import Partitioner
 from zkv.ids import ShardId, TableId
-from zkv.sim.crossed.coverage import Coverage, Place, Shard
-from zkv.sim.crossed.matrix import DROP, EVENTS, LOCKS, REASONS, SPLIT, USES, Matrix
+from zkv.lab.sim.crossed.coverage import Coverage, Place, Shard
+from zkv.lab.sim.crossed.matrix import DROP, EVENTS, LOCKS, REASONS, SPLIT, USES, Matrix
 
 _INFO = ShardDescriptor(ShardId(1), TableId(1), b"", b"m", 1, Membership(1, (), ()), partitioner=Partitioner.RANGE)
 LEFT = [Shard("orders", _INFO)]

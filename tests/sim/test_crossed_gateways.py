@@ -5,15 +5,15 @@ from typing import Any
 import pytest
 
 from tests.sim.traces import traces_in_another_process
-from zkv.checkers.history import ENDLESS_NS
 from zkv.errors import Effect
-from zkv.sim.crossed import matrix
-from zkv.sim.crossed.gateways import document_model as model
-from zkv.sim.crossed.gateways.document_model import User
-from zkv.sim.crossed.gateways.history import Change, Operation, contradiction, emptying
-from zkv.sim.crossed.gateways.tree_model import Command, execute
-from zkv.sim.plan import Plan
-from zkv.sim.run import simulate
+from zkv.lab.checkers.history import ENDLESS_NS
+from zkv.lab.sim.crossed import matrix
+from zkv.lab.sim.crossed.gateways import document_model as model
+from zkv.lab.sim.crossed.gateways.document_model import User
+from zkv.lab.sim.crossed.gateways.history import Change, Operation, contradiction, emptying
+from zkv.lab.sim.crossed.gateways.tree_model import Command, execute
+from zkv.lab.sim.plan import Plan
+from zkv.lab.sim.run import simulate
 
 ADA = User("ada", "a@", "1")
 

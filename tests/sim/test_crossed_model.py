@@ -2,10 +2,10 @@
 
 import pytest
 
-from zkv.checkers.serializability import Key
 from zkv.errors import Effect
-from zkv.sim.crossed.native.model import Found, Model, Operation
-from zkv.sim.crossed.scene import Cause, Loss
+from zkv.lab.checkers.serializability import Key
+from zkv.lab.sim.crossed.native.model import Found, Model, Operation
+from zkv.lab.sim.crossed.scene import Cause, Loss
 
 STAGING, FINAL = ("staging", b"k"), ("final", b"k")
 _STEP_NS = 100_000_000

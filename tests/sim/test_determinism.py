@@ -5,8 +5,8 @@ import os
 import pytest
 
 from tests.sim.traces import traces_in_another_process
-from zkv.sim.plan import Plan
-from zkv.sim.run import simulate
+from zkv.lab.sim.plan import Plan
+from zkv.lab.sim.run import simulate
 
 SHORT = Plan(burst_ms=1_500)
 WITH_QUIET_PERIOD = Plan(bursts=2, burst_ms=300, calm_ms=20_000)  # long enough for shards to hibernate

@@ -8,9 +8,9 @@ from zkv.core.raft.messages import AppendReply
 from zkv.core.shard import records
 from zkv.core.shard.key_layout import prefixed_key
 from zkv.ids import ReplicaId, ShardId
-from zkv.sim.environment.storage import SimulatedDataDir
-from zkv.sim.environment.world import InvariantViolation
-from zkv.sim.processes.durability import check_durable
+from zkv.lab.sim.environment.storage import SimulatedDataDir
+from zkv.lab.sim.environment.world import InvariantViolation
+from zkv.lab.sim.processes.durability import check_durable
 
 REPLICA = ReplicaId(78)
 

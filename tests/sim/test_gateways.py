@@ -9,9 +9,9 @@ from tests.sim.traces import traces_in_another_process
 from zkv.documents.store.transactions.repetitions import RepeatedAttempt
 from zkv.documents.store.writing.contention import Contention
 from zkv.gateway.redis.cluster.cluster_rows import ClusterRows
-from zkv.loads.kinds import LOADS
-from zkv.sim.plan import Plan
-from zkv.sim.run import simulate
+from zkv.lab.loads.kinds import LOADS
+from zkv.lab.sim.plan import Plan
+from zkv.lab.sim.run import simulate
 
 
 @pytest.mark.slow

@@ -12,9 +12,9 @@ from zkv.core.raft.replica import Replica
 from zkv.core.shard.sessions import Session, Sessions
 from zkv.core.shardmap.follower import MapFollower
 from zkv.core.shardmap.messages import MapDelta
-from zkv.sim.environment.disk import SimulatedDisk
-from zkv.sim.plan import Plan
-from zkv.sim.run import simulate
+from zkv.lab.sim.environment.disk import SimulatedDisk
+from zkv.lab.sim.plan import Plan
+from zkv.lab.sim.run import simulate
 from zkv.storage import segment_format
 
 SEEDS = range(1, 60)

@@ -10,8 +10,8 @@ from zkv.core.multiraft.readiness import STALE_MS, TOLERATED_MS, Readiness
 from zkv.core.node.readiness import node_problems
 from zkv.core.raft.replica import Replica
 from zkv.ids import ShardId
-from zkv.sim.processes.coordinator import SimCoordinator
-from zkv.sim.processes.node import SimNode
+from zkv.lab.sim.processes.coordinator import SimCoordinator
+from zkv.lab.sim.processes.node import SimNode
 
 Server = SimNode | SimCoordinator
 

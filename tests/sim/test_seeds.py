@@ -6,13 +6,13 @@ from typing import NamedTuple
 
 import pytest
 
-from zkv.sim.environment.world import MS
-from zkv.sim.faults.cluster_changes import CLUSTER_CHANGE_FAULTS
-from zkv.sim.faults.coordinator_group import COORDINATOR_GROUP_FAULTS
-from zkv.sim.faults.holders import HOLDER_FAULTS
-from zkv.sim.faults.swarm import FAULT_KINDS, TIMED_FAULTS
-from zkv.sim.plan import Plan, decode_plan, for_caches
-from zkv.sim.run import SETTLE_US, simulate
+from zkv.lab.sim.environment.world import MS
+from zkv.lab.sim.faults.cluster_changes import CLUSTER_CHANGE_FAULTS
+from zkv.lab.sim.faults.coordinator_group import COORDINATOR_GROUP_FAULTS
+from zkv.lab.sim.faults.holders import HOLDER_FAULTS
+from zkv.lab.sim.faults.swarm import FAULT_KINDS, TIMED_FAULTS
+from zkv.lab.sim.plan import Plan, decode_plan, for_caches
+from zkv.lab.sim.run import SETTLE_US, simulate
 
 SLICE = (202, 203, 206, 208, 213)  # short runs that together have every kind of fault
 ELASTIC_SLICE = (27, 374, 391)

@@ -2,10 +2,10 @@
 
 import pytest
 
-from zkv.sim.faults.swarm import FAULT_KINDS
-from zkv.sim.machines import KIND
-from zkv.sim.plan import Plan
-from zkv.sim.run import simulate
+from zkv.lab.sim.faults.swarm import FAULT_KINDS
+from zkv.lab.sim.machines import KIND
+from zkv.lab.sim.plan import Plan
+from zkv.lab.sim.run import simulate
 
 
 @pytest.mark.release

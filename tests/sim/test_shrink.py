@@ -3,9 +3,9 @@
 import pytest
 
 from zkv.core.shard.sessions import Session
-from zkv.sim.plan import Plan, decode_plan, encode_plan
-from zkv.sim.run import simulate
-from zkv.sim.shrink import Shrinking
+from zkv.lab.sim.plan import Plan, decode_plan, encode_plan
+from zkv.lab.sim.run import simulate
+from zkv.lab.sim.shrink import Shrinking
 
 PLAN = Plan(burst_ms=300)
 

@@ -4,11 +4,11 @@ import pytest
 from msgspec.structs import replace
 
 from tests.core.node.three_nodes import SHARD, Trio
-from zkv.sim.crossed import matrix
-from zkv.sim.crossed.settings import LARGE_QUOTA, USERS
-from zkv.sim.plan import Plan
-from zkv.sim.processes.differences import SCRATCH, first_difference
-from zkv.sim.run import simulate
+from zkv.lab.sim.crossed import matrix
+from zkv.lab.sim.crossed.settings import LARGE_QUOTA, USERS
+from zkv.lab.sim.plan import Plan
+from zkv.lab.sim.processes.differences import SCRATCH, first_difference
+from zkv.lab.sim.run import simulate
 
 LONE = Plan(crossed=True, lone=True, twins=True)
 _SEED = 7

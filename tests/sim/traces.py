@@ -5,7 +5,7 @@ import os
 import subprocess
 import sys
 
-from zkv.sim.plan import Plan, encode_plan
+from zkv.lab.sim.plan import Plan, encode_plan
 
 
 def traces_in_another_process(hash_seed: str, seeds: range, plan: Plan) -> list[str]:

@@ -9,11 +9,11 @@ import zkv
 from tests.cluster.waits import wait_until
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.errors import Unavailable
+from zkv.lab.tour import hot_load, hotspot
+from zkv.lab.tour.hot_load import HotKeyLoad
+from zkv.lab.tour.hotspot import HotSpot, LoadSample
+from zkv.lab.tour.placement_stats import NO_LEADER
 from zkv.testing import Cluster
-from zkv.tour import hot_load, hotspot
-from zkv.tour.hot_load import HotKeyLoad
-from zkv.tour.hotspot import HotSpot, LoadSample
-from zkv.tour.placement_stats import NO_LEADER
 
 pytestmark = pytest.mark.release
 

@@ -15,11 +15,11 @@ from zkv.cli.main import run
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.errors import Unavailable
 from zkv.ids import NodeId
+from zkv.lab.tour import background_load, hot_load, hotspot, placement_stats, plots, tour
+from zkv.lab.tour.background_load import BackgroundLoad, RequestRecord
+from zkv.lab.tour.hotspot import Spread
+from zkv.lab.tour.tour import Findings
 from zkv.testing import Cluster
-from zkv.tour import background_load, hot_load, hotspot, placement_stats, plots, tour
-from zkv.tour.background_load import BackgroundLoad, RequestRecord
-from zkv.tour.hotspot import Spread
-from zkv.tour.tour import Findings
 
 pytestmark = pytest.mark.release
 

@@ -8,7 +8,7 @@ import tempfile
 from pathlib import Path
 from typing import Final
 
-from zkv.bench.peers.zkv_builds import is_compiled
+from zkv.lab.bench.peers.zkv_builds import is_compiled
 
 PATH: Final = Path(__file__).with_name("bytecodes.txt")
 ROLES: Final = ("client", "gateway", "leader", "follower", "third", "coordinator")

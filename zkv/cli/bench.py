@@ -8,13 +8,13 @@ from typing import Annotated
 import msgspec
 import typer
 
-from zkv.bench import ceiling as bare
-from zkv.bench.compare import fields_of, in_turns
-from zkv.bench.load import Result, loaded_table
-from zkv.bench.plan import OPEN_LOOP_IN_FLIGHT, Plan, Shell, Workload
 from zkv.cli import bench_goals, bench_peers, bench_ratios
 from zkv.cli import options as o
 from zkv.cli.render import note, print_json
+from zkv.lab.bench import ceiling as bare
+from zkv.lab.bench.compare import fields_of, in_turns
+from zkv.lab.bench.load import Result, loaded_table
+from zkv.lab.bench.plan import OPEN_LOOP_IN_FLIGHT, Plan, Shell, Workload
 from zkv.testing.cluster import Cluster
 
 app = typer.Typer()
@@ -146,7 +146,7 @@ def bench(
         for plan in plans:
             results.append(_measured(target, plan, turns if against_ceiling else 0, as_json=as_json))
     if plot is not None:
-        from zkv.bench.plot import draw  # only for this option
+        from zkv.lab.bench.plot import draw  # only for this option
 
         draw(results, plot)
     if not all(result.ops_per_s for result in results):

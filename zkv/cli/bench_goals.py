@@ -7,10 +7,10 @@ from typing import Annotated
 import msgspec
 import typer
 
-from zkv.bench import goals, idle_restart
-from zkv.bench.goals import Effort, Goal, Report
 from zkv.cli import options as o
 from zkv.cli.render import note, print_json, show_table
+from zkv.lab.bench import goals, idle_restart
+from zkv.lab.bench.goals import Effort, Goal, Report
 from zkv.testing.cluster import Cluster
 
 ShortOption = Annotated[

@@ -6,12 +6,12 @@ from typing import Annotated
 import msgspec
 import typer
 
-from zkv.bench.peers import stores
-from zkv.bench.peers.result import PeerResult, in_turns
-from zkv.bench.peers.stores import StoreName
-from zkv.bench.plan import Plan, Shell, Workload
 from zkv.cli import options as o
 from zkv.cli.render import note, print_json, show_table
+from zkv.lab.bench.peers import stores
+from zkv.lab.bench.peers.result import PeerResult, in_turns
+from zkv.lab.bench.peers.stores import StoreName
+from zkv.lab.bench.plan import Plan, Shell, Workload
 
 _WORKLOADS = (Workload.put, Workload.get, Workload.a, Workload.transaction)
 _IN_FLIGHT: dict[Workload, tuple[int, ...]] = {Workload.put: (1, 64, 256), Workload.get: (1, 64, 256)}

@@ -6,13 +6,13 @@ from typing import Annotated
 import msgspec
 import typer
 
-from zkv.bench.peers import stores
-from zkv.bench.peers.ratios import markdown, measure
-from zkv.bench.peers.rows import ROWS, Build
-from zkv.bench.peers.stores import StoreName
-from zkv.bench.peers.zkv_builds import is_compiled
 from zkv.cli import options as o
 from zkv.cli.render import note, print_json
+from zkv.lab.bench.peers import stores
+from zkv.lab.bench.peers.ratios import markdown, measure
+from zkv.lab.bench.peers.rows import ROWS, Build
+from zkv.lab.bench.peers.stores import StoreName
+from zkv.lab.bench.peers.zkv_builds import is_compiled
 
 
 def ratios(

@@ -17,7 +17,7 @@ from zkv.cli.render import cell_text, note, print_json, show_table
 from zkv.errors import StartError
 
 if TYPE_CHECKING:
-    from zkv.chaos.verdict import RunVerdict
+    from zkv.lab.chaos.verdict import RunVerdict
 
 _UNITS = {"s": 1.0, "m": 60.0, "h": 3600.0}
 _SECONDS_MAX = 7 * 24 * 3600
@@ -66,9 +66,9 @@ def chaos(
     Example: zkv chaos --for 60s --faults kill-leader,cut-pair
     Example: zkv chaos --for 10m --gateways 2
     """
-    from zkv.chaos import isolation  # only for this command
-    from zkv.chaos.faults import FAULTS
-    from zkv.chaos.run import RunSettings, run
+    from zkv.lab.chaos import isolation  # only for this command
+    from zkv.lab.chaos.faults import FAULTS
+    from zkv.lab.chaos.run import RunSettings, run
 
     if faults == "list":
         show_table(

@@ -12,10 +12,10 @@ from zkv.cli.status import table_named
 from zkv.core.shard.descriptor import leader_of
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.errors import InvalidRequest
+from zkv.lab.tour import placement_stats, plots
+from zkv.lab.tour.ring_model import ModelRing, key_tokens, moved_by_method, node_names
+from zkv.lab.tour.svg import COLOURS
 from zkv.monitoring.cluster_view import Row, range_text
-from zkv.tour import placement_stats, plots
-from zkv.tour.ring_model import ModelRing, key_tokens, moved_by_method, node_names
-from zkv.tour.svg import COLOURS
 
 app = typer.Typer(help="Experiments on partitioning, for docs/start/course.md.", no_args_is_help=True)
 

@@ -11,9 +11,9 @@ from msgspec.structs import replace
 
 from zkv.cli import options as o
 from zkv.cli.render import is_terminal, note, print_json
-from zkv.sim.crossed.matrix import Matrix
-from zkv.sim.plan import Plan, decode_plan, encode_plan, for_caches
-from zkv.sim.report import Report
+from zkv.lab.sim.crossed.matrix import Matrix
+from zkv.lab.sim.plan import Plan, decode_plan, encode_plan, for_caches
+from zkv.lab.sim.report import Report
 
 _HOUR_MS = 3_600_000
 
@@ -97,8 +97,8 @@ def _run(
     seed: int, runs: int, jobs: int, plan: Plan, matrix: Matrix, *, keep_going: bool, trace: bool, as_json: bool
 ) -> Report | None:
     """Run the seeds, print the reports and add their hits to `matrix`. Returns the first one that did not pass."""
-    from zkv.sim.run import simulate  # imported here because it loads the whole system
-    from zkv.sim.search import search
+    from zkv.lab.sim.run import simulate  # imported here because it loads the whole system
+    from zkv.lab.sim.search import search
 
     started = time.monotonic()
     if trace:
@@ -149,7 +149,7 @@ def _with_progress(reports: Iterable[Report], runs: int) -> Iterator[Report]:
 
 
 def _shrink(report: Report, plan: Plan, *, as_json: bool) -> None:
-    from zkv.sim.shrink import Shrinking
+    from zkv.lab.sim.shrink import Shrinking
 
     if not report.failures:
         note("cannot shrink: the result of this run is unknown because a checker exceeded its budget")

@@ -9,9 +9,9 @@ from msgspec import structs
 
 from zkv.cli import options as o
 from zkv.cli.render import note, print_json, show_rows
-from zkv.sim.balance import BalanceScenario, BalanceSimulation, HourStats, Outcome, hours, outcome
-from zkv.sim.capacity.events import TURN_MS_TARGET, CapacitySimulation, EventCost
-from zkv.sim.environment.world import InvariantViolation
+from zkv.lab.sim.balance import BalanceScenario, BalanceSimulation, HourStats, Outcome, hours, outcome
+from zkv.lab.sim.capacity.events import TURN_MS_TARGET, CapacitySimulation, EventCost
+from zkv.lab.sim.environment.world import InvariantViolation
 
 _DAY = BalanceScenario()
 _GIB = 1024**3

@@ -27,7 +27,7 @@ def tour(
     from rich.console import Console
     from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn
 
-    from zkv.tour.tour import run_tour
+    from zkv.lab.tour.tour import run_tour
 
     console = Console(stderr=True)
     columns = (TextColumn("rows written"), BarColumn(), MofNCompleteColumn())

@@ -8,10 +8,10 @@ from zkv.core.client.transactions.transaction import commit_request
 from zkv.core.shard.atomic_batch import AtomicOperation
 from zkv.core.shard.commands import Put
 from zkv.core.shard.transactions.locks import TransactionTable
-from zkv.sim.environment.world import MS, SECOND
-from zkv.sim.faults.swarm import FAULT_KINDS
-from zkv.sim.plan import Plan
-from zkv.sim.run import Run
+from zkv.lab.sim.environment.world import MS, SECOND
+from zkv.lab.sim.faults.swarm import FAULT_KINDS
+from zkv.lab.sim.plan import Plan
+from zkv.lab.sim.run import Run
 
 TABLE = "ordered"  # has two shards, split at b"r"
 ROWS = {b"%c%03d" % (letter, number): b"v" for number in range(60) for letter in b"abt"}

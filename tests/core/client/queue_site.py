@@ -6,11 +6,11 @@ from zkv.core.client.queues.held_job import HeldJob
 from zkv.core.client.queues.queue import WorkQueue
 from zkv.core.client.queues.settings import Policy, Surroundings
 from zkv.core.client.steps import Steps
-from zkv.sim.environment.world import MS, SECOND
-from zkv.sim.faults.swarm import FAULT_KINDS
-from zkv.sim.plan import Plan
-from zkv.sim.processes.operation import SimOperation
-from zkv.sim.run import Run
+from zkv.lab.sim.environment.world import MS, SECOND
+from zkv.lab.sim.faults.swarm import FAULT_KINDS
+from zkv.lab.sim.plan import Plan
+from zkv.lab.sim.processes.operation import SimOperation
+from zkv.lab.sim.run import Run
 
 
 class Site:

@@ -13,7 +13,7 @@ from zkv.core.client.steps import Steps, result_of
 from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.core.protocol.quotas import WhenFull
 from zkv.errors import LeaseLost, Overloaded, QuotaExceeded
-from zkv.sim.processes.node import SimNode
+from zkv.lab.sim.processes.node import SimNode
 
 
 @pytest.fixture(scope="module")

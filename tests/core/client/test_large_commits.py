@@ -20,8 +20,8 @@ from zkv.core.raft.replica import Role
 from zkv.core.shard.atomic_batch import Append, CheckRange, CheckVersion, PutWithTtl
 from zkv.core.shard.commands import Delete, Increment, Put, PutIf
 from zkv.errors import ConditionFailed, Conflict, Overloaded, Timeout, TooLarge, ZkvError
-from zkv.sim.environment.world import MS, SECOND
-from zkv.sim.faults.swarm import small_limits
+from zkv.lab.sim.environment.world import MS, SECOND
+from zkv.lab.sim.faults.swarm import small_limits
 
 
 @pytest.fixture

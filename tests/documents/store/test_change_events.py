@@ -16,7 +16,7 @@ from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.sessions import RetryId
-from zkv.loads.mongo_mirror import apply_event
+from zkv.lab.loads.mongo_mirror import apply_event
 
 IMAGES = {"changeStreamPreAndPostImages": {"enabled": True}}
 REQUIRED = {"fullDocument": "required", "fullDocumentBeforeChange": "required"}

@@ -12,7 +12,7 @@ from tests.documents.store.stepping import all_of
 from zkv.documents.store.changes.clock import timestamp_of
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.keys import bucket_prefixes, name_key
-from zkv.loads.mongo_mirror import apply_event
+from zkv.lab.loads.mongo_mirror import apply_event
 
 ORDERS = Namespace("shop", "orders")
 NAMES = [Namespace("shop", name) for name in "abc"]

@@ -12,7 +12,7 @@ from zkv.core.client import admin
 from zkv.core.client.request import AtomicRequest
 from zkv.gateway.redis.model.rows import head_key
 from zkv.gateway.redis.protocol import limits
-from zkv.sim.environment.network import both_ways
+from zkv.lab.sim.environment.network import both_ways
 
 pytestmark = pytest.mark.slow
 

@@ -1,0 +1,103 @@
+"""Load through the public clients: asyncio with a task for each slot, sync with a thread for each slot."""
+
+import asyncio
+import os
+import threading
+import time
+from collections.abc import Awaitable, Callable
+
+from zkv.client.aio import connect_async
+from zkv.client.client import Client
+from zkv.errors import ZkvError
+from zkv.lab.bench.loops import TIMEOUT_S, Start
+from zkv.lab.bench.plan import Plan
+from zkv.lab.bench.recorder import LatencyRecorder
+from zkv.lab.bench.workloads import Stream, rows_of
+
+_POLL_S = 0.01
+
+
+def async_loop(addresses: str, stream: Stream, plan: Plan, start: Start, clients: int) -> LatencyRecorder:
+    """Run `clients` asyncio clients on one event loop, each with `plan.outstanding` tasks."""
+    return asyncio.run(_tasks(addresses, stream, plan, start, clients))
+
+
+def pin_to_one_processor() -> None:
+    """Pin this process to one processor, with the scheduling policy SCHED_BATCH.
+
+    The interpreter lock runs one thread at a time anyway, and each switch to another processor costs CPU time. Does
+    nothing on a system without these calls.
+    """
+    if hasattr(os, "sched_setaffinity"):
+        os.sched_setaffinity(0, {max(os.sched_getaffinity(0))})
+        os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_param(0))
+
+
+def sync_loop(addresses: str, stream: Stream, plan: Plan, start: Start, clients: int) -> LatencyRecorder:
+    """Run `clients` sync clients, each with `plan.outstanding` threads."""
+    connected = [Client(addresses, timeout_s=TIMEOUT_S) for _ in range(clients)]
+    recorder = start()
+    slots = [
+        threading.Thread(target=_slot, args=(stream.calls(client), plan, recorder))
+        for client in connected
+        for _ in range(plan.outstanding)
+    ]
+    for slot in slots:
+        slot.start()
+    while (now := time.perf_counter()) < recorder.end:
+        recorder.update(now)
+        time.sleep(_POLL_S)
+    recorder.stop(now)
+    for slot in slots:
+        slot.join()
+    for client in connected:
+        client.close()
+    return recorder
+
+
+def _slot(call: Callable[[], object], plan: Plan, recorder: LatencyRecorder) -> None:
+    clock, end = time.perf_counter, recorder.end
+    latencies, errors = recorder.latencies, recorder.errors
+    batched = plan.workload.operations > 1
+    while (sent_at := clock()) < end:
+        try:
+            result = call()
+        except ZkvError as error:
+            errors.append(type(error).__name__)
+            continue
+        latencies.append(clock() - sent_at)
+        if batched:
+            recorder.rows += rows_of(result)
+
+
+async def _tasks(addresses: str, stream: Stream, plan: Plan, start: Start, clients: int) -> LatencyRecorder:
+    connected = [await connect_async(addresses, timeout_s=TIMEOUT_S) for _ in range(clients)]
+    recorder = start()
+    tasks = [
+        asyncio.create_task(_task(stream.awaitables(client), plan, recorder))
+        for client in connected
+        for _ in range(plan.outstanding)
+    ]
+    while (now := time.perf_counter()) < recorder.end:
+        recorder.update(now)
+        await asyncio.sleep(_POLL_S)
+    recorder.stop(now)
+    await asyncio.gather(*tasks)
+    for client in connected:
+        await client.close()
+    return recorder
+
+
+async def _task(call: Callable[[], Awaitable[object]], plan: Plan, recorder: LatencyRecorder) -> None:
+    clock, end = time.perf_counter, recorder.end
+    latencies, errors = recorder.latencies, recorder.errors
+    batched = plan.workload.operations > 1
+    while (sent_at := clock()) < end:
+        try:
+            result = await call()
+        except ZkvError as error:
+            errors.append(type(error).__name__)
+            continue
+        latencies.append(clock() - sent_at)
+        if batched:
+            recorder.rows += rows_of(result)

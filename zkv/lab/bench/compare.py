@@ -1,0 +1,54 @@
+"""Measures zkv and the ceiling in turns, so that both see the same state of the machine, and compares the medians."""
+
+from collections.abc import Callable
+from statistics import median
+
+import msgspec
+
+from zkv.lab.bench import ceiling
+from zkv.lab.bench.load import Result
+from zkv.lab.bench.plan import Plan, Workload
+
+_READS = (Workload.b, Workload.c, Workload.get, Workload.mget, Workload.scan)
+
+
+def ceiling_of(workload: Workload) -> ceiling.Kind:
+    """Return the kind of ceiling for a workload."""
+    return ceiling.Kind.get if workload in _READS else ceiling.Kind.durable
+
+
+def shape_of(plan: Plan) -> ceiling.Shape:
+    """Return the load for the ceiling that matches the plan."""
+    return ceiling.Shape(
+        outstanding=plan.outstanding, seconds=plan.seconds, keys=plan.keys, value_bytes=plan.value_bytes
+    )
+
+
+def median_result(results: list[Result]) -> Result:
+    """Return the result with the median throughput."""
+    return sorted(results, key=lambda result: result.ops_per_s)[len(results) // 2]
+
+
+def in_turns(measure: Callable[[], Result], plan: Plan, turns: int) -> tuple[Result, dict[str, object]]:
+    """Measure the ceiling and zkv `turns` times. Returns the median result and the comparison."""
+    kind, shape = ceiling_of(plan.workload), shape_of(plan)
+    results: list[Result] = []
+    ceilings: list[int] = []
+    for _ in range(turns):
+        ceilings.append(ceiling.measure(kind, shape).ops_per_s)
+        results.append(measure())
+    top, rates = median(ceilings), [result.ops_per_s for result in results]
+    return median_result(results), {
+        "ceiling": kind.value,
+        "ceiling_ops_per_s": round(top),
+        "share": round(median(rates) / top, 3),
+        "rates": sorted(rates),
+        "ceilings": sorted(ceilings),
+    }
+
+
+def fields_of(result: Result) -> dict[str, object]:
+    """Return the result as a flat JSON object without the timeline."""
+    fields: dict[str, object] = msgspec.structs.asdict(result)
+    del fields["timeline"], fields["usage"]
+    return fields | msgspec.structs.asdict(result.usage)

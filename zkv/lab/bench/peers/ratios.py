@@ -1,0 +1,164 @@
+"""Measures rows in alternating turns: each build of zkv, the other store, and bare pyzmq."""
+
+import math
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import ExitStack
+from dataclasses import replace
+from functools import cached_property, partial
+from statistics import median
+from typing import Final
+
+import msgspec
+
+from zkv.lab.bench.peers import zkv_side
+from zkv.lab.bench.peers.bare_sockets import bare_servers
+from zkv.lab.bench.peers.callers import Callers
+from zkv.lab.bench.peers.etcd import etcd_nodes
+from zkv.lab.bench.peers.redis_cluster import redis_primary
+from zkv.lab.bench.peers.rows import ROWS, Build, Calls, Pipelined, Row, Unit
+from zkv.lab.bench.peers.store_process import PeerStore
+from zkv.lab.bench.peers.worker import Worker
+from zkv.lab.bench.peers.zkv_builds import build_process
+from zkv.lab.bench.peers.zkv_side import Figure, Turn, checked_rate
+
+OTHER: Final = "other"
+FLOOR: Final = "floor"
+
+
+class RowResult(msgspec.Struct, frozen=True, kw_only=True):
+    """One row for one build. Figures are medians of the turns; that of a wait is the maximum. 0: not measured.
+
+    `ratio`: zkv's speed as a multiple of the other store's, the median of the ratios of the turns.
+    """
+
+    row: str
+    build: Build
+    unit: Unit
+    figure: float
+    other: float
+    floor: float
+    ratio: float
+    target: float
+    is_met: bool | None  # None: there is no target
+    turns: list[float]
+    leader_nodes: list[int]
+
+
+def alternating(sides: Mapping[str, Callable[[], Figure]], turns: int) -> dict[str, list[Figure]]:
+    """Measure all sides in each turn, every second turn in reverse order."""
+    figures: dict[str, list[Figure]] = {name: [] for name in sides}
+    for turn in range(turns):
+        for name in list(sides)[:: -1 if turn % 2 else 1]:
+            figures[name].append(sides[name]())
+    return figures
+
+
+def result_of(name: str, build: Build, figures: Mapping[str, list[Figure]]) -> RowResult:
+    """Summarize the turns of a row for one build."""
+    row = ROWS[name]
+    own, other, floor = ([one.value for one in figures.get(side, [])] for side in (build, OTHER, FLOOR))
+    ratios = [a / b if row.unit is Unit.rate else b / a for a, b in zip(own, other, strict=False)]
+    ratio, target = median(ratios or [0.0]), row.target(build)
+    is_wait = row.unit is Unit.wait
+    return RowResult(
+        row=name,
+        build=build,
+        unit=row.unit,
+        figure=max(own) if is_wait else median(own),
+        other=median(other or [0.0]),
+        floor=median(floor or [0.0]),
+        ratio=ratio,
+        target=target,
+        is_met=(max(own) <= target if is_wait else ratio >= target) if target else None,
+        turns=own,
+        leader_nodes=[one.leader_nodes for one in figures[build]],
+    )
+
+
+def measure(
+    names: Sequence[str], builds: Sequence[Build], *, turns: int, seconds: float, warmup_s: float
+) -> Iterator[RowResult]:
+    """Yield the results row by row. The first row with a new number of requests in flight warms each cluster up."""
+    with ExitStack() as stack:
+        others = _Others(stack, seconds)
+        clusters = {
+            build: stack.enter_context(build_process(zkv_side.__name__, None, interpreted=build is Build.interpreted))
+            for build in builds
+        }
+        in_flight = 0
+        for name in names:
+            row = ROWS[name]
+            for cluster in clusters.values() if row.in_flight > in_flight and row.unit is not Unit.wait else ():
+                _take(cluster, Turn(name, seconds, warmup_s))
+            in_flight = row.in_flight
+            sides = {str(build): partial(_take, cluster, Turn(name, seconds)) for build, cluster in clusters.items()}
+            figures = alternating({**sides, **others.sides(row)}, turns)
+            yield from (result_of(name, build, figures) for build in builds)
+
+
+def _take(cluster: Worker, turn: Turn) -> Figure:
+    cluster.send(turn)
+    return cluster.receive(Figure)
+
+
+class _Others:
+    """Redis, etcd and the bare sockets. Each starts before the first row that needs it."""
+
+    def __init__(self, stack: ExitStack, seconds: float) -> None:
+        self._stack, self._seconds = stack, seconds
+        self._callers = stack.enter_context(Callers())
+
+    def sides(self, row: Row) -> dict[str, Callable[[], Figure]]:
+        sides: dict[str, Callable[[], Figure]] = {}
+        if isinstance(row.own, Calls):
+            sides[OTHER] = partial(self._call, replace(row.own, via=row.redis_via), self._redis.addresses[0])
+        if isinstance(row.own, Pipelined):
+            sides[OTHER] = partial(self._load, row.own, self._etcd if row.other_store == "etcd" else self._redis)
+        if row.floor is not None:
+            sides[FLOOR] = partial(self._call, row.floor, self._bare)
+        return sides
+
+    def _call(self, calls: Calls, address: str) -> Figure:
+        return Figure(self._callers.measure(calls, address, self._seconds))
+
+    def _load(self, load: Pipelined, store: PeerStore) -> Figure:
+        result = store.measure(load.plan(self._seconds))
+        return Figure(checked_rate(store.name, result.ops_per_s, result.errors))
+
+    @cached_property
+    def _redis(self) -> PeerStore:
+        return self._stack.enter_context(redis_primary())
+
+    @cached_property
+    def _etcd(self) -> PeerStore:
+        return self._stack.enter_context(etcd_nodes())
+
+    @cached_property
+    def _bare(self) -> str:
+        return self._stack.enter_context(bare_servers())
+
+
+def markdown(results: Sequence[RowResult]) -> str:
+    """The table of the manual. If a row is from several runs, the last one gives the other store and the floor."""
+    builds = [build for build in Build if any(result.build is build for result in results)]
+    columns = ["load", "unit", "Redis", "bare pyzmq", *(word for build in builds for word in (build, "target"))]
+    lines = [columns, ["---"] * len(columns)]
+    for name, row in ROWS.items():
+        found = [result for result in results if result.row == name]
+        if found:
+            by_build = {result.build: result for result in found}
+            cells = [cell for build in builds for cell in _cells(by_build.get(build))]
+            lines.append([row.title, row.unit, _number(found[-1].other), _number(found[-1].floor), *cells])
+    return "".join(f"| {' | '.join(line)} |\n" for line in lines)
+
+
+def _cells(result: RowResult | None) -> tuple[str, str]:
+    if result is None:
+        return "", ""
+    ratio = f" ({math.floor(result.ratio * 100 + 1e-9) / 100:.2f})" if result.ratio else ""  # a miss never rounds up
+    verdict = "" if result.is_met is None else f"{result.target:g}: {'met' if result.is_met else 'not met'}"
+    return _number(result.figure) + ratio, verdict
+
+
+def _number(value: float) -> str:
+    return "" if not value else f"{value:.1f}" if value < 10 else f"{value:,.0f}"

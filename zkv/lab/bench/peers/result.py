@@ -1,0 +1,53 @@
+"""The result of one store under one load, and the median of several turns."""
+
+from typing import Protocol
+
+import msgspec
+
+from zkv.lab.bench.plan import Plan
+
+
+class PeerResult(msgspec.Struct, frozen=True, kw_only=True):
+    """The result for one store and workload. `rates`: of all turns, in ascending order."""
+
+    store: str
+    workload: str
+    outstanding: int
+    ops_per_s: int
+    p50_ms: float
+    p99_ms: float
+    p999_ms: float
+    cpu_us_per_op: float  # of the load process and all processes of the store
+    load_cpu_us_per_op: float
+    errors: dict[str, int]
+    promises: str
+    rates: list[int] = []
+
+
+class Store(Protocol):
+    """A running store."""
+
+    @property
+    def name(self) -> str:
+        """The name in results."""
+        ...
+
+    def measure(self, plan: Plan) -> PeerResult:
+        """Run one measurement."""
+        ...
+
+
+def median_of(results: list[PeerResult]) -> PeerResult:
+    """Return the result with the median throughput, with the rates of all."""
+    ordered = sorted(results, key=lambda result: result.ops_per_s)
+    middle = ordered[len(ordered) // 2]
+    return msgspec.structs.replace(middle, rates=[result.ops_per_s for result in ordered])
+
+
+def in_turns(stores: list[Store], plan: Plan, turns: int) -> list[PeerResult]:
+    """Measure all stores in each turn, every second turn in reverse order. Returns the median result of each store."""
+    results: dict[str, list[PeerResult]] = {store.name: [] for store in stores}
+    for turn in range(turns):
+        for store in stores if turn % 2 == 0 else reversed(stores):
+            results[store.name].append(store.measure(plan))
+    return [median_of(found) for found in results.values()]

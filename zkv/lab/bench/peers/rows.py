@@ -1,0 +1,134 @@
+"""The rows of `zkv bench ratios`: the load of each on zkv and on the other store, and its targets."""
+
+from dataclasses import dataclass
+from enum import StrEnum
+from typing import Final
+
+from zkv.lab.bench.plan import Plan, Shell, Workload
+
+MANY_CALLERS: Final = 8
+OUTSTANDING: Final = 64
+
+
+class Build(StrEnum):
+    """The builds of zkv."""
+
+    interpreted = "interpreted"
+    compiled = "compiled"
+
+
+class Via(StrEnum):
+    """The client of a caller."""
+
+    native = "native"
+    cache = "cache"  # native, with a read cache
+    resp = "resp"  # redis-py
+    wait = "wait"  # redis-py, with WAIT 1 after each write
+    bare = "bare"  # a socket of pyzmq
+
+
+class Operation(StrEnum):
+    """What a caller repeats."""
+
+    get = "get"
+    put = "put"
+    increment = "increment"
+    mix = "mix"  # 95 % gets, 5 % puts
+
+
+@dataclass(frozen=True)
+class Calls:
+    """Processes with one request in flight each."""
+
+    via: Via
+    operation: Operation
+    processes: int = 1
+
+
+@dataclass(frozen=True)
+class Pipelined:
+    """One process with many requests in flight."""
+
+    workload: Workload
+
+    def plan(self, seconds: float) -> Plan:
+        """The plan of a turn. Such loads vary more, so they run twice as long as others."""
+        return Plan(
+            workload=self.workload, outstanding=OUTSTANDING, shell=Shell.aio, shards=0, seconds=2 * seconds, warmup=0.3
+        )
+
+
+@dataclass(frozen=True)
+class KilledGateway:
+    """A write to a key that a gateway had cached when it was killed."""
+
+
+class Unit(StrEnum):
+    """The unit of a row's figures."""
+
+    latency = "µs"  # the median of a turn
+    rate = "1/s"
+    wait = "ms"
+
+
+@dataclass(frozen=True)
+class Row:
+    """`interpreted` and `compiled`: the least multiple of the other store's speed, or the longest wait; 0: none."""
+
+    title: str
+    own: Calls | Pipelined | KilledGateway
+    interpreted: float
+    compiled: float
+    redis_via: Via = Via.resp
+
+    @property
+    def in_flight(self) -> int:
+        """The number of requests in flight."""
+        return self.own.processes if isinstance(self.own, Calls) else OUTSTANDING if self.unit is Unit.rate else 1
+
+    @property
+    def unit(self) -> Unit:
+        """The unit of its figures."""
+        if isinstance(self.own, KilledGateway):
+            return Unit.wait
+        return Unit.latency if isinstance(self.own, Calls) and self.own.processes == 1 else Unit.rate
+
+    @property
+    def other_store(self) -> str:
+        """The store to compare with, or an empty string."""
+        if isinstance(self.own, KilledGateway):
+            return ""
+        return "etcd" if self.own == Pipelined(Workload.transaction) else "redis"
+
+    @property
+    def floor(self) -> Calls | None:
+        """The same calls on bare sockets. None for hits of a cache, which send no such message, and for batches."""
+        own = self.own
+        if not isinstance(own, Calls) or (
+            own.via is not Via.native and own.operation in (Operation.get, Operation.mix)
+        ):
+            return None
+        return Calls(Via.bare, own.operation, own.processes)
+
+    def target(self, build: Build) -> float:
+        """The target of the build, or 0."""
+        return self.compiled if build is Build.compiled else self.interpreted
+
+
+# In the order of the requests in flight: a heavy load gathers the leaders, which would help a lighter one after it.
+ROWS: Final = {
+    "get": Row("one caller: get", Calls(Via.native, Operation.get), 0.35, 0.42),
+    "put": Row("one caller: put", Calls(Via.native, Operation.put), 0.38, 0.45),
+    "put-wait": Row("one caller: put, against SET with WAIT 1", Calls(Via.native, Operation.put), 0, 0.7, Via.wait),
+    "cached-get": Row("one caller: get of cached keys", Calls(Via.cache, Operation.get), 10, 15),
+    "gateway-get": Row("one caller, gateway: GET of cached keys", Calls(Via.resp, Operation.get), 0.7, 0.8),
+    "gateway-set": Row("one caller, gateway: SET", Calls(Via.resp, Operation.put), 0.35, 0.4),
+    "gateway-incr": Row("one caller, gateway: INCR", Calls(Via.resp, Operation.increment), 0.33, 0.4),
+    "mix": Row("8 processes, 95 % reads", Calls(Via.native, Operation.mix, MANY_CALLERS), 0.5, 0.6),
+    "gateway-mix": Row("8 processes, 95 % reads, gateway", Calls(Via.resp, Operation.mix, MANY_CALLERS), 0.6, 0.7),
+    "puts": Row("64 outstanding: puts", Pipelined(Workload.put), 0, 0.65),
+    "gets": Row("64 outstanding: gets", Pipelined(Workload.get), 0, 0.8),
+    "ycsb-a": Row("64 outstanding: YCSB A", Pipelined(Workload.a), 0, 0.55),
+    "transactions": Row("64 outstanding: transactions, against etcd", Pipelined(Workload.transaction), 0, 2.2),
+    "killed-gateway": Row("write to a key that a killed gateway had cached", KilledGateway(), 600, 600),
+}

@@ -1,0 +1,111 @@
+"""zkv's side of the rows of `zkv bench ratios`: a cluster with a gateway, and its callers. Each build has a process."""
+
+import re
+import sys
+import time
+from collections.abc import Callable
+from contextlib import closing
+from functools import partial
+from http.client import HTTPConnection
+from typing import Final
+
+import msgspec
+
+from zkv.errors import Unavailable
+from zkv.lab.bench.load import LoadedTable, loaded_table
+from zkv.lab.bench.peers.callers import VALUE, Callers
+from zkv.lab.bench.peers.rows import ROWS, Calls, Pipelined, Row, Via
+from zkv.lab.bench.peers.worker import answer
+from zkv.lab.bench.plan import Plan, Workload
+from zkv.testing.cluster import Cluster
+from zkv.testing.gateway import HOST, Gateway
+
+_WARMUP_STEP_S: Final = 1.5
+_CACHING_READS: Final = 20
+_HITS: Final = re.compile(rb"^zkv_gateway_cache_hits_total\S* [1-9]", re.MULTILINE)
+
+
+class Turn(msgspec.Struct, frozen=True):
+    """One measurement of a row. Before it, the load runs until the leaders have gathered, for at most `warmup_s`."""
+
+    row: str
+    seconds: float
+    warmup_s: float = 0.0
+
+
+class Figure(msgspec.Struct, frozen=True):
+    """The result of a turn, in the unit of its row. `leader_nodes`: of the native table, after the turn."""
+
+    value: float
+    leader_nodes: int = 0
+
+
+class _Side:
+    def __init__(self, cluster: Cluster, table: LoadedTable, callers: Callers) -> None:
+        self._cluster, self._table, self._callers = cluster, table, callers
+
+    def take(self, turn: Turn) -> Figure:
+        row, end = ROWS[turn.row], time.monotonic() + turn.warmup_s
+        while time.monotonic() < end and len(self._table.leaders()) > 1:
+            self._measure(row, _WARMUP_STEP_S)
+        return Figure(self._measure(row, turn.seconds), len(self._table.leaders()))
+
+    def _measure(self, row: Row, seconds: float) -> float:
+        load = row.own
+        if isinstance(load, Pipelined):
+            result = self._table.measure(load.plan(seconds))
+            return checked_rate("zkv", result.ops_per_s, result.errors)
+        if not isinstance(load, Calls):
+            return self._wait_after_kill()
+        address = self._cluster.redis_url.removeprefix("redis://") if load.via is Via.resp else self._cluster.address
+        return self._callers.measure(load, address, seconds, self._table.name)
+
+    def _wait_after_kill(self) -> float:
+        """The milliseconds from the kill of a second gateway until the first one has written a key of its cache."""
+        import redis  # an optional extra
+
+        key = f"killed:{time.time_ns()}"
+        with redis.Redis.from_url(self._cluster.redis_url) as writer:
+            writer.set(key, VALUE)
+            self._cluster.start("gateway2")
+            holder = self._cluster.gateway("gateway2")
+            with redis.Redis.from_url(holder.redis_url) as reader:
+                _read_until_cached(partial(reader.get, key), holder)
+                killed_at = time.perf_counter()
+                self._cluster.kill("gateway2")
+            writer.set(key, b"new")
+            return (time.perf_counter() - killed_at) * 1e3
+
+
+def _read_until_cached(read: Callable[[], object], gateway: Gateway) -> None:
+    """Raises Unavailable if the gateway's metrics show no hit: then a write would have nothing to wait for."""
+    for _ in range(_CACHING_READS):
+        read()
+        with closing(HTTPConnection(HOST, gateway.http_port, timeout=30)) as connection:
+            connection.request("GET", "/metrics")
+            has_hits = _HITS.search(connection.getresponse().read()) is not None
+        if has_hits:
+            read()  # the metrics can take longer than a lease
+            return
+    raise Unavailable(f"the gateway has not cached a key after {_CACHING_READS} reads")
+
+
+def checked_rate(store: str, rate: int, errors: dict[str, int]) -> int:
+    """Return the rate. Raises Unavailable if requests have failed, or none has succeeded."""
+    if errors or not rate:
+        raise Unavailable(f"{store} has served {rate} requests per second, with the errors {errors}")
+    return rate
+
+
+def main() -> None:
+    """Take turns until the end of stdin."""
+    plan = Plan(workload=Workload.put, shards=0)
+    with Cluster() as cluster, loaded_table(cluster.address, plan) as table, Callers() as callers:
+        side = _Side(cluster, table, callers)
+        answer("ready")
+        for line in sys.stdin:
+            answer(side.take(msgspec.json.decode(line, type=Turn)))
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,30 @@
+"""The order of faults, derived from the seed. Each kind occurs once before any is repeated."""
+
+from collections.abc import Iterator, Sequence
+from random import Random
+
+from zkv.errors import InvalidRequest
+from zkv.lab.chaos.faults import FAULTS, Needs
+
+
+def select_kinds(
+    kinds: Sequence[str], present: set[Needs], absent: dict[Needs, str]
+) -> tuple[list[str], dict[str, str]]:
+    """The selected kinds that are possible here, and the reasons why others are not. No kinds: all.
+
+    Raises InvalidRequest for unknown kinds.
+    """
+    unknown = [kind for kind in kinds if kind not in FAULTS]
+    if unknown:
+        raise InvalidRequest(f"no such fault: {', '.join(unknown)}", advice=f"the kinds are {', '.join(FAULTS)}")
+    wanted = list(kinds or FAULTS)
+    skipped = {kind: absent[FAULTS[kind].needs] for kind in wanted if FAULTS[kind].needs not in present}
+    return [kind for kind in wanted if kind not in skipped], skipped
+
+
+def fault_sequence(kinds: Sequence[str], rng: Random) -> Iterator[str]:
+    """An endless sequence of rounds. Each round contains all kinds in random order."""
+    while True:
+        round_kinds = list(kinds)
+        rng.shuffle(round_kinds)
+        yield from round_kinds

@@ -1,0 +1,311 @@
+"""All faults that a run can inject. Each is a function that takes a healthy cluster and returns when it can recover.
+
+A fault logs what it does, and undoes it before it returns. The run then waits until the cluster is healthy.
+"""
+
+from collections.abc import Callable
+from enum import Enum
+from typing import NamedTuple
+
+from zkv import limits
+from zkv.exit_codes import Exit
+from zkv.lab.chaos import drop_faults, log_damage, membership_faults, split_merge_faults
+from zkv.lab.chaos.event_log import ChaosFailed
+from zkv.lab.chaos.fault_context import FaultContext
+from zkv.lab.chaos.garbage import Garbage
+from zkv.lab.chaos.keys import HASH, RANGE
+from zkv.lab.chaos.network import CLIENTS, Link, Network
+from zkv.lab.chaos.small_disk import SmallDisk
+from zkv.lab.sim.environment.network import both_ways
+
+_LEASE_S = limits.LEASE_MS / 1_000
+
+
+class Needs(Enum):
+    """What a fault requires."""
+
+    ADDRESS = "an address"
+    PROCESSES = "a cluster of the run's own"
+    NETWORK = "a network of the run's own"
+    DISK = "a small file system"
+    GATEWAYS = "--gateways"
+
+
+class Fault(NamedTuple):
+    """One kind of fault. `does`: injects it. `about`: its description."""
+
+    does: Callable[[FaultContext], None]
+    needs: Needs
+    about: str
+
+
+def kill_node(context: FaultContext) -> None:
+    """kill -9 of a random node."""
+    _kill(context, context.random_node())
+
+
+def kill_leader(context: FaultContext) -> None:
+    """kill -9 of a node that leads a shard of the load."""
+    _kill(context, _shard_leader(context))
+
+
+def kill_coordinator(context: FaultContext) -> None:
+    """kill -9 of a coordinator."""
+    _kill(context, context.random_coordinator())
+
+
+def kill_all(context: FaultContext) -> None:
+    """kill -9 of all processes at once."""
+    names = context.cluster.running()
+    context.log("kill -9 of all processes")
+    for name in names:
+        context.cluster.kill(name)
+    context.sleep(0.0, 1.0)
+    context.rng.shuffle(names)
+    context.cluster.start(*names)
+
+
+def pause_node(context: FaultContext) -> None:
+    """SIGSTOP of a random node, for longer than a lease."""
+    _pause(context, context.random_node())
+
+
+def pause_holder(context: FaultContext) -> None:
+    """SIGSTOP of a load process with a read cache, for longer than its leases."""
+    with context.load.holder_paused(context.rng) as name:
+        context.log(f"SIGSTOP of the load process {name}")
+        context.sleep(2 * _LEASE_S, 4 * _LEASE_S)
+
+
+def pause_leader(context: FaultContext) -> None:
+    """SIGSTOP of a node that leads a shard of the load, for longer than a lease."""
+    _pause(context, _shard_leader(context))
+
+
+def pause_coordinator(context: FaultContext) -> None:
+    """SIGSTOP of a coordinator, for longer than a lease."""
+    _pause(context, context.random_coordinator())
+
+
+def kill_gateway(context: FaultContext) -> None:
+    """kill -9 of a gateway."""
+    _kill(context, context.random_gateway())
+
+
+def pause_gateway(context: FaultContext) -> None:
+    """SIGSTOP of a gateway. Its commands continue after their clients have sent them to another one."""
+    _pause(context, context.random_gateway())
+
+
+def restart_gateway(context: FaultContext) -> None:
+    """SIGTERM of a gateway, and a restart."""
+    _restart(context, context.random_gateway())
+
+
+def restart(context: FaultContext) -> None:
+    """SIGTERM of a node or a coordinator, and a restart on the same data directory."""
+    _restart(context, context.rng.choice([*context.nodes(), context.random_coordinator()]))
+
+
+def _restart(context: FaultContext, name: str) -> None:
+    status = context.cluster.terminate(name)
+    if status != Exit.OK:
+        raise ChaosFailed(f"{name} ended with exit status {status} after SIGTERM")
+    context.log(f"{name} stopped by SIGTERM")
+    context.sleep(0.0, 2.0)
+    context.cluster.start(name)
+
+
+def torn_log(context: FaultContext) -> None:
+    """kill -9 of a node, and a torn tail in its log. It must restart without help."""
+    name = context.random_node()
+    context.cluster.kill(name)
+    torn = log_damage.tear(context.cluster.folder_of(name) / "log", context.rng)
+    context.log(f"kill -9 of {name}, leaving {torn}")
+    context.sleep(0.0, 2.0)
+    context.cluster.start(name)
+
+
+def flipped_log(context: FaultContext) -> None:
+    """kill -9 of a node and a flipped bit in its log. It must refuse to start, and then rejoins empty."""
+    name = context.random_node()
+    context.cluster.kill(name)
+    flipped = log_damage.flip(context.cluster.folder_of(name) / "log", context.rng)
+    context.log(f"kill -9 of {name}; flipped {flipped}")
+    status = context.cluster.start_to_end(name)
+    if status != Exit.STORAGE:
+        ended = "it serves" if status is None else f"it ended with exit status {status}"
+        raise ChaosFailed(f"{name} must refuse its log after a flip of {flipped} (exit status {Exit.STORAGE}): {ended}")
+    context.log(f"{name} refused its data directory with exit status {status}; it rejoins with an empty one")
+    context.reset_data_dir(name)
+    context.cluster.start(name)
+
+
+def lost_disk(context: FaultContext) -> None:
+    """kill -9 of a node, which restarts with an empty data directory."""
+    name = context.random_node()
+    context.cluster.kill(name)
+    context.log(f"kill -9 of {name}, which loses its data directory")
+    context.reset_data_dir(name)
+    context.sleep(0.0, 2.0)
+    context.cluster.start(name)
+
+
+def full_disk(context: FaultContext) -> None:
+    """The disk of a node fills up, either to the threshold for refused writes or completely."""
+    disk = context.disk
+    assert isinstance(disk, SmallDisk), "not scheduled without it"
+    leave = context.rng.choice((0, limits.DISK_RESERVE_BYTES // 2))
+    with context.exit_allowed(disk.node, Exit.FAILED), disk.filled(leave) as written:
+        context.log(f"the disk of {disk.node} is filled with {written >> 20} MiB; {leave >> 20} MiB are free")
+        context.wait_until_reported(disk.node, "disk_full", True)
+        context.sleep(2.0, 5.0)
+    context.wait_until_reported(disk.node, "disk_full", False)
+    context.log(f"{disk.node} has free space again")
+
+
+def cut_node(context: FaultContext) -> None:
+    """A node is isolated from all processes, or from the cluster but not from clients."""
+    name, others = _node_and_others(context)
+    if context.rng.random() < 0.5:
+        others.remove(CLIENTS)
+    _cut(context, both_ways(name, others), f"{name} and {_describe(others)}")
+
+
+def cut_leader(context: FaultContext) -> None:
+    """A node that leads a shard is isolated from the cluster. Clients still reach it."""
+    name = _shard_leader(context)
+    others = [other for other in context.cluster.names if other != name]
+    _cut(context, both_ways(name, others), f"{name} and {_describe(others)}")
+
+
+def cut_coordinator(context: FaultContext) -> None:
+    """A coordinator is isolated from all processes."""
+    name = context.random_coordinator()
+    others = [CLIENTS, *(other for other in context.cluster.names if other != name)]
+    _cut(context, both_ways(name, others), f"{name} and all processes")
+
+
+def cut_one_way(context: FaultContext) -> None:
+    """All messages from a node are lost, or all messages to it."""
+    name, others = _node_and_others(context)
+    if context.rng.random() < 0.5:
+        _cut(context, [(name, other) for other in others], f"all messages from {name}")
+    else:
+        _cut(context, [(other, name) for other in others], f"all messages to {name}")
+
+
+def cut_pair(context: FaultContext) -> None:
+    """Two processes of the cluster cannot reach each other. All other links work."""
+    one, other = context.rng.sample(context.cluster.names, 2)
+    _cut(context, both_ways(one, [other]), f"{one} and {other}")
+
+
+def slow_link(context: FaultContext) -> None:
+    """All links of one node are slow."""
+    name, network = context.random_node(), _network(context)
+    try:
+        context.log(f"the links of {name} are slow: {network.slow(name)}")
+        context.sleep(2.0, 5.0)
+    finally:
+        network.heal()
+
+
+def garbage(context: FaultContext) -> None:
+    """External connections send garbage to every port.
+
+    The garbage consists of random bytes, partial handshakes, oversized frames, and truncated or corrupted messages.
+    """
+    with Garbage(context.target.ports, context.rng.randrange(1 << 30)) as senders:
+        context.sleep(2.0, 5.0)
+    context.log(f"{senders.connections} connections with garbage, {senders.bytes:,} bytes")
+
+
+FAULTS: dict[str, Fault] = {
+    "kill-node": Fault(kill_node, Needs.PROCESSES, "kill -9 of a node"),
+    "kill-leader": Fault(kill_leader, Needs.PROCESSES, "kill -9 of a shard leader"),
+    "kill-coordinator": Fault(kill_coordinator, Needs.PROCESSES, "kill -9 of a coordinator"),
+    "kill-all": Fault(kill_all, Needs.PROCESSES, "kill -9 of all processes"),
+    "pause-node": Fault(pause_node, Needs.PROCESSES, "SIGSTOP of a node"),
+    "pause-leader": Fault(pause_leader, Needs.PROCESSES, "SIGSTOP of a shard leader"),
+    "pause-coordinator": Fault(pause_coordinator, Needs.PROCESSES, "SIGSTOP of a coordinator"),
+    "pause-holder": Fault(pause_holder, Needs.PROCESSES, "SIGSTOP of a client with a read cache"),
+    "restart": Fault(restart, Needs.PROCESSES, "SIGTERM and a restart"),
+    "kill-gateway": Fault(kill_gateway, Needs.GATEWAYS, "kill -9 of a gateway"),
+    "pause-gateway": Fault(pause_gateway, Needs.GATEWAYS, "SIGSTOP of a gateway"),
+    "restart-gateway": Fault(restart_gateway, Needs.GATEWAYS, "SIGTERM of a gateway and a restart"),
+    "torn-log": Fault(torn_log, Needs.PROCESSES, "a torn tail in a node's log"),
+    "flipped-log": Fault(flipped_log, Needs.PROCESSES, "a flipped bit in a node's log"),
+    "lost-disk": Fault(lost_disk, Needs.PROCESSES, "a node restarts with an empty data directory"),
+    "full-disk": Fault(full_disk, Needs.DISK, "a node's disk is full"),
+    "join-and-drain": Fault(
+        membership_faults.add_and_drain_node, Needs.PROCESSES, "a node joins, receives replicas, and leaves"
+    ),
+    "drain-other": Fault(
+        membership_faults.drain_and_restart, Needs.PROCESSES, "a node is drained, restarted and undrained"
+    ),
+    "remove-dead": Fault(
+        membership_faults.remove_dead, Needs.PROCESSES, "a node is lost, removed and rebuilt on others"
+    ),
+    "split-and-merge": Fault(
+        split_merge_faults.split_and_merge, Needs.ADDRESS, "a shard is split, and its halves are merged"
+    ),
+    "kill-amid-split": Fault(split_merge_faults.kill_amid_split, Needs.PROCESSES, "kill -9 while a shard splits"),
+    "kill-amid-merge": Fault(split_merge_faults.kill_amid_merge, Needs.PROCESSES, "kill -9 while two shards merge"),
+    "drop-table": Fault(drop_faults.drop_table, Needs.PROCESSES, "a table is dropped while transactions move its rows"),
+    "drop-after-kill": Fault(drop_faults.drop_after_kill, Needs.PROCESSES, "a drop right after kill -9 of its leader"),
+    "drop-while-down": Fault(
+        drop_faults.drop_while_down, Needs.PROCESSES, "a drop while the target of its transactions is down"
+    ),
+    "cut-node": Fault(cut_node, Needs.NETWORK, "a node is isolated"),
+    "cut-leader": Fault(cut_leader, Needs.NETWORK, "a shard leader is isolated from the cluster, not from clients"),
+    "cut-coordinator": Fault(cut_coordinator, Needs.NETWORK, "a coordinator is isolated"),
+    "cut-one-way": Fault(cut_one_way, Needs.NETWORK, "a node's links work in one direction"),
+    "cut-pair": Fault(cut_pair, Needs.NETWORK, "two processes cannot reach each other"),
+    "slow-link": Fault(slow_link, Needs.NETWORK, "a node's links are slow"),
+    "garbage": Fault(garbage, Needs.ADDRESS, "garbage sent to every port"),
+}
+
+
+def _shard_leader(context: FaultContext) -> str:
+    return context.random_leader(context.rng.choice((HASH, RANGE)))
+
+
+def _kill(context: FaultContext, name: str) -> None:
+    context.cluster.kill(name)
+    context.log(f"kill -9 of {name}")
+    context.sleep(0.0, 4.0)
+    context.cluster.start(name)
+
+
+def _pause(context: FaultContext, name: str) -> None:
+    context.cluster.pause(name)
+    context.log(f"SIGSTOP of {name}")
+    try:
+        context.sleep(2 * _LEASE_S, 10 * _LEASE_S)
+    finally:
+        context.cluster.resume(name)
+
+
+def _cut(context: FaultContext, links: list[Link], what: str) -> None:
+    network = _network(context)
+    context.log(f"cut: {what}")
+    try:
+        network.cut(links)
+        context.sleep(2.0, 6.0)
+    finally:
+        network.heal()
+
+
+def _network(context: FaultContext) -> Network:
+    assert context.network is not None, "not scheduled without it"
+    return context.network
+
+
+def _node_and_others(context: FaultContext) -> tuple[str, list[str]]:
+    name = context.random_node()
+    return name, [CLIENTS, *(other for other in context.cluster.names if other != name)]
+
+
+def _describe(names: list[str]) -> str:
+    return "all processes" if CLIENTS in names else "the rest of the cluster"

@@ -1,0 +1,66 @@
+"""The process that runs all loads of `zkv.lab.loads` on the gateways. When its stdin closes, it checks them and ends."""
+
+import asyncio
+import sys
+from pathlib import Path
+from random import Random
+
+import msgspec
+
+import zkv
+from zkv.lab.loads import kinds
+from zkv.lab.loads.load import Scale
+from zkv.testing.gateway import Gateway
+
+_OPERATIONS = 150  # of the native load, for each step of a client here
+_PADDING = 1_000  # a page of a Redis collection then has few elements
+_KEY_USES = 40
+
+
+class GatewayLoadSettings(msgspec.Struct, frozen=True, kw_only=True):
+    """`rate_per_s`: that of the native load. `result`: the file for the GatewayResult."""
+
+    name: str
+    addresses: list[str]
+    gateways: list[Gateway]
+    seed: int
+    rate_per_s: float
+    result: str
+
+
+class GatewayResult(msgspec.Struct, frozen=True):
+    """By the name of each load: its steps by outcome, and its failures."""
+
+    counts: dict[str, dict[str, int]]
+    failures: dict[str, list[str]]
+
+
+def read_result(path: Path) -> GatewayResult | None:
+    """None: the process has not ended in order."""
+    return msgspec.json.decode(path.read_bytes(), type=GatewayResult) if path.exists() else None
+
+
+async def _main(settings: GatewayLoadSettings) -> None:
+    from zkv.lab.chaos.gateway_drivers import RealDriver  # it needs redis-py, which is an extra
+
+    stopping, loop = asyncio.Event(), asyncio.get_running_loop()
+
+    def stop() -> None:
+        loop.remove_reader(sys.stdin)
+        stopping.set()
+
+    loop.add_reader(sys.stdin, stop)
+    async with zkv.AsyncClient(*settings.addresses) as client:
+        driver = RealDriver(client, settings.gateways, Random(settings.seed))
+        scale = Scale(_OPERATIONS / settings.rate_per_s, _PADDING, _KEY_USES)
+        loads = [load(driver, Random(f"{settings.seed} {name}"), scale) for name, load in kinds.REAL_LOADS.items()]
+        await kinds.prepare(loads)
+        await kinds.run(loads, stopping)
+        await kinds.finish(loads)
+        await driver.close()
+    result = GatewayResult({load.name: load.counts for load in loads}, {load.name: load.failures for load in loads})
+    Path(settings.result).write_bytes(msgspec.json.encode(result))
+
+
+if __name__ == "__main__":
+    asyncio.run(_main(msgspec.json.decode(sys.argv[1].encode(), type=GatewayLoadSettings)))

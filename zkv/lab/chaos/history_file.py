@@ -1,0 +1,81 @@
+"""The history of one process. Each operation is written as one line when it has ended."""
+
+import time
+from pathlib import Path
+from types import TracebackType
+from typing import NamedTuple, Self
+
+from zkv.core.client.operations import Receipt
+from zkv.errors import ConditionFailed, Effect, ZkvError
+from zkv.lab.checkers.history import Args, Call, Outcome, Verb, text, to_lines
+from zkv.lab.sim.processes.client import outcome_of
+
+
+def now_ns() -> int:
+    """The clock of all histories. It is shared by all processes of a machine and never decreases."""
+    return time.clock_gettime_ns(time.CLOCK_MONOTONIC)
+
+
+class StartedCall(NamedTuple):
+    """An operation that started at `at_ns`."""
+
+    client: str
+    key: bytes
+    verb: Verb
+    args: Args
+    at_ns: int
+
+
+class HistoryFile:
+    """Used by one thread. `close` writes operations that never ended, with an unknown outcome."""
+
+    def __init__(self, path: Path) -> None:
+        self._file = path.open("wb", buffering=1 << 16)
+        self._open: dict[int, StartedCall] = {}
+        self._next = 0
+
+    def begin(self, client: str, key: bytes, verb: Verb, args: Args) -> int:
+        """Record the start of an operation, before its request is sent. Returns a token for `end`."""
+        self._next += 1
+        self._open[self._next] = StartedCall(client, key, verb, args, now_ns())
+        return self._next
+
+    def end(self, token: int, result: Receipt[object] | Outcome | ZkvError, *, stale: bool = False) -> None:
+        """Record the result or error. `stale`: the operation was a read from any replica."""
+        ended_ns = now_ns()
+        started = self._open.pop(token)
+        outcome: Outcome | None = None
+        effect: Effect = "done"
+        stale_ms: int | None = None
+        if isinstance(result, ConditionFailed):
+            outcome, effect = Outcome(result.version or 0, failed=True), "none"
+        elif isinstance(result, ZkvError):
+            effect = result.effect
+        elif isinstance(result, Receipt):
+            outcome = outcome_of(started.verb, result)
+            stale_ms = result.stale_ms if stale and result.stale_ms >= 0 else None
+        else:
+            outcome = result
+        self._write(started, ended_ns, outcome, effect, stale_ms)
+
+    def _write(
+        self, started: StartedCall, ended_ns: int | None, outcome: Outcome | None, effect: Effect, stale_ms: int | None
+    ) -> None:
+        client, key, verb, args, at_ns = started
+        call = Call(client, text(key), verb, args, at_ns, ended_ns, outcome, effect, stale_ms)
+        self._file.writelines(to_lines([call]))
+
+    def close(self) -> None:
+        """Write the operations that never ended, and close the file."""
+        for started in self._open.values():
+            self._write(started, None, None, "unknown", None)
+        self._open.clear()
+        self._file.close()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        self.close()

@@ -1,0 +1,23 @@
+"""Runs all checkers on one history."""
+
+from collections.abc import Sequence
+
+from zkv.lab.checkers import counter, growing_set, linearizability, stale_reads
+from zkv.lab.checkers.history import Call
+from zkv.lab.checkers.verdict import Verdict
+
+
+def check_all(
+    calls: Sequence[Call], *, drift: float = 0.0, jump_ms: int = 0, steps_max: int = linearizability.STEPS_MAX
+) -> tuple[Verdict, ...]:
+    """The verdict of each checker.
+
+    `drift`: the relative rate by which clocks may differ. `jump_ms`: the largest single clock jump. `steps_max`: the
+    step limit for the linearizability search of one key; beyond it, the verdict is UNKNOWN.
+    """
+    return (
+        linearizability.check(calls, steps_max=steps_max),
+        growing_set.check(calls),
+        counter.check(calls),
+        stale_reads.check(calls, drift=drift, jump_ms=jump_ms),
+    )

@@ -1,0 +1,107 @@
+"""Checks counters: acknowledged increments <= value read <= attempted increments.
+
+Only keys with nothing but increments and reads are checked. The lower bound of a result is the sum acknowledged before
+the call began, and its own increment. The upper bound is the sum attempted before the call ended. Negative increments
+widen the bounds. If all increments are positive, the value never falls, and no two increments return the same sum.
+
+This checker finds fewer violations than `linearizability`, but needs no search, however many outcomes are unknown.
+"""
+
+from collections.abc import Iterable
+from operator import add
+
+from zkv.lab.checkers.history import Call, Verb, by_key, ended_ns
+from zkv.lab.checkers.sweep import Running
+from zkv.lab.checkers.verdict import Evidence, Status, Verdict, verdict
+
+CHECKER = "counters"
+
+_Seen = tuple[Call, int]
+
+
+def check(calls: Iterable[Call]) -> Verdict:
+    """Check every counter of a history. Each must start without a row.
+
+    UNKNOWN: no later read shows some acknowledged increments that returned no sum.
+    """
+    counters = {
+        key: own
+        for key, own in by_key(calls).items()
+        if {call.op for call in own} <= {Verb.INCREMENT, Verb.GET} and any(call.op is Verb.INCREMENT for call in own)
+    }
+    findings = [found for key, own in counters.items() if (found := _check_key(key, own)) is not None]
+    return verdict(CHECKER, counters, findings)
+
+
+def _check_key(key: str, calls: list[Call]) -> Evidence | None:
+    seen: list[_Seen] = []
+    for call in calls:
+        value = _value(call)
+        if value is None:
+            continue
+        if not value.lstrip("-").isdecimal():
+            return Evidence(key, Status.VIOLATION, "the counter is not a number", (call,))
+        seen.append((call, int(value)))
+    increments = [call for call in calls if call.op is Verb.INCREMENT and call.effect != "none"]
+    found = _out_of_bounds(key, increments, seen)
+    if found is None and all(_delta(call) > 0 for call in increments):
+        found = _same_sum(key, seen) or _falls(key, seen)
+    return found or _unread(key, increments, seen)
+
+
+def _value(call: Call) -> str | None:
+    """The value that a linearizable call returned; None: none."""
+    if call.effect != "done" or call.outcome is None or call.stale_ms is not None:
+        return None
+    return "0" if call.outcome.found is False else call.outcome.value
+
+
+def _delta(call: Call) -> int:
+    return call.args.by or 0
+
+
+def _out_of_bounds(key: str, increments: list[Call], seen: list[_Seen]) -> Evidence | None:
+    """Find a result below the acknowledged sum or above the attempted one."""
+    done = [call for call in increments if call.effect == "done"]
+    up_done = Running(((ended_ns(call), max(0, _delta(call))) for call in done), add, 0)
+    down_done = Running(((ended_ns(call), min(0, _delta(call))) for call in done), add, 0)
+    up_attempted = Running(((call.invoked_ns, max(0, _delta(call))) for call in increments), add, 0)
+    down_attempted = Running(((call.invoked_ns, min(0, _delta(call))) for call in increments), add, 0)
+    for call, value in seen:
+        own = _delta(call)
+        began, end = call.invoked_ns, ended_ns(call) + 1
+        low = up_done.before(began) + max(0, own) + down_attempted.before(end)
+        high = up_attempted.before(end) + down_done.before(began) + min(0, own)
+        if not low <= value <= high:
+            text = f"{value} was read, but {low} was acknowledged before and only {high} attempted by then"
+            return Evidence(key, Status.VIOLATION, text, (call,))
+    return None
+
+
+def _same_sum(key: str, seen: list[_Seen]) -> Evidence | None:
+    returned: dict[int, Call] = {}
+    for call, value in seen:
+        if call.op is Verb.INCREMENT and returned.setdefault(value, call) is not call:
+            return Evidence(key, Status.VIOLATION, f"two increments returned {value}", (returned[value], call))
+    return None
+
+
+def _falls(key: str, seen: list[_Seen]) -> Evidence | None:
+    """Find a result that is smaller than one returned before the call began."""
+    highest = Running(((ended_ns(call), value) for call, value in seen), max, 0)
+    for call, value in seen:
+        before, found = highest.before(call.invoked_ns), value - _delta(call)
+        if found < before:
+            earlier = next(other for other, was in seen if was == before and ended_ns(other) < call.invoked_ns)
+            return Evidence(key, Status.VIOLATION, f"the counter fell from {before} to {found}", (earlier, call))
+    return None
+
+
+def _unread(key: str, increments: list[Call], seen: list[_Seen]) -> Evidence | None:
+    """Find acknowledged increments that neither returned a sum nor are followed by a read."""
+    last = max((call.invoked_ns for call, _ in seen), default=-1)
+    unread = [call for call in increments if call.effect == "done" and _value(call) is None and ended_ns(call) >= last]
+    if not unread:
+        return None
+    text = f"{len(unread)} acknowledged increments without a later read"
+    return Evidence(key, Status.UNKNOWN, text, (unread[0],))

@@ -1,0 +1,80 @@
+"""Checks transactions that append unique elements to lists and read whole lists, for strict serializability.
+
+The final lists give the order of all appends. So the length of a list is its version, and `serializability` finds the
+cycles (as in Elle: Kingsbury and Alvaro 2020).
+"""
+
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+
+from zkv.errors import Effect
+from zkv.lab.checkers import serializability
+from zkv.lab.checkers.history import ENDLESS_NS
+from zkv.lab.checkers.serializability import ReadRow, Transaction
+
+Elements = tuple[str, ...]
+
+
+@dataclass(slots=True)
+class ListTransaction:
+    """One command or transaction. `reads`: lists as they were before its own appends."""
+
+    name: str
+    began_ns: int
+    ended_ns: int = ENDLESS_NS
+    effect: Effect = "unknown"
+    appends: dict[str, str] = field(default_factory=dict)
+    reads: dict[str, Elements] = field(default_factory=dict)
+
+
+def violations(history: Sequence[ListTransaction], final: Mapping[str, Elements]) -> list[str]:
+    """Why the history is wrong, in words. `final`: each list, read after all transactions."""
+    places = {(key, element): place for key, elements in final.items() for place, element in enumerate(elements, 1)}
+    found = [*_wrong_elements(history, final)]
+    for one in history:
+        found += _wrong_appends(one, places)
+        found += _wrong_reads(one, final)
+    return found or serializability.violations([_with_versions(one, places) for one in history])
+
+
+def _wrong_elements(history: Sequence[ListTransaction], final: Mapping[str, Elements]) -> Iterator[str]:
+    appended = {pair for one in history for pair in one.appends.items()}
+    for key, elements in final.items():
+        for element, count in Counter(elements).items():
+            if (key, element) not in appended:
+                yield f"{key} has {element}, which no transaction appended to it"
+            elif count > 1:
+                yield f"doubled: {key} has {element} {count} times"
+
+
+def _wrong_appends(one: ListTransaction, places: Mapping[tuple[str, str], int]) -> Iterator[str]:
+    missing = [key for key, element in one.appends.items() if (key, element) not in places]
+    if one.effect == "done" and missing:
+        yield f"lost: {one.name} was acknowledged, but {missing[0]} lacks its element"
+    elif one.effect == "none" and len(missing) < len(one.appends):
+        yield f"{one.name} returned that nothing was written, but has appended its element"
+    elif 0 < len(missing) < len(one.appends):
+        yield f"torn: {one.name} has appended to some lists, but not to {missing[0]}"
+
+
+def _wrong_reads(one: ListTransaction, final: Mapping[str, Elements]) -> Iterator[str]:
+    for key, elements in one.reads.items():
+        if final[key][: len(elements)] != elements:
+            yield f"{one.name} read {key} as {list(elements)}, which is not the beginning of {list(final[key])}"
+
+
+def _with_versions(one: ListTransaction, places: Mapping[tuple[str, str], int]) -> Transaction:
+    versions = {("", key.encode()): places[key, new] for key, new in one.appends.items() if (key, new) in places}
+    return Transaction(
+        one.name,
+        one.began_ns,
+        one.ended_ns if one.effect == "done" else ENDLESS_NS,
+        "done" if versions else one.effect,
+        reads={
+            ("", key.encode()): ReadRow(len(elements), elements[-1].encode() if elements else None)
+            for key, elements in one.reads.items()
+        },
+        writes={("", key.encode()): element.encode() for key, element in one.appends.items()},
+        versions=versions,
+    )

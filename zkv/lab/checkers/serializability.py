@@ -1,0 +1,235 @@
+"""Checks a history of transactions for strict serializability, by a dependency graph.
+
+Each written value is unique, so a read shows which transaction wrote the version that it returned. Versions give the
+order of the writes of a key. So all dependencies are known, and no orders need to be searched:
+
+- ww: a transaction replaced the version of another one;
+- wr: it read the version of another one;
+- rw: it read a version that another one replaced;
+- time: it ended before another one began;
+- order: it was sent before another one, in one pipeline.
+
+The history is strictly serializable if and only if the graph has no cycle (Adya 1999).
+"""
+
+from bisect import bisect_left
+from collections import deque
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, field
+from graphlib import CycleError, TopologicalSorter
+from itertools import pairwise
+from typing import NamedTuple
+
+from zkv.errors import Effect
+from zkv.lab.checkers.history import ENDLESS_NS
+
+Key = tuple[str, bytes]  # table, key
+
+
+class ReadRow(NamedTuple):
+    """A row that a transaction read. `version` 0: there was no row."""
+
+    version: int
+    value: bytes | None
+
+
+class ReadRange(NamedTuple):
+    """All rows with start <= key < end that a transaction read."""
+
+    table: str
+    start: bytes
+    end: bytes
+    rows: dict[bytes, ReadRow]
+
+
+@dataclass(slots=True, eq=False)
+class Transaction:
+    """One transaction of a client, or one request for a single key. No row is deleted.
+
+    `effect`: "done" if the commit succeeded. `versions`: those of `writes` that the reply had. `after`: those that
+    were sent before it in its pipeline, and must take effect before it.
+    """
+
+    name: str
+    began_ns: int
+    ended_ns: int = ENDLESS_NS
+    effect: Effect = "unknown"
+    reads: dict[Key, ReadRow] = field(default_factory=dict)
+    ranges: list[ReadRange] = field(default_factory=list)
+    writes: dict[Key, bytes] = field(default_factory=dict)
+    versions: dict[Key, int] = field(default_factory=dict)
+    after: "Sequence[Transaction]" = ()
+
+
+class Write(NamedTuple):
+    """`version` is n + 0.5 if it is unknown, because no read has shown it, and the writer had read version n."""
+
+    version: float
+    writer: Transaction
+
+
+class Moment(NamedTuple):
+    """A node of the graph between all transactions that ended until then, and those that began later."""
+
+    time_ns: int
+
+
+Node = Transaction | Moment
+
+
+class Dependency(NamedTuple):
+    """`later` must come after `earlier` in every order. `why` says it in words."""
+
+    earlier: Node
+    later: Node
+    why: str
+
+
+def violations(history: Sequence[Transaction]) -> list[str]:
+    """Why the history is not strictly serializable, in words. Empty: it is."""
+    found = _Writes(history)
+    if found.errors:
+        return found.errors
+    sent = [Dependency(old, one, f"{old.name} was sent before {one.name}") for one in history for old in one.after]
+    cycle = _shortest_cycle([*_data_dependencies(found), *_time_dependencies(found.committed), *sent])
+    if not cycle:
+        return []
+    steps = [dependency.why for dependency in cycle if dependency.why]
+    return ["\n    ".join(["these transactions have no order:", *steps])]
+
+
+class _Writes:
+    """The transactions that took effect, and the writes of each key in the order of their versions.
+
+    A transaction without a reply took effect if another one has read its writes.
+    """
+
+    def __init__(self, history: Sequence[Transaction]) -> None:
+        self.errors: list[str] = []
+        self._writers = {(key, value): one for one in history for key, value in one.writes.items()}
+        self._versions: dict[tuple[Key, bytes], int] = {}
+        waiting = [one for one in history if one.effect == "done"]
+        seen = set(map(id, waiting))
+        while waiting:
+            one = waiting.pop()
+            shown = [(key, ReadRow(version, one.writes[key])) for key, version in one.versions.items()]
+            for key, row in [*shown, *_rows_of(one)]:
+                writer = self._show(one, key, row)
+                if writer is not None and id(writer) not in seen:
+                    seen.add(id(writer))
+                    waiting.append(writer)
+        self.committed = [one for one in history if id(one) in seen]
+        self.by_key: dict[Key, list[Write]] = {}
+        for one in self.committed:
+            for key, value in one.writes.items():
+                version: float | None = self._versions.get((key, value))
+                if version is None and key in one.reads:
+                    version = one.reads[key].version + 0.5
+                if version is not None:
+                    self.by_key.setdefault(key, []).append(Write(version, one))
+        for writes in self.by_key.values():
+            writes.sort(key=_version)
+        self._keys = sorted(self.by_key)
+
+    def reads_of(self, one: Transaction) -> Iterator[tuple[Key, int]]:
+        """Each key and version that the transaction read. A range also shows which keys have no row."""
+        yield from ((key, row.version) for key, row in one.reads.items())
+        for table, start, end, rows in one.ranges:
+            for key in self._keys[bisect_left(self._keys, (table, start)) : bisect_left(self._keys, (table, end))]:
+                yield key, rows[key[1]].version if key[1] in rows else 0
+
+    def _show(self, reader: Transaction, key: Key, row: ReadRow) -> Transaction | None:
+        """Note the version of a write. Returns its transaction."""
+        if row.value is None:
+            return None
+        writer = self._writers.get((key, row.value))
+        what = f"{reader.name} read {_name(key)} with the value {row.value!r} in version {row.version}"
+        if writer is None:
+            self.errors.append(f"{what}, which no transaction wrote")
+        elif writer.effect == "none":
+            self.errors.append(f"{what}, but {writer.name}, which wrote it, returned that nothing was written")
+        elif self._versions.setdefault((key, row.value), row.version) != row.version:
+            self.errors.append(f"{what}, but another read showed version {self._versions[key, row.value]}")
+        return writer
+
+
+def _rows_of(one: Transaction) -> Iterator[tuple[Key, ReadRow]]:
+    yield from one.reads.items()
+    for table, _, _, rows in one.ranges:
+        yield from (((table, key), row) for key, row in rows.items())
+
+
+def _data_dependencies(found: _Writes) -> Iterator[Dependency]:
+    for reader in found.committed:
+        for key, version in found.reads_of(reader):
+            writes = found.by_key.get(key, [])
+            place = bisect_left(writes, float(version), key=_version)
+            if place < len(writes) and writes[place].version == version:
+                writer = writes[place].writer
+                why = f"{writer.name} wrote version {version} of {_name(key)}, which {reader.name} read"
+                yield Dependency(writer, reader, why)
+                place += 1
+            later = next((write.writer for write in writes[place:] if write.writer is not reader), None)
+            if later is not None:
+                why = f"{reader.name} read {_name(key)} in version {version}, before {later.name} wrote it"
+                yield Dependency(reader, later, why)
+    for key, writes in found.by_key.items():
+        for one, other in pairwise(writes):
+            yield Dependency(
+                one.writer, other.writer, f"{one.writer.name} wrote {_name(key)} before {other.writer.name}"
+            )
+
+
+def _time_dependencies(committed: Iterable[Transaction]) -> Iterator[Dependency]:
+    """A chain of moments, so that their number is that of the transactions, not its square."""
+    by_end = sorted((one for one in committed if one.ended_ns < ENDLESS_NS), key=lambda one: one.ended_ns)
+    moments = [Moment(one.ended_ns) for one in by_end]
+    for earlier, later in pairwise(moments):
+        yield Dependency(earlier, later, "")
+    for one, moment in zip(by_end, moments, strict=True):
+        yield Dependency(one, moment, f"{one.name} ended at {_seconds(one.ended_ns)}")
+    for one in committed:
+        place = bisect_left(moments, (one.began_ns,))
+        if place:
+            yield Dependency(moments[place - 1], one, f"{one.name} began later, at {_seconds(one.began_ns)}")
+
+
+def _shortest_cycle(dependencies: Iterable[Dependency]) -> list[Dependency]:
+    """A short cycle of the graph, or an empty list."""
+    after: dict[Node, dict[Node, Dependency]] = {}
+    for one in dependencies:
+        if one.earlier != one.later:  # two transactions can end at the same moment
+            after.setdefault(one.earlier, {}).setdefault(one.later, one)
+    try:
+        TopologicalSorter(after).prepare()
+    except CycleError as error:
+        cycles = [_cycle_through(node, after) for node in error.args[1] if isinstance(node, Transaction)]
+        return min(cycles, key=lambda cycle: sum(bool(one.why) for one in cycle))
+    return []
+
+
+def _cycle_through(node: Node, after: dict[Node, dict[Node, Dependency]]) -> list[Dependency]:
+    """The shortest cycle through this node, by breadth-first search."""
+    reached: dict[Node, Dependency] = {}
+    waiting = deque([node])
+    while node not in reached:
+        for later, dependency in after.get(waiting.popleft(), {}).items():
+            if later not in reached:
+                reached[later] = dependency
+                waiting.append(later)
+    cycle = [reached[node]]
+    while cycle[-1].earlier is not node:
+        cycle.append(reached[cycle[-1].earlier])
+    return cycle[::-1]
+
+
+def _version(write: Write) -> float:
+    return write.version
+
+
+def _name(key: Key) -> str:
+    return f"{key[0]}/{key[1].decode(errors='replace')}".removeprefix("/")
+
+
+def _seconds(time_ns: int) -> str:
+    return f"{time_ns / 1e9:.6f} s"

@@ -1,0 +1,69 @@
+"""The result of a checker: passed, violation or unknown, with the evidence as text."""
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from enum import Enum
+from typing import Protocol
+
+from zkv.lab.checkers.history import Call
+
+
+class Status(Enum):
+    """UNKNOWN means that the budget was exceeded or data is missing. It is not a pass."""
+
+    PASSED = "passed"
+    VIOLATION = "violation"
+    UNKNOWN = "unknown"
+
+
+class Finding(Protocol):
+    """A key that did not pass. Its text is the evidence."""
+
+    @property
+    def key(self) -> str:
+        """The key of the history."""
+
+    @property
+    def status(self) -> Status:
+        """VIOLATION or UNKNOWN."""
+
+
+@dataclass(frozen=True, slots=True)
+class Evidence:
+    """Why a key failed or could not be checked, and the calls that show it."""
+
+    key: str
+    status: Status
+    what: str
+    shown_by: tuple[Call, ...] = ()
+
+    def __str__(self) -> str:
+        calls = "".join(f"\n    {call}" for call in self.shown_by)
+        return f"{self.status.value}: key {self.key!r}: {self.what}{calls}"
+
+
+@dataclass(frozen=True, slots=True)
+class Verdict:
+    """The result of one checker for a whole history. `calls` and `keys` count what it checked."""
+
+    checker: str
+    status: Status
+    calls: int
+    keys: int
+    findings: tuple[Finding, ...] = ()
+
+    def __str__(self) -> str:
+        head = f"{self.checker}: {self.status.value}: {self.calls} operations on {self.keys} keys"
+        return "\n  ".join([head, *map(str, self.findings)])
+
+
+def verdict(checker: str, by_key: dict[str, list[Call]], findings: Sequence[Finding]) -> Verdict:
+    """Combine the findings of the checked keys."""
+    status = worst(found.status for found in findings)
+    return Verdict(checker, status, sum(map(len, by_key.values())), len(by_key), tuple(findings))
+
+
+def worst(statuses: Iterable[Status]) -> Status:
+    """VIOLATION before UNKNOWN before PASSED."""
+    found = set(statuses)
+    return next((status for status in (Status.VIOLATION, Status.UNKNOWN) if status in found), Status.PASSED)

@@ -1,0 +1,175 @@
+"""What all loads share: their steps, unique names, failures, and the final reads."""
+
+import asyncio
+from collections import Counter
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from random import Random
+from typing import Final, Protocol, TypeVar
+
+from zkv.errors import Effect, ZkvError
+from zkv.lab.checkers.history import ENDLESS_NS
+from zkv.lab.loads.driver import Driver, Refused, Unanswered
+
+T = TypeVar("T")
+Step = Callable[[], Awaitable[None]]
+PATIENT_S: Final = 20.0  # the timeout of a client that waits for each reply
+_SPREAD_S: Final = 0.002
+_AT_ONCE: Final = 0.25  # of the steps follow the last one without a pause
+_RETRY_S: Final = 0.2
+_PERSIST_S: Final = 90.0
+_FAILURES_MAX: Final = 5  # of one load
+_FAILURE_CHARACTERS: Final = 2_000
+
+
+class WrongReply(Exception):
+    """A reply contradicts a promise."""
+
+
+class Outcome(Protocol):
+    """The record of an operation in a history."""
+
+    ended_ns: int
+    effect: Effect
+
+
+@dataclass(frozen=True, slots=True)
+class Scale:
+    """`pause_s`: the usual time between two steps of a client. `padding`: the most characters added to a value.
+
+    `key_uses`: writes after which a load continues with new keys. `may_restore`: no other load uses the table
+    `documents`. `split_bytes`: the size above which resharding lets shards split; 0: the cluster's. `may_flush_all`: no
+    other load uses Redis.
+    """
+
+    pause_s: float
+    padding: int
+    key_uses: int
+    may_restore: bool = False
+    split_bytes: int = 0
+    may_flush_all: bool = False
+
+
+class Load:
+    """One kind of load. Each of its `steps` is repeated by one client. `counts`: steps by outcome."""
+
+    name = ""
+
+    def __init__(self, driver: Driver, rng: Random, scale: Scale) -> None:
+        self.driver = driver
+        self.rng = rng
+        self.scale = scale
+        self.failures: list[str] = []
+        self.counts: Counter[str] = Counter()
+        self._names = 0
+
+    async def prepare(self) -> None:
+        """Create what the steps need. It is repeated after Unanswered."""
+
+    def steps(self) -> Sequence[Step]:
+        """One for each client."""
+        raise NotImplementedError
+
+    async def check(self) -> None:
+        """Read the final state and check the history, after the last fault."""
+
+    async def close(self) -> None:
+        """Close the connections."""
+
+    def pause_s(self) -> float:
+        """The time until the next step of a client. Most steps begin near the same moments, so that they overlap."""
+        interval_s, spread_s = self.scale.pause_s, self.rng.expovariate(1 / _SPREAD_S)
+        if self.rng.random() < _AT_ONCE:
+            return spread_s
+        return interval_s - asyncio.get_running_loop().time() % interval_s + spread_s
+
+    def fail(self, *failures: str) -> None:
+        """Record failures."""
+        room = _FAILURES_MAX - len(self.failures)
+        self.failures += [f"{self.name}: {failure[:_FAILURE_CHARACTERS]}" for failure in failures[:room]]
+
+    def unique(self) -> str:
+        """A name that this load has not used."""
+        self._names += 1
+        return f"e{self._names}"
+
+    def padded(self, name: str) -> str:
+        """A value from which `unpadded` gets the name."""
+        return name + "." * self.rng.choice((0, self.scale.padding // 4, self.scale.padding))
+
+    def gateway(self) -> int:
+        """A random gateway."""
+        return self.rng.randrange(self.driver.gateways)
+
+    @contextmanager
+    def recorded(self, outcome: Outcome) -> Iterator[None]:
+        """Record how and when the block ends."""
+        try:
+            yield
+        except Unanswered as error:
+            outcome.effect = error.effect
+            outcome.ended_ns = ENDLESS_NS if error.effect == "unknown" else self.driver.now_ns()
+            raise
+        outcome.effect, outcome.ended_ns = "done", self.driver.now_ns()
+
+    async def together(self, steps: Sequence[Step]) -> None:
+        """Run steps at the same time. Raises the first error, after all have ended."""
+        for result in await asyncio.gather(*[step() for step in steps], return_exceptions=True):
+            if isinstance(result, BaseException):
+                raise result
+
+    async def run(self, stopping: asyncio.Event) -> None:
+        """Repeat the steps until `stopping` is set."""
+        await asyncio.gather(*[self._repeat(step, stopping) for step in self.steps()])
+
+    async def finish(self) -> None:
+        """Run `check` and `close`."""
+        with self._failing():
+            await self.check()
+        await self.close()
+
+    async def _repeat(self, step: Step, stopping: asyncio.Event) -> None:
+        while not stopping.is_set() and not self.failures:
+            with self._failing():
+                try:
+                    await step()
+                except Unanswered as error:
+                    self.counts[error.effect] += 1
+                else:
+                    self.counts["done"] += 1
+            with suppress(TimeoutError):
+                async with asyncio.timeout(self.pause_s()):
+                    await stopping.wait()
+
+    @contextmanager
+    def _failing(self) -> Iterator[None]:
+        try:
+            yield
+        except (WrongReply, Refused) as error:
+            self.fail(str(error))
+
+
+def unpadded(value: str) -> str:
+    """See `Load.padded`."""
+    return value.rstrip(".")
+
+
+def expect(found: object, wanted: object, what: object) -> None:
+    """Raise WrongReply unless both are equal."""
+    if found != wanted:
+        raise WrongReply(f"{what} returned {found!r}, not {wanted!r}")
+
+
+async def persist(call: Callable[[], Awaitable[T]]) -> T:
+    """Repeat a call until it has a result. Raises WrongReply if it has none for 90 seconds."""
+    loop = asyncio.get_running_loop()
+    end_s = loop.time() + _PERSIST_S
+    while loop.time() < end_s:
+        with suppress(Unanswered, ZkvError):
+            return await call()
+        await asyncio.sleep(_RETRY_S)
+    try:
+        return await call()
+    except (Unanswered, ZkvError) as error:
+        raise WrongReply(f"no result within {_PERSIST_S:g} s: {error}") from error

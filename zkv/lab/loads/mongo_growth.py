@@ -1,0 +1,137 @@
+"""MongoDB clients whose collections are sharded while they write them and read their change streams."""
+
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from random import Random
+from typing import Final
+
+from bson import Int64
+
+from zkv.lab.checkers.cleared_list import Span
+from zkv.lab.loads.driver import DATABASE, Document, Driver, Refused
+from zkv.lab.loads.load import Scale, Step, expect, persist
+from zkv.lab.loads.mongo_load import MongoLoad, create_indexes, update
+
+_DUPLICATE: Final = 11000
+_WAIT_MS: Final = 200
+_LAST_WAIT_MS: Final = 2_000  # for the final events: a busy cluster needs longer to open a stream
+_EMPTY_WAITS_MAX: Final = 10
+
+
+@dataclass(slots=True)
+class _Watched:
+    """A collection. `copy`: the logs by the events up to `token`. `writes`: by the name that each stores."""
+
+    name: str
+    token: Document
+    copy: dict[str, list[str]] = field(default_factory=dict)
+    writes: dict[str, Span] = field(default_factory=dict)
+    inserted: list[str] = field(default_factory=list)
+
+
+class Growth(MongoLoad):
+    """Each write takes effect once, the unique index holds, and a stream that lags rebuilds the collection."""
+
+    name = "mongo growth"
+
+    def __init__(self, driver: Driver, rng: Random, scale: Scale) -> None:
+        super().__init__(driver, rng, scale)
+        self._all: list[_Watched] = []
+
+    async def prepare(self) -> None:
+        """Begin the next collection. Some have 16 buckets."""
+        name = f"grown-{len(self._all)}"
+        if len(self._all) % 3 == 2:
+            await self.shard(name)
+        await self.command(create_indexes(name, "mail", unique="mail"))
+        reply = await self.command(_watch(name, {}))
+        self._all.append(_Watched(name, reply["cursor"]["postBatchResumeToken"]))
+
+    def steps(self) -> Sequence[Step]:
+        """See Load.steps."""
+        return [self._write, self._write, self._write, self._administer]
+
+    async def _write(self) -> None:
+        one, name = self._all[-1], self.unique()
+        span = one.writes[name] = Span(self.driver.now_ns())
+        if not one.inserted or self.rng.random() < 0.4:
+            mail = self.rng.choice([name, name, *one.inserted[-2:]])
+            document = {"_id": name, "mail": mail, "log": [name], "text": self.padded("")}
+            try:
+                with self.recorded(span):
+                    await self.write({"insert": one.name, "documents": [document]})
+                one.inserted.append(name)
+            except Refused as error:
+                expect((error.code, mail != name), (_DUPLICATE, True), f"the insert of {document}")
+                span.effect = "none"
+            return
+        push = update(one.name, {"_id": self.rng.choice(one.inserted)}, {"$push": {"log": name}})
+        with self.recorded(span):
+            is_alone = self.rng.random() < 0.7
+            reply = await (self.write(push) if is_alone else self.transact(lambda own: own.command(push)))
+        expect(reply["nModified"], 1, f"the update {name}")
+
+    async def _administer(self) -> None:
+        one = self._all[-1]
+        if len(one.writes) > 2 * self.scale.key_uses:
+            await self.prepare()
+        elif len(one.inserted) > 3 and len(self._all) % 3 and self.rng.random() < 0.3:
+            await self.command({"shardCollection": f"{DATABASE}.{one.name}", "key": {"mail": 1}, "$db": "admin"})
+            self.counts["sharded"] += 1
+        elif self.rng.random() < 0.3:
+            await self._follow(self.rng.choice(self._all[-2:]), self.rng.randint(1, 5))
+
+    async def _follow(self, one: _Watched, most: int, wait_ms: int = _WAIT_MS) -> None:
+        """Resume the stream, and apply its next events."""
+        async with self.session() as session:
+            cursor = (await session.command(_watch(one.name, {"resumeAfter": one.token})))["cursor"]
+            more = {"getMore": Int64(cursor["id"]), "collection": one.name, "batchSize": most, "maxTimeMS": wait_ms}
+            last = (await session.command(more))["cursor"]
+            events = cursor["firstBatch"] + last["nextBatch"]
+            for event in events:
+                _apply(event, one.copy)
+            # As drivers do it. Otherwise each attempt would read the changes of other collections again.
+            one.token = events[-1]["_id"] if events else last["postBatchResumeToken"]
+            await session.command({"killCursors": one.name, "cursors": [Int64(cursor["id"])]})
+
+    async def check(self) -> None:
+        """See Load.check."""
+        for one in self._all:
+            documents = await persist(partial(self.read, {"find": one.name}))
+            names = Counter(name for document in documents for name in document["log"])
+            for name, span in one.writes.items():
+                allowed = {"done": (1,), "none": (0,), "unknown": (0, 1)}[span.effect]
+                expect(names[name] in allowed, True, f"{name} ({span.effect}) is stored {names[name]} times: that")
+            expect(len({document["mail"] for document in documents}), len(documents), f"the mails of {documents}")
+            await self._check_stream(one, documents)
+
+    async def _check_stream(self, one: _Watched, documents: Sequence[Document]) -> None:
+        logs = {document["_id"]: document["log"] for document in documents}
+        empty_waits = 0
+        while empty_waits < _EMPTY_WAITS_MAX and any(len(one.copy.get(key, ())) < len(logs[key]) for key in logs):
+            before = sum(map(len, one.copy.values()))
+            await persist(partial(self._follow, one, len(one.writes), _LAST_WAIT_MS))
+            empty_waits += sum(map(len, one.copy.values())) == before
+        for identity, log in logs.items():  # a write with an unknown outcome can take effect after the read
+            expect(one.copy.get(identity, [])[: len(log)], log, f"the change stream of {one.name}, for {identity},")
+
+
+def _watch(collection: str, options: Document) -> Document:
+    stage = {"$changeStream": options}
+    return {"aggregate": collection, "pipeline": [stage], "cursor": {"batchSize": 0}}
+
+
+def _apply(event: Document, copy: dict[str, list[str]]) -> None:
+    identity = event["documentKey"]["_id"]
+    if event["operationType"] == "insert":
+        expect(identity in copy, False, f"whether {event} is a repetition")
+        copy[identity] = [identity]
+        return
+    expect(identity in copy, True, f"whether an insert has preceded {event}")
+    [(path, value)] = event["updateDescription"]["updatedFields"].items()
+    log = copy[identity]
+    after = value if path == "log" else [*log, value]
+    expect((after[:-1], path in ("log", f"log.{len(log)}")), (log, True), f"the log before {event}")
+    copy[identity] = after

@@ -1,0 +1,107 @@
+"""A load of MongoDB clients: sessions at random gateways, cursors and transactions."""
+
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
+from typing import Any, TypeVar
+
+from bson import Int64
+
+from zkv.lab.loads.driver import DATABASE, Document, MongoSession, Refused, Unanswered
+from zkv.lab.loads.load import Load
+
+T = TypeVar("T")
+_TOO_LARGE = 263  # a transaction cannot write a document that is stored in pieces
+
+
+class MongoLoad(Load):
+    """Methods raise Unanswered or Refused."""
+
+    hasty_share = 0.4  # of the writes are sent again while the first attempt runs
+
+    @asynccontextmanager
+    async def session(self, *, is_hasty: bool = False) -> AsyncIterator[MongoSession]:
+        """A session at a random gateway."""
+        session = await self.driver.mongo(self.gateway(), is_hasty=is_hasty)
+        try:
+            yield session
+        finally:
+            await session.close()
+
+    async def command(self, command: Document) -> Document:
+        """Send a command once."""
+        async with self.session() as session:
+            return await session.command(command)
+
+    async def shard(self, collection: str) -> None:
+        """Create a sharded collection, unless it exists."""
+        await self.command({"shardCollection": f"{DATABASE}.{collection}", "key": {"_id": "hashed"}, "$db": "admin"})
+
+    async def write(self, command: Document) -> Document:
+        """Send a retryable write."""
+        async with self.session(is_hasty=self.rng.random() < self.hasty_share) as session:
+            return await session.write(command)
+
+    async def read(self, command: Document) -> list[Document]:
+        """All documents of a command that opens a cursor."""
+        async with self.session() as session:
+            return await all_of(session, await session.command(command))
+
+    async def transact(self, run: Callable[[MongoSession], Awaitable[T]], repetitions: int = 0) -> T:
+        """A transaction. After a conflict, it is repeated so often in its session, as a driver does."""
+        async with self.session(is_hasty=self.rng.random() < self.hasty_share / 2) as session:
+            return await _repeated(session, run, repetitions)
+
+
+async def _repeated(session: MongoSession, run: Callable[[MongoSession], Awaitable[T]], repetitions: int) -> T:
+    for _ in range(repetitions):
+        try:
+            return await _attempt(session, run)
+        except Unanswered as error:
+            if error.effect != "none" or "WriteConflict" not in str(error):
+                raise
+    return await _attempt(session, run)
+
+
+async def _attempt(session: MongoSession, run: Callable[[MongoSession], Awaitable[T]]) -> T:
+    await session.begin()
+    try:
+        result = await run(session)
+    except Unanswered as error:
+        raise Unanswered(str(error), "none") from error
+    except Refused as error:
+        if error.code == _TOO_LARGE:
+            raise Unanswered(str(error), "none") from error
+        raise
+    await session.commit()
+    return result
+
+
+async def all_of(session: MongoSession, reply: Document, *, batch: int = 4) -> list[Document]:
+    """The documents in the reply that has opened a cursor, and the rest of the cursor."""
+    cursor = reply["cursor"]
+    documents: list[Document] = [*cursor["firstBatch"]]
+    while cursor["id"]:
+        more = {"getMore": Int64(cursor["id"]), "collection": cursor["ns"].partition(".")[2], "batchSize": batch}
+        cursor = (await session.command(more))["cursor"]
+        documents += cursor["nextBatch"]
+    return documents
+
+
+def update(collection: str, where: Document, change: Document, **options: Any) -> Document:
+    """The command for one update."""
+    return {"update": collection, "updates": [{"q": where, "u": change, **options}]}
+
+
+def count(collection: str, **equal: object) -> Document:
+    """The command of pymongo's `count_documents(equal)`."""
+    return {
+        "aggregate": collection,
+        "pipeline": [{"$match": equal}, {"$group": {"_id": 1, "n": {"$sum": 1}}}],
+        "cursor": {},
+    }
+
+
+def create_indexes(collection: str, *fields: str, unique: str = "") -> Document:
+    """The command that creates an index on each field, with the field's name. `unique`: one of the fields."""
+    indexes = [{"key": {one: 1}, "name": one} | ({"unique": True} if one == unique else {}) for one in fields]
+    return {"createIndexes": collection, "indexes": indexes}

@@ -1,0 +1,66 @@
+"""MongoDB clients that write and search a collection with a default collation, a text index and a wildcard index."""
+
+from collections.abc import Sequence
+from functools import partial
+from typing import Final
+
+from zkv.documents.store.layout.keys import GATEWAY_MEMBERS, TABLE
+from zkv.lab.loads.driver import Document
+from zkv.lab.loads.load import Step, expect, persist
+from zkv.lab.loads.mongo_indexes import allowed, validate
+from zkv.lab.loads.mongo_load import MongoLoad, update
+
+_WORDS: Final = ("cake", "tea", "shop", "dog")
+_DOCUMENTS: Final = 6
+_OLDER_GATEWAY_S: Final = 2.0
+_SIMPLE: Final = {"locale": "simple"}
+
+
+def _filters(word: str) -> list[Document]:
+    """Each finds the notes with the word, by another index."""
+    return [{"$text": {"$search": f"{word}s"}}, {"body.words": word.upper()}]
+
+
+class Text(MongoLoad):
+    """A search returns only documents with the word, each once. In the end, it returns all of them."""
+
+    name = "mongo text"
+
+    async def prepare(self) -> None:
+        """See Load.prepare. Beside the row of an older gateway, the indexes are approximate until it expires."""
+        if self.rng.random() < 0.5:
+            await self.driver.client.put(GATEWAY_MEMBERS + b"older", b"", table=TABLE, ttl_s=_OLDER_GATEWAY_S)
+        await self.command({"create": "notes", "collation": {"locale": "en", "strength": 2}})
+        text = {"key": {"body.words": "text"}, "name": "text", "collation": _SIMPLE}
+        await self.command({"createIndexes": "notes", "indexes": [text, {"key": {"body.$**": 1}, "name": "all"}]})
+
+    def steps(self) -> Sequence[Step]:
+        """See Load.steps."""
+        return [self._write, self._write, self._search]
+
+    async def _write(self) -> None:
+        where = {"_id": f"{self.rng.choice(('note', 'NOTE'))}{self.rng.randrange(_DOCUMENTS)}"}
+        delete = {"delete": "notes", "deletes": [{"q": where, "limit": 1}]}
+        upsert = update("notes", where, {"$set": {"body.words": self.rng.sample(_WORDS, 2)}}, upsert=True)
+        with allowed(11000):
+            await self.write(delete if self.rng.random() < 0.25 else upsert)
+
+    async def _search(self) -> None:
+        word = self.rng.choice(_WORDS)
+        found = await self.read({"find": "notes", "filter": self.rng.choice(_filters(word)), "batchSize": 2})
+        expect([one for one in found if word not in one["body"]["words"]], [], f"the results without {word}")
+        expect(len({one["_id"] for one in found}), len(found), "the number of different results")
+
+    async def check(self) -> None:
+        """See Load.check."""
+        await persist(partial(validate, self, "notes"))
+        await persist(self._compare_with_scan)
+
+    async def _compare_with_scan(self) -> None:
+        notes = await self.read({"find": "notes"})
+        expect(len({one["_id"].lower() for one in notes}), len(notes), "the number of different _ids in the collation")
+        for word in _WORDS:
+            wanted = sorted(one["_id"] for one in notes if word in one["body"]["words"])
+            for filter in _filters(word):
+                found = await self.read({"find": "notes", "filter": filter})
+                expect(sorted(one["_id"] for one in found), wanted, f"the results of {filter}")

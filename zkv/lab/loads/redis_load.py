@@ -1,0 +1,91 @@
+"""A load of Redis clients: connections to random gateways, and the meaning of error replies."""
+
+from collections import defaultdict
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
+from random import Random
+from typing import Any, Final
+
+from zkv.lab.loads.driver import Driver, ErrorReply, RedisConnection, Unanswered, Words
+from zkv.lab.loads.load import PATIENT_S, Load, Scale, WrongReply
+
+_TIMEOUTS_S: Final = (0.3, 1.0, 5.0, 5.0)
+
+
+def result_of(reply: Any) -> Any:
+    """The reply, unless it says that the cluster is not available. Raises Unanswered."""
+    if isinstance(reply, ErrorReply) and reply.text.startswith(("LOADING", "OOM")):
+        raise Unanswered(reply.text, "none")
+    if isinstance(reply, ErrorReply) and reply.text.startswith("UNKNOWN"):
+        raise Unanswered(reply.text)
+    return reply
+
+
+def success_of(reply: Any, command: object) -> Any:
+    """The reply to a command that must not fail. Raises Unanswered or WrongReply."""
+    for one in result_of(reply) if isinstance(reply, list) else [result_of(reply)]:
+        if isinstance(one, ErrorReply):
+            raise WrongReply(f"{command} returned the error {one.text}")
+    return reply
+
+
+class RedisLoad(Load):
+    """`database`: that of the next command. `mode`: of its connections; see `Driver.redis`."""
+
+    mode = ""
+
+    def __init__(self, driver: Driver, rng: Random, scale: Scale) -> None:
+        super().__init__(driver, rng, scale)
+        self.database = 0
+        self.is_patient = False
+        self._idle: dict[tuple[int, int], list[RedisConnection]] = defaultdict(list)
+
+    def timeout_s(self) -> float:
+        """How long the client waits for the next reply."""
+        return PATIENT_S if self.is_patient else self.rng.choice(_TIMEOUTS_S)
+
+    @asynccontextmanager
+    async def connection(self) -> AsyncIterator[RedisConnection]:
+        """A connection to a random gateway. It is used again if the block raises no error."""
+        gateway = self.gateway()
+        idle = self._idle[gateway, self.database]
+        connection = idle.pop() if idle else await self._connect(gateway, self.database)
+        try:
+            yield connection
+        except BaseException:
+            await connection.close()
+            raise
+        idle.append(connection)
+
+    async def _connect(self, gateway: int, database: int) -> RedisConnection:
+        try:
+            connection = await self.driver.redis(gateway, self.mode)
+            if database:
+                await connection.send([("SELECT", database)], self.timeout_s())
+        except Unanswered as error:
+            raise Unanswered(str(error), "none") from error
+        return connection
+
+    async def pipeline(self, commands: Sequence[Words]) -> list[Any]:
+        """The replies, errors among them. Raises Unanswered."""
+        async with self.connection() as connection:
+            return await connection.send(commands, self.timeout_s())
+
+    async def call(self, *words: str | int) -> Any:
+        """The reply to a command that must not fail. Raises Unanswered or WrongReply."""
+        return success_of((await self.pipeline([words]))[0], words)
+
+    async def multi(self, commands: Sequence[Words]) -> Any:
+        """The replies to a transaction that must not fail. Raises Unanswered or WrongReply."""
+        return success_of((await self.pipeline([("MULTI",), *commands, ("EXEC",)]))[-1], commands)
+
+    async def finish(self) -> None:
+        """See Load.finish."""
+        self.is_patient = True
+        await super().finish()
+
+    async def close(self) -> None:
+        """See Load.close."""
+        for idle in self._idle.values():
+            while idle:
+                await idle.pop().close()

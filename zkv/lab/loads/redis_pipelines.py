@@ -1,0 +1,132 @@
+"""Redis clients that send pipelines of plain SETs and GETs, in their order or written by shard."""
+
+from collections.abc import Sequence
+from functools import partial
+from random import Random
+from typing import Any
+
+from zkv.lab.checkers import serializability
+from zkv.lab.checkers.history import ENDLESS_NS
+from zkv.lab.checkers.serializability import ReadRow, Transaction
+from zkv.lab.loads.driver import Driver, Unanswered, Words
+from zkv.lab.loads.load import Scale, Step, persist
+from zkv.lab.loads.redis_load import RedisLoad, success_of
+
+
+class Pipelines(RedisLoad):
+    """Each key has one writer, which counts up, and leaves it after an error. All commands keep their order."""
+
+    name = "redis pipelines"
+
+    def __init__(self, driver: Driver, rng: Random, scale: Scale) -> None:
+        super().__init__(driver, rng, scale)
+        self._history: list[Transaction] = []
+        self._keys = [self._new_keys() for _ in range(2)]  # of each writer, with their last values
+
+    def _new_keys(self) -> dict[str, int]:
+        return {f"pipeline:{self.unique()}": 0 for _ in range(2)}
+
+    def steps(self) -> Sequence[Step]:
+        """See Load.steps."""
+        return [self._step]
+
+    async def _step(self) -> None:
+        """Both writers send a pipeline at the same time. Often one only writes, and the other reads its keys."""
+        if self.rng.random() < 0.5:
+            written = [*self._keys[0]]
+            pipelines = [self._pipeline_of(0, written), self._pipeline_of(1, written[::-1] * 2)]
+        else:
+            keys = [key for own in self._keys for key in own]
+            pipelines = [self._pipeline_of(one, self.rng.sample(keys, self.rng.randint(2, 4))) for one in range(2)]
+        await self.together([partial(self._send_as, writer, commands) for writer, commands in enumerate(pipelines)])
+
+    def _pipeline_of(self, writer: int, keys: Sequence[str]) -> list[Words]:
+        commands: list[Words] = []
+        own = self._keys[writer]
+        for key in keys:
+            if key in own:
+                own[key] += 1
+            commands.append(("SET", key, own[key]) if key in own else ("GET", key))
+        return commands
+
+    def promised_order(self, commands: Sequence[Words]) -> list[list[int]]:
+        """For each command, the places of those that take effect before it."""
+        return [[*range(place)] for place in range(len(commands))]
+
+    async def _send_as(self, writer: int, commands: Sequence[Words]) -> None:
+        try:
+            await self._send(commands)
+        except Unanswered:
+            self._keys[writer] = self._new_keys()
+            raise
+
+    async def _send(self, commands: Sequence[Words]) -> None:
+        """Record the effect that each reply states. Raises Unanswered if a command has failed."""
+        sent = [self._transaction_of(words) for words in commands]
+        self._history += sent
+        replies, failure = await self.pipeline(commands), None
+        for one, words, reply, earlier in zip(sent, commands, replies, self.promised_order(commands), strict=True):
+            try:
+                with self.recorded(one):
+                    _note_result(one, words, success_of(reply, words))
+                one.after = [sent[place] for place in earlier if sent[place].effect == "done"]
+            except Unanswered as error:
+                failure = error
+        if failure is not None:
+            raise failure
+
+    def _transaction_of(self, words: Words) -> Transaction:
+        writes = {("", str(words[1]).encode()): str(words[2]).encode()} if words[0] == "SET" else {}
+        return Transaction(" ".join(map(str, words)), self.driver.now_ns(), ENDLESS_NS, writes=writes)
+
+    async def check(self) -> None:
+        """See Load.check. The final reads show the effects of the pipelines after which a writer has left its keys."""
+        keys = dict.fromkeys(key for one in self._history for _, key in one.writes)
+        if keys:
+            await persist(partial(self._send, [("GET", key.decode()) for key in keys]))
+        self.fail(*serializability.violations(self._history))
+
+
+class PipelinesByShard(Pipelines):
+    """The same on connections that write by shard. Two keys of each writer have one hash tag."""
+
+    name = "redis pipelines by shard"
+    mode = "by shard"
+
+    def _new_keys(self) -> dict[str, int]:
+        tag = f"{{parts:{self.unique()}}}"
+        return dict.fromkeys([f"{tag}:a", f"parts:{self.unique()}", f"{tag}:b", f"parts:{self.unique()}"], 0)
+
+    def _pipeline_of(self, writer: int, keys: Sequence[str]) -> list[Words]:
+        """Some pipelines write their first key twice, or read their own keys."""
+        commands = super()._pipeline_of(writer, [*keys, keys[0]] if self.rng.random() < 0.3 else keys)
+        for key in self.rng.sample([*self._keys[writer]], self.rng.choice((0, 0, 1, 2))):
+            commands.insert(self.rng.randint(0, len(commands)), ("GET", key))
+        return commands
+
+    def promised_order(self, commands: Sequence[Words]) -> list[list[int]]:
+        """Within a run of SETs, with the GETs of keys that the run has set, only each hash tag has an order."""
+        order: list[list[int]] = []
+        start = 0  # of the run
+        for place, (name, key, *_) in enumerate(commands):
+            run = range(start, place)
+            if name == "SET" or any(commands[other][1] == key for other in run):
+                order.append([*range(start), *[other for other in run if _tag(commands[other][1]) == _tag(key)]])
+            else:
+                order.append([*range(place)])
+                start = place + 1
+        return order
+
+
+def _tag(key: str | int) -> str:
+    """The hash tag of a key that begins with one, or else the whole key."""
+    return str(key).partition("}")[0]
+
+
+def _note_result(one: Transaction, words: Words, value: Any) -> None:
+    """The value of a key is also its version."""
+    key = ("", str(words[1]).encode())
+    if words[0] == "GET":
+        one.reads[key] = ReadRow(int(value or 0), value and value.encode())
+    else:
+        one.versions[key] = int(words[2])

@@ -1,0 +1,261 @@
+"""A simulated continuous backup into memory, whose writers are killed at any step (rule 70).
+
+Each point is restored. It must have whole transfers, all that was acknowledged before it began, and each row of a later
+snapshot that has not changed since. The last point must equal the cluster. The load adds rows with long TTLs, and a
+table that is dropped and created again.
+"""
+
+from collections.abc import Callable, Generator, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from io import BytesIO
+from typing import Any, BinaryIO, Final, NamedTuple
+
+from zkv.backup.format import Rows
+from zkv.backup.points.merging import checked_segment, read_point
+from zkv.backup.points.recording import Recorder, record_point
+from zkv.backup.points.segment import Point
+from zkv.backup.points.timeline import Timeline
+from zkv.core.client import admin
+from zkv.core.client import operations as op
+from zkv.core.client.request import Request
+from zkv.core.client.steps import Steps, result_of
+from zkv.core.client.transactions.open_snapshot import OpenSnapshot
+from zkv.core.client.transactions.snapshot_requests import CloseRequest, SnapshotRequest, TableReader
+from zkv.core.shardmap.partitioner import partition_key
+from zkv.errors import Unavailable, ZkvError
+from zkv.lab.sim.environment.world import MS, InvariantViolation, World
+from zkv.lab.sim.processes.client import SimClient
+from zkv.lab.sim.processes.operation import SimOperation
+from zkv.lab.sim.schedule import Schedule
+from zkv.lab.sim.transfers import ACCOUNTS, MARKERS, Transfers
+
+_TABLES: Final = ("scattered", "ordered")
+_BRIEF: Final = "brief"  # the table that is dropped
+_KEYS: Final = (b"b/0", b"b/1", b"b/2", b"t/0", b"t/1", b"t/2")
+_DAY_MS: Final = 86_400_000  # TTLs are multiples of it, so no fault of a clock confuses two of them
+_POINT_US: Final = 250 * MS
+_WRITE_US: Final = 40 * MS
+_DEADLINE_MS: Final = 1_500
+_KILLED: Final = 0.01  # of the steps
+_FINAL_TRIES: Final = 20
+_FINAL_US: Final = 120_000 * MS
+
+
+class Row(NamedTuple):
+    """`ttl_ms` 0: it has no TTL."""
+
+    value: bytes
+    version: int
+    ttl_ms: int
+
+
+State = dict[tuple[str, bytes], Row]
+
+
+class Files:
+    """A location in memory."""
+
+    def __init__(self) -> None:
+        self.content: dict[str, bytes] = {}
+
+    @contextmanager
+    def writing(self, name: str) -> Iterator[BinaryIO]:
+        """See Location."""
+        file = BytesIO()
+        yield file
+        self.content[name] = file.getvalue()
+
+    @contextmanager
+    def reading(self, name: str) -> Iterator[BinaryIO]:
+        """See Location."""
+        yield BytesIO(self.content[name])
+
+    def restored(self, point: Point) -> State:
+        """The rows of a point."""
+        header, contents = read_point(self.reading, Timeline(self.content).chain(point.name), set())
+        state: State = {}
+        for content in contents:
+            for row in content.rows if isinstance(content, Rows) else (content.row,):
+                key = (header.tables[content.table].name, row.key)
+                is_first = isinstance(content, Rows) or not content.start
+                if is_first and key in state:
+                    raise InvariantViolation(f"the point {point.name.file} has {key} twice")
+                state[key] = Row((b"" if is_first else state[key].value) + row.value, row.version, row.ttl_ms)
+        return state
+
+
+class BackupLoad:
+    """Two writers of one location, and some writes. `transfers`: of all clients."""
+
+    def __init__(self, world: World, client: SimClient, transfers: Sequence[Transfers | None]) -> None:
+        self.files = Files()
+        self._world = world
+        self._client = client
+        self._transfers = [one for one in transfers if one is not None]
+        self._rng = rng = world.rng("backups")
+        self._recorder = Recorder(
+            _POINT_US // MS,
+            rng.choice([1_000, *[3_600_000] * 5]),
+            lambda: world.now_us // MS,
+            lambda: f"{rng.getrandbits(64):016x}",
+            self.files.writing,
+            lambda header: header,
+        )
+        self._last: dict[int, Point | None] = {}  # by writer; none after a kill
+        self._running: dict[int, SimOperation] = {}  # the writers, and the writes as number 2
+        self._written = 0
+        self._versions: dict[tuple[str, bytes], int] = {}  # of the acknowledged writes to keys that are never deleted
+        self.schedules = [Schedule(world, rng, _POINT_US, self._next), Schedule(world, rng, _WRITE_US, self._write)]
+
+    def _start(self, number: int, steps: Callable[[], Steps[object]]) -> None:
+        if self._client.alive and not (number in self._running and self._running[number].is_running):
+            self._running[number] = SimOperation(self._world, self._client, steps(), lambda: _DEADLINE_MS)
+
+    def begin(self) -> None:
+        """Try to take the full backup before the faults, during which few snapshots succeed."""
+        self._start(0, lambda: self._record(0))
+        self._world.run(self._world.now_us + _FINAL_US, lambda: not self._running[0].is_running)
+
+    def _write(self) -> None:
+        self._start(2, self._change)
+
+    def _change(self) -> Steps[None]:
+        rng, self._written = self._rng, self._written + 1
+        table, key, draw = rng.choice([*_TABLES, _BRIEF]), rng.choice(_KEYS), rng.random()
+        value, ttl_ms = b"%d" % self._written, rng.choice([0, 1, 2, 3]) * _DAY_MS
+        with suppress(ZkvError):
+            if table == _BRIEF and draw < 0.1:
+                yield admin.drop_table(_BRIEF)
+            elif table == _BRIEF and draw < 0.3:
+                yield admin.create_table(_BRIEF, rng.getrandbits(60), shards=1, replicas=3)
+            elif draw < 0.5 and key.startswith(b"t/"):
+                yield op.delete(key, table=table)
+            elif draw < 0.5:
+                yield op.expire(key, ttl_ms / 1_000 or None, table=table)
+            else:
+                version = yield from result_of(op.put(key, value, table=table, ttl_s=ttl_ms / 1_000 or None))
+                if table != _BRIEF and key.startswith(b"b/"):
+                    self._versions[table, key] = version
+
+    def _next(self) -> None:
+        writer = int(self._rng.random() < 0.2)
+        self._start(writer, lambda: self._record(writer))
+
+    def _record(self, writer: int) -> Steps[None]:
+        markers = {marker for one in self._transfers for marker, effect in one.effects.items() if effect == "done"}
+        versions = dict(self._versions)
+        previous = self._last.pop(writer) if writer in self._last else self._resumed()
+        with suppress(ZkvError):
+            point = yield from self._until_killed(record_point(self._recorder, previous))
+            self._last[writer] = point if self._rng.random() < 0.97 else None  # then a full backup is due
+            state = self.files.restored(point)
+            self._check_writes(point, state, markers, versions)
+            if self._rng.random() < 0.3:
+                snapshot, later = yield from read_cluster()
+                _check_unchanged(point, state, snapshot, later)
+
+    def _resumed(self) -> Point | None:
+        points = Timeline(self.files.content).restorable
+        return checked_segment(self.files.reading, points[-1])[0] if points else None
+
+    def _until_killed(self, steps: Steps[Point]) -> Steps[Point]:
+        """The connection of a killed writer no longer renews its snapshot."""
+        answer: Any = None
+        snapshots: list[int] = []
+        while self._rng.random() >= _KILLED:
+            try:
+                request = steps.throw(answer) if isinstance(answer, ZkvError) else steps.send(answer)
+            except StopIteration as end:
+                point: Point = end.value
+                return point
+            answer = yield from _result_or_error(request)
+            snapshots += [answer.number] if isinstance(answer, OpenSnapshot) else []
+        steps.close()
+        for number in snapshots:
+            yield CloseRequest(number)
+        raise Unavailable("the writer was killed")
+
+    def _check_writes(
+        self, point: Point, state: State, markers: set[bytes], versions: dict[tuple[str, bytes], int]
+    ) -> None:
+        total = sum([int(state[account].value) for account in ACCOUNTS if account in state])
+        one, other = ({key for table, key in state if table == name and key.startswith(MARKERS)} for name in _TABLES)
+        if total or one != other:
+            raise InvariantViolation(f"the point {point.name.file} has the sum {total}, and {one ^ other} in part")
+        lost = [key for key, version in versions.items() if key not in state or state[key].version < version]
+        if lost or markers - one:
+            raise InvariantViolation(f"the point {point.name.file} lacks the writes of {lost or markers - one}")
+
+    def compare_last(self) -> Steps[str]:
+        """Take a point between two equal snapshots. Returns how it differs from them."""
+        detail = "the rows keep changing"
+        for _ in range(_FINAL_TRIES):
+            try:
+                _, before = yield from read_cluster()
+                point = yield from record_point(self._recorder, self._resumed())
+                _, after = yield from read_cluster()
+            except ZkvError as error:
+                detail = str(error)
+                continue
+            if _lasting(before) == _lasting(after):
+                different = _lasting(after) ^ _lasting(self.files.restored(point))
+                return f"the last point and the cluster differ in {sorted(different)}" if different else ""
+        return f"no last point could be taken: {detail}"
+
+
+def check_backups(world: World, client: SimClient, load: BackupLoad) -> str:
+    """How a last point differs from the cluster."""
+    operation = SimOperation(world, client, load.compare_last(), lambda: 10_000)
+    has_ended = world.run(world.now_us + _FINAL_US, lambda: not operation.is_running)
+    return str(operation.result) if has_ended else "the last point of the continuous backup does not end"
+
+
+def _result_or_error(request: Request[Any]) -> Generator[Request[Any], Any, object]:
+    try:
+        return (yield request)
+    except ZkvError as error:
+        return error
+
+
+def read_cluster() -> Steps[tuple[OpenSnapshot, State]]:
+    """The rows of all tables at one moment."""
+    snapshot = yield from result_of(SnapshotRequest())
+    state: State = {}
+    try:
+        for table in snapshot.tables:
+            state |= yield from _read_table(snapshot, table)
+    except ZkvError:
+        yield CloseRequest(snapshot.number)
+        raise
+    yield CloseRequest(snapshot.number)
+    return snapshot, state
+
+
+def _read_table(snapshot: OpenSnapshot, table: str) -> Steps[State]:
+    reader = TableReader(snapshot, table)
+    state: State = {}
+    while (request := reader.next_request()) is not None:
+        page = yield from result_of(request)
+        reader.add_page(page)
+        for key, value, version, ttl_s in page.entries:
+            state[table, key] = Row(value, version, round((ttl_s or 0) * 1_000))
+    return state
+
+
+def _lasting(state: State) -> set[tuple[str, bytes, bytes, int]]:
+    """The rows that do not expire soon, with their TTLs in days."""
+    return {
+        (table, key, row.value, round(row.ttl_ms / _DAY_MS))
+        for (table, key), row in state.items()
+        if not 0 < row.ttl_ms < _DAY_MS // 2
+    }
+
+
+def _check_unchanged(point: Point, state: State, snapshot: OpenSnapshot, later: State) -> None:
+    positions = dict(point.tables)
+    for table, key, value, _ in sorted(_lasting(later)):
+        info = snapshot.tables[table][0]
+        own = [one for one in positions.get(info.table, ()) if one.start <= partition_key(info.partitioner, key)]
+        found = state.get((table, key))
+        if own and later[table, key].version <= own[-1].counter and (found is None or found.value != value):
+            raise InvariantViolation(f"the point {point.name.file} has {found} for {key!r} of {table}, not {value!r}")

@@ -1,0 +1,121 @@
+"""The process of a coordinator without sockets and disk. It runs the server's turn, with all encoding and decoding."""
+
+from collections import deque
+from collections.abc import Iterator, Mapping, Sequence
+from random import Random
+
+import msgspec
+
+from zkv import limits
+from zkv.core.coordinator.coordinator import Coordinator
+from zkv.core.coordinator.incoming import IncomingMessage
+from zkv.core.coordinator.state.state import MapCommand
+from zkv.core.message import Message
+from zkv.core.multiraft.turn_state import Effects, PeerAddress
+from zkv.core.protocol.coordinator_group import CoordinatorInfo, GroupMessage
+from zkv.core.protocol.frames import PeerFrame, PeerMessage
+from zkv.core.raft.messages import LogBatch
+from zkv.core.raft.ready import Timing
+from zkv.core.shard.key_layout import row_key
+from zkv.ids import NodeId
+from zkv.lab.sim.environment.world import InvariantViolation
+from zkv.net.sockets import DRAIN_MAX
+from zkv.storage.memory import MemoryEngine
+from zkv.storage.replay import Replay
+from zkv.wire import codec
+
+_ME = CoordinatorInfo(NodeId("c1"), "c1:7400", "c1:7401")
+
+
+class MemoryCoordinator:
+    """The only coordinator of a cluster, and its `CoordinatorIo`. `inbox`, `outbox`: frames with their peers."""
+
+    def __init__(self, rng: Random) -> None:
+        self.clock_ms = 1_000_000
+        self.inbox: deque[tuple[bytes, bytes]] = deque()
+        self.outbox: list[tuple[bytes, bytes]] = []
+        self.is_flushing = False
+        self._rng = rng
+        self._rows = MemoryEngine()
+        self._log: list[bytes] = []
+        self.start()
+
+    def start(self) -> None:
+        """Start from the disk. Like a newly elected leader, it has the map, and no connections or reports."""
+        replay = Replay()
+        for batch in self._log:
+            replay.apply(msgspec.msgpack.decode(batch, type=LogBatch))
+        self.core = Coordinator(_ME.name, 1, self._rows, self._rng, Timing(), given=(_ME,))
+        self.core.load(replay.replicas, self.clock_ms)
+        self.is_flushing = False
+
+    def restart_after(self, command: MapCommand) -> None:
+        """Start from a disk on which the command was applied."""
+        hosted = self.core.hosted
+        assert hosted is not None
+        assert hosted.machine is not None
+        changes = self.core.state.changes(command)
+        self._rows.apply({row_key(hosted.machine.space, key): value for key, value in changes.items()})
+        self.start()
+
+    @property
+    def store(self) -> "MemoryCoordinator":
+        """The disk."""
+        return self
+
+    def write(self, effects: Effects, now_ms: int) -> None:
+        """Append to the log. The flush ends before the next turn."""
+        del now_ms
+        if effects.log is not None:
+            self._log.append(codec.encode(effects.log))
+            self.is_flushing = True
+
+    def apply(self, effects: Effects) -> None:
+        """Change the rows."""
+        self._rows.apply(effects.changes)
+        self._rows.flush()
+        if effects.flush_engine:
+            self.core.host.engine_flush_begins()
+            self.core.host.engine_flushed()
+
+    def flushed(self) -> bool:
+        """Whether a flush has ended."""
+        has_ended, self.is_flushing = self.is_flushing, False
+        return has_ended
+
+    def receive(self) -> tuple[Iterator[tuple[bytes, IncomingMessage | PeerFrame | GroupMessage]], bool]:
+        """Take as many frames as the server takes from its socket in one turn."""
+        taken: list[tuple[bytes, bytes]] = []
+        size = 0
+        while self.inbox and len(taken) < DRAIN_MAX and size <= limits.DRAIN_BYTES_MAX:
+            taken.append(self.inbox.popleft())
+            size += len(taken[-1][1])
+        return ((peer, codec.decode_to_coordinator(body)) for peer, body in taken), False
+
+    def now_ms(self) -> int:
+        """The simulated time."""
+        return self.clock_ms
+
+    def reply(self, peer: bytes, message: Message) -> None:
+        """Encode a message to a node or client. Raises InvariantViolation if no frame can hold it."""
+        body = codec.encode(message)
+        if len(body) > limits.FRAME_BYTES_MAX:
+            raise InvariantViolation(f"a {type(message).__name__} of {len(body)} bytes does not fit into a frame")
+        self.outbox.append((peer, body))
+
+    def broadcast(self, messages: Sequence[Message]) -> None:
+        """Encode the changes of the map. The modelled nodes keep no map."""
+        for message in messages:
+            codec.encode(message)
+
+    def send_to_peers(self, messages: Mapping[PeerAddress, list[PeerMessage]], lane: int) -> None:
+        """There is no other coordinator."""
+
+    def send_to_group(self, messages: Sequence[tuple[NodeId, GroupMessage]]) -> None:
+        """There is no other coordinator."""
+
+    def log(self, events: Sequence[str]) -> None:
+        """Drop the log lines."""
+
+    def run_background_work(self, now_ms: int) -> None:
+        """The disk needs none."""

@@ -1,0 +1,38 @@
+"""Checks that each client operation is applied at most once, even if its key moves to another shard (rule 12).
+
+A sequence number identifies one operation, also when its shard is split. A shard stores the result of each applied
+operation, with a version that no other operation gets. A second application would therefore store another result.
+"""
+
+from zkv.core.multiraft.multiraft import LocalReplica
+from zkv.core.multiraft.turn_state import M
+from zkv.core.raft.messages import Entry, EntryKind
+from zkv.core.shard.commands import Result
+from zkv.core.shard.groups import sequences_of
+from zkv.core.shard.records import decode_batch
+from zkv.core.shard.state_machine import ShardStateMachine
+from zkv.ids import ClientId, ShardId
+from zkv.lab.sim.environment.world import InvariantViolation
+
+
+class AppliedOnce:
+    """The first result of each operation, over all shards."""
+
+    def __init__(self) -> None:
+        self._results: dict[tuple[bytes, int], tuple[ShardId, Result]] = {}
+
+    def check(self, name: str, hosted: LocalReplica[M], entry: Entry) -> None:
+        """Check an entry that a replica on node `name` has just applied. Raises InvariantViolation."""
+        machine = hosted.machine
+        if not isinstance(machine, ShardStateMachine) or entry.kind != EntryKind.BATCH:
+            return
+        for group in decode_batch(entry.payload):
+            for sequence in sequences_of(group):
+                result = machine.sessions.result(ClientId(group.client), sequence)
+                if result is None:
+                    continue  # rejected, or evicted by a later entry of the same turn
+                shard, known = self._results.setdefault((group.client, sequence), (hosted.shard, result))
+                if known != result:
+                    operation = f"operation {sequence} of client {group.client.hex()}"
+                    applications = f"to shard {shard} as {known}, and at {name} to shard {hosted.shard} as {result}"
+                    raise InvariantViolation(f"{operation} was applied twice: {applications}")

@@ -1,0 +1,202 @@
+"""The events that can hit any table. Each one undoes what would keep the cluster from recovering."""
+
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import partial
+from random import Random
+from typing import Final
+
+from zkv.core.client import admin
+from zkv.core.client.steps import Pause, Steps
+from zkv.core.protocol.quotas import WhenFull
+from zkv.core.shard.descriptor import leader_of
+from zkv.core.shardmap.slots import key_at
+from zkv.errors import NoSuchTable
+from zkv.lab.sim.crossed import matrix
+from zkv.lab.sim.crossed.coverage import Place, Shard
+from zkv.lab.sim.crossed.scene import Cause, Event, Scene, persist
+from zkv.lab.sim.processes.node import SimNode
+
+_SHARDS_MAX: Final = 4  # of a table
+_DOWN_S: Final = (0.05, 0.3, 1.0)
+_LONG_DOWN_S: Final = 7.0  # longer than the time-outs of transactions, leases and requests
+_LONG_SHARE: Final = 0.25  # of the outages
+_EFFECT_S: Final = 1.5  # an event that has not taken effect by then does not count
+_LAST_EVICTIONS_S: Final = 0.2
+
+
+def split(scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
+    """Split the shard at a key of the load."""
+    keys = [key for key in scene.tables[shard.table].split_keys if shard.has(Place(shard.table, key))]
+    if keys and len(scene.shards(Place(shard.table))) < _SHARDS_MAX:
+        with scene.coverage.occurring(matrix.SPLIT, [shard]) as occurrence:
+            yield admin.split_table(shard.table, rng.choice(keys))
+            info = scene.map.shards.get(shard.info.shard)
+            occurrence.took_effect = info is not None and info.end != shard.info.end
+
+
+def merge(scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
+    """Merge the shard with a neighbour. A table with one shard is split first."""
+    if len(scene.shards(Place(shard.table))) == 1:
+        yield from split(scene, shard, rng)
+    shards = scene.shards(Place(shard.table))
+    pairs = [shards[place : place + 2] for place in range(len(shards) - 1)]
+    if pairs := [pair for pair in pairs if shard.info.shard in [member.info.shard for member in pair]]:
+        pair = rng.choice(pairs)
+        with scene.coverage.occurring(matrix.MERGE, pair) as occurrence:
+            yield admin.merge_shards(shard.table, key_at(pair[1].info))
+            occurrence.took_effect = True
+
+
+def move(scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
+    """Move a replica, often that of the leader, to a node without one."""
+    voters = _voters(scene, shard)
+    others = [node for node in scene.cluster.alive() if node not in voters]
+    if not others or not voters:
+        return
+    source, target = rng.choice([*voters, *_leaders(scene, shard)]), rng.choice(others)
+    with scene.coverage.occurring(matrix.MOVE, [shard]) as occurrence:
+        yield admin.move_replica(shard.info.shard, source.name, target.name)
+        occurrence.took_effect = yield from scene.until(lambda: target in _voters(scene, shard), _EFFECT_S)
+
+
+def change_leader(scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
+    """Kill the leader, or transfer its leadership."""
+    leaders = _leaders(scene, shard)
+    followers = [node for node in _voters(scene, shard) if node not in leaders]
+    if followers and rng.random() < 0.3:
+        with scene.coverage.occurring(matrix.LEADER_CHANGE, [shard]) as occurrence:
+            yield admin.transfer_leadership(shard.info.shard, rng.choice(followers).name)
+            occurrence.took_effect = True
+    elif any(node.alive for node in leaders):
+        scene.coverage.strike(matrix.LEADER_CHANGE, [shard])
+        yield from _outage(scene, leaders, rng, rng.choice(_DOWN_S))
+
+
+def lose_majority(scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
+    """Kill the leader of the shard, and so many followers that no majority is left."""
+    voters, leaders = _voters(scene, shard), _leaders(scene, shard)
+    followers = [node for node in voters if node not in leaders]
+    victims = [*leaders, *rng.sample(followers, len(followers))][: (len(voters) + 1) // 2]
+    if any(node.alive for node in victims):
+        scene.coverage.strike(matrix.MAJORITY_OUTAGE, [shard])
+        yield from _outage(scene, victims, rng, _draw_down_s(rng))
+
+
+def lose_all(scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
+    """Kill all nodes, and sometimes the coordinators."""
+    del shard
+    scene.coverage.strike(matrix.TOTAL_OUTAGE, [own for name in scene.tables for own in scene.shards(Place(name))])
+    coordinators = [process for process in scene.cluster.coordinators if process.alive and rng.random() < 0.5]
+    for coordinator in coordinators:
+        coordinator.kill(power=True)
+    yield from _outage(scene, scene.cluster.nodes, rng, _draw_down_s(rng))
+    for coordinator in coordinators:
+        scene.cluster.restart(coordinator)
+
+
+def fill_disks(scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
+    """Fill the disk of the leader, or those of all voters: to below the reserve, or completely."""
+    directories = [node.machine.data_dir for node in rng.choice([_leaders(scene, shard), _voters(scene, shard)])]
+    with scene.coverage.occurring(matrix.FULL_DISK, [shard]) as occurrence:
+        for directory in directories:
+            directory.is_below_reserve, directory.disk.full = True, rng.random() < 0.5
+        yield Pause(rng.choice(_DOWN_S))
+        for directory in directories:
+            directory.is_below_reserve = directory.disk.full = False
+        occurrence.took_effect = bool(directories)
+
+
+def drop(scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
+    """Drop the table of the shard, and create it again."""
+    name = shard.table
+    if scene.is_dropped(name, scene.now_ns()):
+        return
+    with scene.coverage.occurring(matrix.DROP, scene.shards(Place(name))) as occurrence:
+        loss = scene.begin_loss(name, Cause.DROP)
+        with suppress(NoSuchTable):
+            yield from persist(partial(admin.drop_table, name))
+        loss.ended_ns, occurrence.took_effect = scene.now_ns(), True
+    yield Pause(rng.choice([0, 0, 0.2]))
+    yield from scene.create_table(name, rng)
+
+
+def refuse_writes(scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
+    """Put the table of the shard, or all tables, above a quota that refuses writes, for a while."""
+    others = [
+        name for name, table in scene.tables.items() if name != shard.table and matrix.QUOTA not in table.excluded
+    ]
+    names = [shard.table, *rng.choice([[], others])]
+    limits = [scene.start(_limit(scene, name, matrix.QUOTA, WhenFull.REFUSE, rng)) for name in names]
+    while any(limit.is_running for limit in limits):
+        yield Pause(_DOWN_S[0])
+
+
+def evict(scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
+    """Put the table of the shard above a quota that evicts rows, for a while."""
+    when_full = rng.choice([WhenFull.EVICT, WhenFull.EVICT, WhenFull.EVICT_TTL])
+    loss = scene.begin_loss(shard.table, Cause.EVICTION if when_full is WhenFull.EVICT else Cause.EVICTION_OF_TTLS)
+    yield from _limit(scene, shard.table, matrix.EVICTION, when_full, rng)
+    yield Pause(_LAST_EVICTIONS_S)
+    if not any(_has_quota(node, shard.table) for node in scene.cluster.nodes):  # also a node that is down
+        loss.ended_ns = scene.now_ns()
+
+
+def _limit(scene: Scene, name: str, event: str, when_full: WhenFull, rng: Random) -> Steps[None]:
+    def is_above() -> bool:
+        tables = [table for node in scene.cluster.alive() for table in node.node.quotas.tables.values()]
+        return any(table.quota.name == name and table.quota.when_full is when_full and table.excess for table in tables)
+
+    with suppress(NoSuchTable):
+        yield from persist(partial(admin.set_quota, [name], rng.choice(scene.tables[name].quota_bytes), when_full))
+        if (yield from scene.until(is_above, _EFFECT_S)):
+            with scene.coverage.occurring(event, scene.shards(Place(name))) as occurrence:
+                yield Pause(rng.choice([0.4, 1.0]))
+                occurrence.took_effect = True
+        yield from persist(partial(admin.set_quota, [name], 0, WhenFull.REFUSE))
+    yield from scene.until(lambda: not any(_has_quota(node, name) for node in scene.cluster.alive()), _EFFECT_S)
+
+
+def _has_quota(node: SimNode, name: str) -> bool:
+    return any(table.quota.name == name for table in node.node.quotas.tables.values())
+
+
+def _outage(scene: Scene, nodes: Sequence[SimNode], rng: Random, down_s: float) -> Steps[None]:
+    victims, power = [node for node in nodes if node.alive], rng.random() < 0.5
+    for node in victims:
+        node.kill(power=power)
+    scene.world.log(f"{', '.join([node.name for node in victims])}: down for {down_s} s")
+    yield Pause(down_s)
+    while victims := [node for node in victims if not node.alive]:  # a full disk can prevent a start
+        for node in victims:
+            node.start()
+        yield Pause(_DOWN_S[0])
+
+
+def _draw_down_s(rng: Random) -> float:
+    return _LONG_DOWN_S if rng.random() < _LONG_SHARE else rng.choice(_DOWN_S)
+
+
+def _voters(scene: Scene, shard: Shard) -> list[SimNode]:
+    names = [voter.node for voter in scene.map.shards.get(shard.info.shard, shard.info).membership.voters]
+    return [node for node in scene.cluster.nodes if node.name in names]
+
+
+def _leaders(scene: Scene, shard: Shard) -> list[SimNode]:
+    """The leader that the coordinator knows, if any."""
+    name = leader_of(scene.map.shards.get(shard.info.shard, shard.info))
+    return [node for node in scene.cluster.nodes if node.name == name]
+
+
+EVENTS: Final[dict[str, Event]] = {
+    matrix.SPLIT: split,
+    matrix.MERGE: merge,
+    matrix.MOVE: move,
+    matrix.LEADER_CHANGE: change_leader,
+    matrix.DROP: drop,
+    matrix.QUOTA: refuse_writes,
+    matrix.EVICTION: evict,
+    matrix.FULL_DISK: fill_disks,
+    matrix.MAJORITY_OUTAGE: lose_majority,
+    matrix.TOTAL_OUTAGE: lose_all,
+}

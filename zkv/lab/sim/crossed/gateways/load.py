@@ -1,0 +1,154 @@
+"""The crossed load of a seed with gateways: their processes and limits, the uses, and the events of their own."""
+
+import asyncio
+from collections.abc import Callable, Coroutine, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from random import Random
+from typing import Any, Final
+
+from zkv.core.client.steps import Pause, Steps
+from zkv.errors import ZkvError
+from zkv.lab.loads import kinds
+from zkv.lab.loads.driver import Unanswered
+from zkv.lab.loads.load import Scale
+from zkv.lab.loads.resharding import cut_at_rows
+from zkv.lab.sim.backups import State as Rows
+from zkv.lab.sim.crossed import events, matrix
+from zkv.lab.sim.crossed.coverage import Place, Shard
+from zkv.lab.sim.crossed.gateways.documents import Documents
+from zkv.lab.sim.crossed.gateways.trees import Trees
+from zkv.lab.sim.crossed.gateways.use import Use
+from zkv.lab.sim.crossed.points import Points
+from zkv.lab.sim.crossed.scene import Event, Scene
+from zkv.lab.sim.gateways.processes import GatewayProcesses
+from zkv.lab.sim.gateways.swarm import draw_limits
+
+_USES: Final[dict[str, tuple[str, type[Use]]]] = {
+    matrix.REDIS_TREES: ("redis", Trees),
+    matrix.DOCUMENTS: ("mongo", Documents),
+}
+_GATEWAYS: Final = 2
+_SCALE: Final = Scale(pause_s=0.28, padding=20, key_uses=0)
+_TINY_SHARE: Final = 0.1  # of the limits that only some seeds lower; each makes commands more expensive
+_CUT_SHARE: Final = 0.4  # of the splits
+_KILLED_SHARE: Final = 0.2  # of the flushes and renames meet the kill of a gateway
+_KILL_AFTER_S: Final = (0.002, 0.01, 0.05)
+_POLL_S: Final = 0.02
+_REDIS: Final = "zkv.gateway.redis.protocol.limits."
+
+
+def gateway_limits(rng: Random, uses: Sequence[str]) -> dict[str, int]:
+    """See LoadKind.limits. Half of the seeds keep the sweeper's long intervals, so garbage stays until the end."""
+    del uses
+    limits = draw_limits(rng, _TINY_SHARE) | {_REDIS + "FLUSH_ROWS_MAX": rng.choice((2, 900))}
+    if rng.random() < 0.5:
+        del limits[_REDIS + "SWEEP_INTERVAL_S"], limits[_REDIS + "RENAMED_PAGES_S"]
+    return limits
+
+
+class GatewayLoad:
+    """See Load."""
+
+    def __init__(self, scene: Scene, uses: Sequence[str]) -> None:
+        self._scene = scene
+        protocols = [_USES[name][0] for name in uses]
+        self._processes = GatewayProcesses(scene.world, scene.report, scene.testbed.new_program, _GATEWAYS, protocols)
+        self._uses = [_USES[name][1](self._processes.driver, scene.world.rng(name), _SCALE, scene) for name in uses]
+        self._points = Points(scene, self._on_state)
+        self._restorable: list[tuple[Rows, int, int]] = []
+        self._stopping = asyncio.Event()
+        self._running: asyncio.Task[None] | None = None
+
+    @property
+    def events(self) -> Mapping[str, Event]:
+        """See Load.events."""
+        return {
+            matrix.FLUSH: partial(self._command, matrix.FLUSH),
+            matrix.RENAME: partial(self._command, matrix.RENAME),
+            matrix.SPLIT: self._split,
+            matrix.BACKUP_POINT: self._points.take,
+        }
+
+    def prepare(self) -> None:
+        """See Load.prepare."""
+        scene = self._scene
+        for use in self._uses:
+            scene.tables |= use.tables()
+        for table in scene.tables:
+            scene.complete(f"the creation of {table}", scene.create_table(table, scene.world.rng(f"table {table}")))
+        self._processes.wait_until_serving()
+        self._processes.complete(kinds.prepare(self._uses))
+
+    def start(self) -> None:
+        """See Load.start."""
+        self._running = self._processes.begin(kinds.run(self._uses, self._stopping))
+
+    def stop(self) -> None:
+        """See Load.stop."""
+        self._processes.program.loop.call_soon(self._stopping.set)
+
+    def check(self) -> None:
+        """See Load.check. One of the points is restored, and read through the gateways."""
+        processes, scene = self._processes, self._scene
+        assert self._running is not None, "the uses have begun"
+        processes.wait_for(self._running)
+        processes.wait_until_serving()
+        if self._restorable:
+            scene.complete("the last point", self._points.read_last())
+        processes.complete(kinds.finish(self._uses))
+        point = scene.world.rng("restored point").choice(self._restorable) if self._restorable else None
+        for use in self._uses:
+            if point is not None:
+                processes.complete(use.check_restore(*point))
+            use.check_histories()
+            for failure in use.failures:
+                scene.report.fail(failure)
+        processes.report_unhandled_errors()
+
+    def end(self) -> None:
+        """See Load.end."""
+        self._processes.end(self._uses)
+
+    def _on_state(self, name: str, rows: Rows, began_ns: int, ended_ns: int) -> None:
+        if name == "a restore":
+            self._restorable.append((rows, began_ns, ended_ns))
+
+    def _command(self, event: str, scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
+        """A flush or a rename. Sometimes a gateway is killed meanwhile, which can be the one that executes it."""
+        use = next(use for use in self._uses if shard.table in use.tables())
+        with scene.coverage.occurring(event, scene.shards(Place(shard.table))) as occurrence:
+            task = self._begin(partial(use.flush if event == matrix.FLUSH else use.rename, shard, rng))
+            if rng.random() < _KILLED_SHARE:
+                yield Pause(rng.choice(_KILL_AFTER_S))
+                gateway = rng.choice(self._processes.gateways)
+                scene.world.log(f"{gateway.name} is killed, and starts again")
+                gateway.kill()
+                gateway.start()
+            occurrence.took_effect = yield from _result(task)
+
+    def _split(self, scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
+        """Split between slots or buckets, or cut within them, as a gateway does when they have outgrown a shard."""
+        if rng.random() >= _CUT_SHARE:
+            return (yield from events.split(scene, shard, rng))
+        before = scene.shards(Place(shard.table))
+        with scene.coverage.occurring(matrix.SPLIT, before) as occurrence:
+            yield from _result(self._begin(partial(cut_at_rows, self._processes.driver.client, shard.table, rng)))
+            occurrence.took_effect = len(scene.shards(Place(shard.table))) > len(before)
+
+    def _begin(self, call: Callable[[], Coroutine[Any, Any, None]]) -> "asyncio.Task[bool]":
+        """Start a task that returns whether the call has succeeded."""
+
+        async def attempt() -> bool:
+            with suppress(Unanswered, ZkvError):
+                await call()
+                return True
+            return False
+
+        return self._processes.begin(attempt())
+
+
+def _result(task: "asyncio.Task[bool]") -> Steps[bool]:
+    while not task.done():
+        yield Pause(_POLL_S)
+    return task.result()

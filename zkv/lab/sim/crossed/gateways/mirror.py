@@ -1,0 +1,146 @@
+"""A client that writes a collection, and builds a mirror of it from a change stream that it resumes again and again.
+
+The mirror must become equal to the collection, and must have seen the message that each committed transaction has
+inserted and deleted. After a drop, the client begins with another collection.
+"""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any, Final
+
+from bson import Int64
+
+from zkv.documents.store.layout import keys
+from zkv.lab.loads.driver import Document, MongoSession, Refused, Unanswered
+from zkv.lab.loads.load import WrongReply, expect, persist
+from zkv.lab.loads.mongo_load import MongoLoad
+from zkv.lab.loads.mongo_mirror import apply_event
+from zkv.lab.sim.crossed.scene import Scene
+
+_IMAGES: Final = {"fullDocument": "whenAvailable", "fullDocumentBeforeChange": "whenAvailable"}
+_PADDING: Final = "p" * 40  # it makes the difference of a pipeline smaller than the document
+_WAIT_MS: Final = 100
+_LAST_WAIT_MS: Final = 2_000
+_EMPTY_WAITS_MAX: Final = 10
+
+
+class Mirror:
+    """See the module. Its methods raise Unanswered or Refused."""
+
+    def __init__(self, load: MongoLoad, scene: Scene) -> None:
+        self._load, self._scene, self._rng = load, scene, load.rng
+        self._number = self._since_ns = 0
+        self._token: Document | None = None  # None: there is no collection to follow
+        self._copy: dict[Any, Document] = {}
+        self._sent: set[str] = set()
+        self._received: set[str] = set()
+
+    @property
+    def _name(self) -> str:
+        return f"mirrored{self._number}"
+
+    async def begin(self) -> None:
+        """Create the next collection, and open its stream."""
+        self._number, self._since_ns = self._number + 1, self._scene.now_ns()
+        self._token, self._copy, self._sent = None, {}, set()
+        await self._load.command({"create": self._name, "changeStreamPreAndPostImages": {"enabled": True}})
+        if self._rng.random() < 0.3:
+            await self._load.shard(self._name)
+        self._token = (await self._load.command(self._watch({})))["cursor"]["postBatchResumeToken"]
+
+    async def step(self) -> None:
+        """Write, or read some events."""
+        if not self._is_followed:
+            with self._unless_lost():
+                await self.begin()
+            return
+        chance = self._rng.random()
+        if chance < 0.3:
+            await self._follow(self._rng.randint(1, 12), _WAIT_MS)
+        elif chance < 0.6:
+            await self._load.write(self._updates())
+        else:
+            await self._transact()
+
+    async def check(self) -> None:
+        """Read the remaining events. Raises WrongReply if the mirror stays different."""
+        empty_waits = 0
+        while self._is_followed:
+            found = await persist(lambda: self._load.read({"find": self._name}))
+            documents = {document["_id"]: document for document in found}
+            if (documents == self._copy and self._sent <= self._received) or empty_waits == _EMPTY_WAITS_MAX:
+                expect(self._copy, documents, f"the mirror of {self._name}")
+                expect(self._sent - self._received, set(), "the messages without an event")
+                return
+            empty_waits += not await persist(lambda: self._follow(1_000, _LAST_WAIT_MS))
+
+    @property
+    def _is_followed(self) -> bool:
+        return self._token is not None and not self._scene.has_loss(keys.TABLE, self._since_ns)
+
+    @contextmanager
+    def _unless_lost(self) -> Iterator[None]:
+        """A drop of the table excuses any error and any event."""
+        try:
+            yield
+        except (Refused, WrongReply):
+            if not self._scene.has_loss(keys.TABLE, self._since_ns):
+                raise
+
+    def _updates(self) -> Document:
+        """Statements of one command, which often change the same document."""
+        count, value = self._rng.randint(1, 4), self._rng.randrange(100)
+        changes: list[Any] = [
+            {"$inc": {"n": 1}, "$set": {"p": _PADDING}},
+            {"$push": {"l": {"$each": [value], "$slice": -4}}},
+            {"$set": {"o.x": value}, "$unset": {"n": 1}},
+            {"$set": {"o": {"y": value}}},
+            [{"$set": {"l": {"$slice": [{"$ifNull": ["$l", []]}, 3]}}}],
+            {"l": [1, 2, 3, value], "p": _PADDING},
+        ]
+        chosen = [(self._rng.choice("aab"), self._rng.choice(changes)) for _ in range(count)]
+        return {"update": self._name, "updates": [{"q": {"_id": one}, "u": u, "upsert": True} for one, u in chosen]}
+
+    def _deletion(self, identity: str) -> Document:
+        return {"delete": self._name, "deletes": [{"q": {"_id": identity}, "limit": 1}]}
+
+    async def _transact(self) -> None:
+        message = self._load.unique()
+        commands: list[Document] = [{"insert": self._name, "documents": [{"_id": message}]}, self._updates()]
+        commands += [self._deletion(message), self._rng.choice([self._deletion("a"), self._updates()])]
+
+        async def run(session: MongoSession) -> None:
+            for command in commands:
+                await session.command(command)
+
+        await self._load.transact(run)
+        self._sent.add(message)
+
+    def _watch(self, options: Document) -> Document:
+        stage = {"$changeStream": _IMAGES | options}
+        return {"aggregate": self._name, "pipeline": [stage], "cursor": {"batchSize": 0}}
+
+    async def _follow(self, most: int, wait_ms: int) -> int:
+        """Resume the stream, and apply its next events. Returns their number."""
+        events: list[Document] = []
+        with self._unless_lost():
+            async with self._load.session() as session:
+                cursor = (await session.command(self._watch({"resumeAfter": self._token})))["cursor"]
+                if not cursor["id"]:
+                    raise Unanswered("the stream has ended")
+                more = {"getMore": Int64(cursor["id"]), "collection": self._name, "batchSize": most}
+                last = (await session.command(more | {"maxTimeMS": wait_ms}))["cursor"]
+                events = cursor["firstBatch"] + last["nextBatch"]
+                self._token = events[-1]["_id"] if events else last["postBatchResumeToken"]
+                self._apply(events)
+                await session.command({"killCursors": self._name, "cursors": [Int64(cursor["id"])]})
+        return len(events)
+
+    def _apply(self, events: list[Document]) -> None:
+        for event in events:
+            if "documentKey" not in event:
+                self._token = None
+                return
+            apply_event(self._copy, event)
+            if "txnNumber" in event:
+                self._received.add(event["documentKey"]["_id"])

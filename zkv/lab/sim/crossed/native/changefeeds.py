@@ -1,0 +1,97 @@
+"""The use of changefeeds. A feed has each write of its table once, in the order of each key, until a drop ends it."""
+
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from typing import Final
+
+from zkv.core.client.changefeeds.changefeed import Change, Changefeed
+from zkv.core.client.retry_policy import is_temporary
+from zkv.core.client.steps import Steps, result_of
+from zkv.core.shard.large_values.messages import LargeValue
+from zkv.errors import ZkvError
+from zkv.lab.sim.crossed import matrix
+from zkv.lab.sim.crossed.coverage import Place
+from zkv.lab.sim.crossed.native.model import Found, Model, Operation
+from zkv.lab.sim.crossed.native.queues import QUEUE_ROW
+from zkv.lab.sim.crossed.native.worker import Worker
+from zkv.lab.sim.crossed.scene import Scene
+from zkv.lab.sim.environment.world import InvariantViolation
+
+_KEEP_S: Final = 3_600
+_IDLE_READS_MAX: Final = 10  # at the end of a run
+
+
+@dataclass(slots=True)
+class _Reading:
+    """One feed. It must return the writes that began after `begun_ns`. `versions`: the last of each key."""
+
+    feed: Changefeed
+    asked_ns: int
+    begun_ns: int = 0
+    versions: dict[bytes, int] = field(default_factory=dict)
+    writes: set[tuple[bytes, Operation]] = field(default_factory=set)
+
+
+class Consumer:
+    """Reads the changes of one table. After a drop, it begins a new feed."""
+
+    def __init__(self, scene: Scene, model: Model, table: str) -> None:
+        self._scene = scene
+        self._model = model
+        self._table = table
+        self._reading: _Reading | None = None
+
+    def read(self, worker: Worker) -> Steps[None]:
+        """One round: begin the feed, or read its next changes."""
+        if self._reading is None:
+            feed = Changefeed(self._table, prefix=None, keep_s=_KEEP_S, after=None)
+            reading = _Reading(feed, self._scene.now_ns())
+            yield feed.start_request()
+            reading.begun_ns, self._reading = self._scene.now_ns(), reading
+        with self._scene.coverage.using(matrix.CHANGEFEEDS, [Place(self._table)]):
+            yield from self._read_next(self._reading, is_resumed=worker.rng.random() < 0.1)
+
+    def _read_next(self, reading: _Reading, *, is_resumed: bool) -> Steps[None]:
+        try:
+            batch = yield from result_of(reading.feed.next_request())
+        except ZkvError as error:
+            if is_temporary(error):
+                return
+            if not self._scene.is_dropped(self._table, reading.asked_ns):
+                raise InvariantViolation(f"a changefeed of {self._table} has ended without a drop: {error}") from error
+            self._reading = None
+            return
+        for change in batch.changes:
+            self._add(reading, change)
+        if is_resumed:
+            reading.feed = Changefeed(self._table, prefix=None, keep_s=_KEEP_S, after=batch.cursor)
+
+    def _add(self, reading: _Reading, change: Change) -> None:
+        if change.version <= reading.versions.get(change.key, 0):
+            raise InvariantViolation(f"a changefeed of {self._table} has returned {change} twice or out of order")
+        reading.versions[change.key], stored, row = change.version, change.stored, (self._table, change.key)
+        if stored is None or change.key.startswith(QUEUE_ROW[1]):
+            return
+        value = stored.first if isinstance(stored, LargeValue) else stored
+        if (writer := self._model.writer_of(value)) is not None:
+            reading.writes.add((change.key, writer))
+            value = (writer.writes.get(row) or b"") if isinstance(stored, LargeValue) else value  # its pieces are gone
+        operation = self._model.add("change", 0)  # a change may be read at any later time
+        operation.reads[row] = Found(value, change.version)
+        operation.ended_ns, operation.effect = self._scene.now_ns(), "done"
+
+    def read_rest(self) -> Steps[None]:
+        """Read until the feed has all writes that have taken effect. Raises InvariantViolation if one is missing."""
+        idle = 0
+        while self._reading is not None and (missing := list(self._missing(self._reading))):
+            if idle == _IDLE_READS_MAX:
+                raise InvariantViolation(f"a changefeed of {self._table} has missed {missing[0]}")
+            reading, before = self._reading, len(self._reading.writes)
+            yield from self._read_next(reading, is_resumed=False)
+            idle += len(reading.writes) == before
+
+    def _missing(self, reading: _Reading) -> Iterator[str]:
+        for writer in self._model.settled():
+            for (table, key), value in writer.writes.items() if writer.began_ns > reading.begun_ns else ():
+                if table == self._table and value is not None and (key, writer) not in reading.writes:
+                    yield f"the write of {key!r} by {writer}"

@@ -1,0 +1,135 @@
+"""A program that repeats one use, and records its reads and writes in the model."""
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager
+from math import ceil
+from typing import Final, TypeVar
+
+from zkv.core.client import operations as op
+from zkv.core.client.request import Request
+from zkv.core.client.retry_policy import is_temporary
+from zkv.core.client.steps import Pause, Steps, result_of
+from zkv.errors import ConditionFailed, Conflict, NoSuchTable, QuotaExceeded, ZkvError
+from zkv.lab.checkers.serializability import Key
+from zkv.lab.sim.crossed.coverage import Place
+from zkv.lab.sim.crossed.native.model import Found, Model, Operation
+from zkv.lab.sim.crossed.native.tables import PREFIXES, SHARED_KEYS, TABLES
+from zkv.lab.sim.crossed.scene import Moment, Scene
+from zkv.lab.sim.lone_callers import POLL_S
+from zkv.lab.sim.processes.client import SimClient
+from zkv.lab.sim.processes.operation import SimOperation
+
+T = TypeVar("T")
+_DEADLINES_MS: Final = (30, 300, 300, 1_000, 1_000, 1_000)
+_PAUSE_S: Final = 0.12  # between two rounds, on average
+_ERROR_PAUSE_S: Final = 0.2
+_OUTAGE_PAUSES: Final = 10
+
+
+class Worker:
+    """`is_stopping`: it begins no further round. `is_lone`: it runs its rounds in the series of `LoneCallers`."""
+
+    def __init__(self, scene: Scene, model: Model, client: SimClient, use: str, number: int) -> None:
+        self.scene = scene
+        self.model = model
+        self.client = client
+        self.rng = scene.world.rng(f"worker {use} {number}")
+        self.is_stopping = False
+        self.is_lone = False
+        self._use = use
+        self._operation: SimOperation | None = None
+
+    @property
+    def is_running(self) -> bool:
+        """Whether it has begun, and its last round has not ended."""
+        return self._operation is not None and self._operation.is_running
+
+    def start(self, one_round: Callable[["Worker"], Steps[None]]) -> None:
+        """Repeat the round. An error that no event explains ends the run."""
+        steps = self._repeat(one_round)
+        self._operation = SimOperation(self.scene.world, self.client, steps, lambda: self.rng.choice(_DEADLINES_MS))
+
+    def _repeat(self, one_round: Callable[["Worker"], Steps[None]]) -> Steps[None]:
+        outcomes, lone = self.scene.report.outcomes, self.scene.lone_callers
+        while not self.is_stopping:
+            if lone is not None and (not lone.continues(self) if self.is_lone else lone.holds_others):
+                yield Pause(POLL_S)
+                continue
+            outcome, pause_s = "done", 0 if self.is_lone else self.rng.random() * 2 * _PAUSE_S
+            try:
+                yield from one_round(self)
+            except ZkvError as error:
+                if not self.is_expected(error):
+                    raise
+                outcome, pause_s = f"failed ({error.effect})", pause_s + _ERROR_PAUSE_S
+            outcomes[f"{self._use} {outcome}"] = outcomes.get(f"{self._use} {outcome}", 0) + 1
+            yield Pause(pause_s)
+            for _ in range(
+                _OUTAGE_PAUSES if outcome != "done" else 0
+            ):  # retries in an outage cost much and show little
+                if not self.scene.testbed.all_led():
+                    yield Pause(_ERROR_PAUSE_S)
+
+    def is_expected(self, error: ZkvError) -> bool:
+        """Whether an event or another worker can cause the error."""
+        if isinstance(error, NoSuchTable):
+            return bool(self.scene.losses)
+        return is_temporary(error) or isinstance(error, Conflict | ConditionFailed | QuotaExceeded)
+
+    def using(self, rows: Sequence[Key]) -> AbstractContextManager[None]:
+        """Within the block, the use is in progress on these rows."""
+        return self.scene.coverage.using(self._use, [Place(*row) for row in rows])
+
+    def reached(self, moment: Moment, rows: Sequence[Key]) -> None:
+        """An event may be aimed at these rows now."""
+        self.scene.on_moment(moment, [Place(*row) for row in rows])
+
+    def shared_row(self, table: str = "") -> Key:
+        """A row that all uses read and write."""
+        return table or self.rng.choice(TABLES), self.rng.choice(SHARED_KEYS)
+
+    def own_row(self, operation: Operation, table: str = "", number: int = 0) -> Key:
+        """A row that no other operation writes, so that no later write hides its loss."""
+        return table or self.rng.choice(TABLES), b"%s%s.%d" % (
+            self.rng.choice(PREFIXES),
+            operation.name.encode(),
+            number,
+        )
+
+    def begin(self, kind: str) -> Operation:
+        """Add an operation to the model."""
+        return self.model.add(kind, self.scene.now_ns())
+
+    @contextmanager
+    def sending(self, operation: Operation) -> Iterator[None]:
+        """The block sends the request with which the operation takes effect."""
+        operation.began_ns, operation.effect = self.scene.now_ns(), "unknown"
+        try:
+            yield
+        except ZkvError as error:
+            operation.effect = "none" if error.effect == "none" else "unknown"
+            raise
+        operation.ended_ns, operation.effect = self.scene.now_ns(), "done"
+
+    def write(self, operation: Operation, request: Request[T], rows: Sequence[Key] = ()) -> Steps[T]:
+        """Send the request of an operation. `rows`: those of the request in their order, if not only its writes."""
+        with self.sending(operation):
+            result = yield from result_of(request)
+        self.reached(Moment.ACKNOWLEDGED, rows or list(operation.writes))
+        return result
+
+    def read_value(self, row: Key) -> Steps[None]:
+        """Read a row without its TTL, as `get` does."""
+        operation = self.begin("get")
+        with self.sending(operation):
+            value = yield from result_of(op.get(row[1], table=row[0]))
+        operation.reads[row] = None if value is None else Found(value, None)
+
+    def read(self, row: Key) -> Steps[Found | None]:
+        """Read a row, from the client's cache if it has one."""
+        operation = self.begin("get")
+        with self.sending(operation):
+            entry = yield from result_of(op.get_entry(row[1], table=row[0]))
+        ttl_ms = 0 if entry is None or entry.ttl_s is None else max(ceil(entry.ttl_s * 1_000), 1)
+        operation.reads[row] = None if entry is None else Found(entry.value, entry.version, ttl_ms)
+        return operation.reads[row]

@@ -1,0 +1,193 @@
+"""What the uses and events of a crossed run share: the cluster, its tables, and what may have removed rows."""
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from enum import Enum
+from random import Random
+from typing import Final, Protocol, TypeVar, cast
+
+from zkv.core.client.request import AdminRequest, Request
+from zkv.core.client.retry_policy import is_temporary
+from zkv.core.client.steps import Pause, Steps
+from zkv.core.shard.descriptor import ShardState
+from zkv.core.shardmap.shard_map import ShardMap
+from zkv.errors import TableExists, ZkvError
+from zkv.lab.checkers.history import ENDLESS_NS
+from zkv.lab.sim.crossed.coverage import Coverage, Place, Shard
+from zkv.lab.sim.environment.world import SECOND, InvariantViolation
+from zkv.lab.sim.lone_callers import LoneCallers
+from zkv.lab.sim.processes.operation import SimOperation
+from zkv.lab.sim.report import Report
+from zkv.lab.sim.testbed import Testbed
+
+T = TypeVar("T")
+WAIT_US: Final = 60 * SECOND  # for anything that must end once no fault prevents it
+_ADMIN_MS: Final = 3_000
+_POLL_S: Final = 0.02
+
+
+class Moment(Enum):
+    """When an event begins. Uses announce ACKNOWLEDGED and BETWEEN_PIECES; the others are seen in the nodes."""
+
+    ANY = "at any time"
+    ACKNOWLEDGED = "after an acknowledgement"
+    BETWEEN_PIECES = "between pieces"
+    PREPARED = "after a prepare"
+    COMMITTED = "after a commit entry"
+    BETWEEN_PARTS = "between parts"
+    FROZEN = "during a freeze"
+    DROPPING = "during a drop"
+
+
+class Cause(Enum):
+    """Why a table may lose rows."""
+
+    DROP = "drop"  # all rows are gone at its end
+    EVICTION = "eviction"
+    EVICTION_OF_TTLS = "eviction of rows with a TTL"
+
+
+@dataclass(slots=True, eq=False)
+class Loss:
+    """A time in which a table may lose rows without a write of a use."""
+
+    table: str
+    cause: Cause
+    began_ns: int
+    ended_ns: int = ENDLESS_NS
+
+
+@dataclass(frozen=True, slots=True)
+class Table:
+    """A table of the load. `creation` gets a nonce; None: the table's users create it again after a drop.
+
+    `split_keys`: where it may be split. `quota_bytes`: quotas that its rows soon exceed. `excluded`: events that must
+    not be aimed at it.
+    """
+
+    creation: Callable[[int], AdminRequest[None]] | None
+    split_keys: Sequence[bytes]
+    quota_bytes: Sequence[int] = (1, 300)
+    excluded: Sequence[str] = ()
+
+
+# An event acts on a shard or on its table. The operator's client runs its steps. It may leave errors unhandled.
+Event = Callable[["Scene", Shard, Random], Steps[None]]
+
+
+class Load(Protocol):
+    """The uses of one run, and their model. A failure is an InvariantViolation, or goes to `Scene.report`."""
+
+    @property
+    def events(self) -> Mapping[str, Event]:
+        """The events that only this load has."""
+
+    def prepare(self) -> None:
+        """Enter the tables in `Scene.tables`, and run the world until the uses can begin."""
+
+    def start(self) -> None:
+        """Begin the uses."""
+
+    def stop(self) -> None:
+        """Begin no further operation. All events have ended, and all processes run."""
+
+    def check(self) -> None:
+        """Run the world until the operations have ended. Then compare the tables with the model."""
+
+    def end(self) -> None:
+        """Release what the load holds, also after a failure."""
+
+
+class Scene:
+    """`losses`: of all tables, in the order of their beginnings. `on_moment` is set by what aims the events."""
+
+    def __init__(self, testbed: Testbed, report: Report, *, lone: bool = False, settings: Sequence[str] = ()) -> None:
+        self.testbed = testbed
+        self.world = testbed.world
+        self.cluster = testbed.cluster
+        self.report = report
+        self.settings = settings
+        self.lone_callers = LoneCallers(testbed.cluster) if lone else None
+        self.coverage = Coverage()
+        self.tables: dict[str, Table] = {}
+        self.losses: list[Loss] = []
+        self.on_moment: Callable[[Moment, Sequence[Place]], None] = lambda moment, places: None
+        self._ticks = 0
+
+    @property
+    def map(self) -> ShardMap:
+        """The shard map of the coordinator."""
+        return self.cluster.coordinator.core.state.map
+
+    def now_ns(self) -> int:
+        """The simulated time. Each call returns a later one than the last."""
+        self._ticks = max(self._ticks + 1, self.world.now_us * 1_000)
+        return self._ticks
+
+    def shards(self, place: Place) -> list[Shard]:
+        """The shards that have the place now, and are not being dropped."""
+        table = self.map.table(place.table)
+        infos = self.map.shards_of(table.table) if table is not None else ()
+        shards = [Shard(place.table, info) for info in infos if info.state is not ShardState.DROPPING]
+        return [shard for shard in shards if shard.has(place)]
+
+    def begin_loss(self, table: str, cause: Cause) -> Loss:
+        """From now on, the table may lose rows."""
+        self.losses.append(Loss(table, cause, self.now_ns()))
+        return self.losses[-1]
+
+    def has_loss(self, table: str, since_ns: int, until_ns: int = ENDLESS_NS) -> bool:
+        """Whether the table may have lost rows in this time."""
+        return any(
+            loss.table == table and loss.began_ns <= until_ns and since_ns <= loss.ended_ns for loss in self.losses
+        )
+
+    def is_dropped(self, table: str, since_ns: int) -> bool:
+        """Whether a drop of the table has been in progress at some time since then."""
+        return any(
+            loss.table == table and loss.cause is Cause.DROP and since_ns <= loss.ended_ns for loss in self.losses
+        )
+
+    def create_table(self, name: str, rng: Random) -> Steps[None]:
+        """Create a table of `tables`, unless it exists or its users create it."""
+        if (creation := self.tables[name].creation) is not None:
+            nonce = rng.getrandbits(60)
+            try:
+                yield from persist(lambda: creation(nonce))
+            except TableExists:
+                return
+
+    def start(self, steps: Steps[object]) -> SimOperation:
+        """Run steps with the operator's client."""
+        return SimOperation(self.world, self.testbed.admin_client(), steps, lambda: _ADMIN_MS)
+
+    def complete(self, what: str, steps: Steps[T]) -> T:
+        """Run the world until the steps have ended. Raises InvariantViolation."""
+        operation = self.start(steps)
+        self.wait(what, lambda: not operation.is_running)
+        return cast(T, operation.result)
+
+    def wait(self, what: str, has_ended: Callable[[], bool]) -> None:
+        """Run the world until something has ended. Raises InvariantViolation."""
+        if not has_ended() and not self.world.run(self.world.now_us + WAIT_US, has_ended):
+            raise InvariantViolation(f"{what} has not ended within {WAIT_US // SECOND} s")
+
+    def until(self, condition: Callable[[], bool], limit_s: float) -> Steps[bool]:
+        """Pause until the condition holds, at most for this time. Returns whether it does."""
+        end_us = self.world.now_us + int(limit_s * SECOND)
+        while not condition():
+            if self.world.now_us >= end_us:
+                return False
+            yield Pause(_POLL_S)
+        return True
+
+
+def persist(new_request: Callable[[], Request[T]]) -> Steps[T]:
+    """Send a request again while its error is temporary."""
+    while True:
+        try:
+            return cast(T, (yield new_request()))
+        except ZkvError as error:
+            if not is_temporary(error):
+                raise
+        yield Pause(5 * _POLL_S)

@@ -1,0 +1,435 @@
+"""The storage of a simulated process: durable state, flush times and the effects of a crash.
+
+The log is the real one, on files in memory (`SimulatedDisk`). After a crash, unflushed writes may be kept, lost or
+torn. The real recovery must also find flipped bits. The state engine loses any number of its newest unflushed batches.
+
+`SimulatedDataDir.expected_log` is a second record of the log's content. Every recovery is compared with it.
+"""
+
+import random
+from collections import deque
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from enum import Enum
+from pathlib import Path
+from typing import NamedTuple, Protocol
+
+import msgspec
+
+from zkv import limits
+from zkv.core.multiraft.multiraft import Effects
+from zkv.core.raft.messages import LogBatch
+from zkv.core.raft.ready import EntryId
+from zkv.ids import ReplicaId
+from zkv.lab.sim.environment.disk import PowerLoss, SimulatedDisk
+from zkv.lab.sim.environment.world import InvariantViolation, World
+from zkv.storage import segment_format
+from zkv.storage.errors import DiskFull, FlushFailed
+from zkv.storage.log import Log
+from zkv.storage.memory import MemoryEngine
+from zkv.storage.replay import RecoveredReplica, Replay
+from zkv.storage.segment_file import SUFFIX
+from zkv.storage.segment_format import HEADER_BYTES
+
+_LOG = Path("log")
+_FREE_SPACE_CHECK_MS = 500
+_CONFIRM_MS = 1_000
+_POLL_MS = 20  # how often a process that waits only for its disk checks it
+_DISK_CALLS_PER_FLUSH = 4  # disk calls of a batch; a checkpoint has more
+_NOTHING = LogBatch(())
+_EMPTY_BODY = msgspec.msgpack.encode(_NOTHING)
+_NEVER_MS = 1 << 62
+_AFTER_ALL_KEYS = b"\xff"  # each key of an engine begins with a letter
+
+
+@dataclass(slots=True)
+class DiskSpeed:
+    """Duration of a flush. With `stall_probability`, a flush takes up to `stall_us_max` instead.
+
+    A batch whose flush takes less than `inline_us` is flushed within its turn, as on a fast real disk.
+    """
+
+    flush_us: int = 500
+    stall_probability: float = 0.0
+    stall_us_max: int = 0
+    inline_us: int = 0
+
+    def draw_us(self, rng: random.Random) -> int:
+        """Draw the duration of one flush."""
+        if self.stall_probability and rng.random() < self.stall_probability:
+            return rng.randrange(self.stall_us_max // 4, self.stall_us_max)
+        return int(self.flush_us * (0.5 + rng.random()))
+
+
+class Kind(Enum):
+    """Kinds of log writes. CONFIRM is an empty record that confirms the last batch (rule 4)."""
+
+    BATCH = 0
+    CHECKPOINT = 1
+    CONFIRM = 2
+
+
+class _Job(NamedTuple):
+    kind: Kind
+    batch: LogBatch
+    payload: bytes
+
+
+class SimulatedDataDir:
+    """The durable data of a process. `incarnation` identifies it (rule 1).
+
+    `was_damaged`: a fault has damaged it, so a start may refuse it.
+    """
+
+    def __init__(self, incarnation: int, rng: random.Random) -> None:
+        self.incarnation = incarnation
+        self.cluster = 0
+        self.engine = MemoryEngine()
+        self.disk = SimulatedDisk(rng)
+        self.is_below_reserve = False  # free space is below the reserve
+        self.was_damaged = False
+        self.start_error = ""  # why its process does not start
+        self.expected_log = Replay()  # the content that the log must have
+        self.possible_log: Replay | None = None  # or this content, if a crash interrupted a write that was completed
+        self.deleted_replicas: set[ReplicaId] = set()  # replicas that were deleted here
+        self._rng = rng
+        self._segment_bytes = rng.choice([8_000, 40_000, 200_000])
+
+    def open(self) -> tuple[Log, dict[ReplicaId, RecoveredReplica]]:
+        """Open the log and recover its content.
+
+        Raises CorruptionError, DiskFull, or InvariantViolation if the content is wrong.
+        """
+        log, found = Log.open(_LOG, segment_bytes=self._segment_bytes, disk=self.disk)
+        for expected in (self.expected_log, self.possible_log):
+            if expected is not None and expected.replicas == found.replicas:
+                self.expected_log, self.possible_log = expected, None
+                return log, _copy(expected).replicas
+        raise InvariantViolation(f"the log opened without an error, but has other content: {found.replicas}")
+
+    def copies(self) -> tuple[MemoryEngine, dict[ReplicaId, RecoveredReplica]]:
+        """Copies of the rows, and of the content of the log that was just opened."""
+        engine = MemoryEngine()
+        engine.apply(dict(self.engine.scan(b"", _AFTER_ALL_KEYS)))
+        return engine, _copy(self.expected_log).replicas
+
+    def keep(self, job: _Job) -> None:
+        """Record that the job is on disk."""
+        if job.kind is Kind.CHECKPOINT:
+            self.expected_log = Replay()
+        self.expected_log.apply(job.batch)
+        self.deleted_replicas.update(item.replica for item in job.batch.items if item.deleted)
+
+    def may_keep(self, job: _Job) -> None:
+        """Record that a crash interrupted this job."""
+        self.possible_log = Replay() if job.kind is Kind.CHECKPOINT else _copy(self.expected_log)
+        self.possible_log.apply(job.batch)
+
+    def flip(self) -> str:
+        """Flip a bit of the log where recovery must detect it: not in an unconfirmed last record (rule 4)."""
+        paths = sorted(self.disk.files(_LOG, SUFFIX))
+        path = self._rng.choice(paths)
+        data = self.disk.read(path)
+        excluded = _unconfirmed(data) if path == paths[-1] else range(0)
+        offset = self._rng.randrange(len(data) if self._rng.random() < 0.2 else _used(data))
+        if offset in excluded:
+            return ""
+        self.disk.flip(path, offset)
+        self.was_damaged = True
+        return f"a bit of byte {offset} of {path.name} is flipped"
+
+    def lose_rows(self) -> str:
+        """Delete the state engine's files, but not the log (rule 1)."""
+        self.engine = MemoryEngine()
+        self.was_damaged = True
+        return "its state rows are lost"
+
+
+def _copy(log: Replay) -> Replay:
+    copied = Replay()
+    for replica, held in log.replicas.items():
+        copied.replicas[replica] = RecoveredReplica(held.start, held.hard_state, list(held.entries), held.commit)
+    return copied
+
+
+def _used(data: bytes) -> int:
+    return max(HEADER_BYTES, len(data.rstrip(b"\0")))
+
+
+def _unconfirmed(data: bytes) -> range:
+    """Position of the last record. Empty if that record is itself an empty one, which confirms those before it."""
+    header = segment_format.decode_header(data)
+    ends = [HEADER_BYTES]
+    last = b""
+    if header is not None:
+        for end, body in segment_format.records(data, header):
+            ends.append(end)
+            last = body
+    return range(ends[-2], ends[-1]) if len(ends) > 1 and last != _EMPTY_BODY else range(0)
+
+
+class Owner(Protocol):
+    """The `MultiRaft` that owns the rows and the log. It provides what a flush or checkpoint writes."""
+
+    def engine_flush_begins(self) -> None: ...
+    def engine_flushed(self) -> None: ...
+    def checkpoint_points(self) -> dict[ReplicaId, EntryId]: ...
+    def checkpoint(self, points: Mapping[ReplicaId, EntryId]) -> LogBatch: ...
+
+
+class SimulatedStore:
+    """A running process's access to its data directory, like `zkv.server.store`: one flush at a time, in order.
+
+    The constructor raises the errors of the log. `failed` is called when a flush fails, which ends the process for
+    good.
+    """
+
+    def __init__(
+        self,
+        world: World,
+        data_dir: SimulatedDataDir,
+        rng: random.Random,
+        speed: DiskSpeed,
+        *,
+        wake: Callable[[], None],
+        failed: Callable[[], None],
+    ) -> None:
+        self.data_dir = data_dir
+        self.engine = data_dir.engine
+        self.log, self.recovered = data_dir.open()
+        self.full = False
+        self.on_drop: Callable[[bytes, bytes], None] = lambda start, end: None  # a range is deleted between turns
+        self.checkpoint_bytes = rng.choice([4_000, 30_000, 300_000])
+        self._world = world
+        self._rng = rng
+        self._speed = speed
+        self._wake = wake
+        self._failed = failed
+        self._jobs: deque[_Job] = deque()
+        self._held_back: LogBatch | None = None  # a batch that waits for a checkpoint, until the turn ends
+        self._found_full: _Job | None = None  # a batch to be written again when there is space
+        self._points: Mapping[ReplicaId, EntryId] | None = None  # of a checkpoint that waits for the engine flush
+        self._engine_flushed = False
+        self._host_wants_flush = self._host_flush_runs = self._host_flush_ended = False
+        self._finished = False  # a batch has been flushed and not yet reported
+        self._closed = False
+        self._confirmed = True
+        self._flushed_ms = 0
+        self._space_checked_ms = 0
+        self._background_work_ms = 0
+
+    @property
+    def backlogged(self) -> bool:
+        """The simulated engine is backlogged while a flush of it runs."""
+        return self._host_flush_runs or self._points is not None
+
+    @property
+    def holds_back(self) -> bool:
+        """Whether the last batch waits for a checkpoint, until `run_background_work`."""
+        return self._held_back is not None
+
+    @property
+    def has_flushed(self) -> bool:
+        """What `flushed` would return."""
+        return self._finished
+
+    def is_stalled(self, now_ms: int) -> bool:
+        """Whether the current batch has been in flight for longer than any flush should take."""
+        return self._in_flight and now_ms - self._flushed_ms >= limits.DISK_STALL_MS
+
+    def writes_at_once(self, now_ms: int) -> bool:
+        """Whether a batch can be flushed now, because no checkpoint is due."""
+        return not self._is_log_due()
+
+    def write(self, effects: Effects, now_ms: int) -> None:
+        """Start to flush the turn's log batch, if it has one."""
+        if effects.log is not None:
+            assert not self._in_flight, "two batches are in flight"
+            self._confirmed = False
+            self._flushed_ms = now_ms
+            if self._is_log_due():
+                self._held_back = effects.log
+            elif self._flushes_inline():
+                self._complete(_Job(Kind.BATCH, effects.log, Log.encode(effects.log)))
+            else:
+                self._submit(Kind.BATCH, effects.log)
+
+    def apply(self, effects: Effects) -> None:
+        """Apply the turn's changes to the engine. A requested engine flush starts in `run_background_work`."""
+        if effects.changes:
+            self.engine.apply(effects.changes)
+        for start, end in effects.delete_now:
+            self.engine.delete_range(start, end)
+        if effects.delete_later:
+            self._world.after(self._speed.draw_us(self._rng), lambda: self._drop(effects.delete_later))
+        self._host_wants_flush = self._host_wants_flush or effects.flush_engine
+
+    def flushed(self) -> bool:
+        """Whether a batch flush has finished since the last call."""
+        finished, self._finished = self._finished, False
+        return finished
+
+    def run_background_work(self, host: Owner, now_ms: int) -> None:
+        """Do the work between turns, as `zkv.server.store` does."""
+        self._background_work_ms = now_ms
+        if self._host_flush_ended or self._host_wants_flush:
+            self._flush_for(host)
+        if now_ms - self._space_checked_ms >= _FREE_SPACE_CHECK_MS:
+            self._space_checked_ms = now_ms
+            self.full = self.data_dir.is_below_reserve
+            if self._found_full is not None:
+                job, self._found_full = self._found_full, None
+                self._enqueue(job)
+        self._maintain_log(host, now_ms)
+        if self._held_back is not None:
+            batch, self._held_back = self._held_back, None
+            self._submit(Kind.BATCH, batch)
+
+    def _flushes_inline(self) -> bool:
+        """A flush that fails ends the process, which the simulator can do only between turns."""
+        speed = self._speed
+        if not speed.inline_us or self._jobs or self.data_dir.disk.failing:
+            return False
+        return speed.draw_us(self._rng) < speed.inline_us
+
+    def _is_log_due(self) -> bool:
+        """Whether a checkpoint is due. It needs that no batch is in flight, so the next batch waits for it."""
+        if self._jobs:
+            return False
+        is_due = self.log.bytes_since_checkpoint >= self.checkpoint_bytes
+        return self._engine_flushed if self._points is not None else is_due
+
+    def _maintain_log(self, host: Owner, now_ms: int) -> None:
+        if self._jobs or self._finished or self._found_full is not None:
+            return
+        if self._points is not None and not (self._host_wants_flush or self._host_flush_runs):
+            self._checkpoint(host, self._points)
+        elif self._points is not None:
+            return
+        elif self.log.bytes_since_checkpoint >= self.checkpoint_bytes:
+            self._points = host.checkpoint_points()
+            mark = self.engine.mark
+            self._world.after(self._speed.draw_us(self._rng), lambda: self._flush_engine(mark))
+        elif not self._confirmed and now_ms - self._flushed_ms >= _CONFIRM_MS:
+            self._confirmed = True
+            self._submit(Kind.CONFIRM, _NOTHING)
+
+    def next_ms(self) -> int:
+        """When `run_background_work` is next needed, if no turn comes first."""
+        if self._found_full is not None or self.full != self.data_dir.is_below_reserve:
+            return self._space_checked_ms + _FREE_SPACE_CHECK_MS
+        confirm_ms = _NEVER_MS if self._confirmed else self._flushed_ms + _CONFIRM_MS
+        return max(confirm_ms, self._background_work_ms + _POLL_MS) if self._jobs else confirm_ms
+
+    def crash(self, *, power: bool) -> None:
+        """End the process at once; with `power`, its machine loses power. Some unflushed data is lost."""
+        self._closed = True
+        if self._jobs:
+            job = self._jobs[0]
+            self.data_dir.disk.cut_power_within(self._rng.randrange(1 + _DISK_CALLS_PER_FLUSH * (1 + job.kind.value)))
+            try:
+                self._put(job)
+            except (PowerLoss, DiskFull, FlushFailed):
+                self.data_dir.may_keep(job)
+        if power:
+            self.data_dir.disk.lose_power()
+        else:
+            self.data_dir.disk.end_process()
+        self.engine.crash(self._rng.randrange(0, self.engine.unflushed + 1))  # unflushed batches were in memory
+
+    def stop(self) -> None:
+        """Stop cleanly: finish the writes in flight and flush the engine, unless a flush fails."""
+        self._closed = True
+        for job in self._jobs:
+            try:
+                self._put(job)
+            except DiskFull:
+                break
+            except FlushFailed:
+                self._failed()
+                return
+        self.data_dir.disk.end_process()
+        self.engine.flush()
+
+    @property
+    def writing(self) -> bool:
+        """Whether a batch is being written."""
+        return self._in_flight and not self._closed
+
+    @property
+    def _in_flight(self) -> bool:
+        return self._found_full is not None or any(job.kind is Kind.BATCH for job in self._jobs)
+
+    def _drop(self, ranges: list[tuple[bytes, bytes]]) -> None:
+        if not self._closed:
+            for start, end in ranges:
+                self.engine.delete_range(start, end)
+                self.on_drop(start, end)
+
+    def _flush_for(self, host: Owner) -> None:
+        """Flush the engine as the host requested, and report the end of the flush."""
+        if self._host_flush_ended:
+            self._host_flush_runs = self._host_flush_ended = False
+            host.engine_flushed()
+            self._wake()
+        if self._host_wants_flush and not self._host_flush_runs:
+            self._host_wants_flush, self._host_flush_runs = False, True
+            host.engine_flush_begins()
+            mark = self.engine.mark
+            self._world.after(self._speed.draw_us(self._rng), lambda: self._end_host_flush(mark))
+
+    def _end_host_flush(self, mark: int) -> None:
+        if not self._closed:
+            self.engine.flush_to(mark)
+            self._host_flush_ended = True
+            self._wake()
+
+    def _checkpoint(self, host: Owner, points: Mapping[ReplicaId, EntryId]) -> None:
+        if self._engine_flushed:
+            self._points, self._engine_flushed = None, False
+            self._submit(Kind.CHECKPOINT, host.checkpoint(points))
+
+    def _flush_engine(self, mark: int) -> None:
+        """Flush only what the engine held when the flush began."""
+        if not self._closed:
+            self.engine.flush_to(mark)
+            self._engine_flushed = True
+            self._wake()
+
+    def _submit(self, kind: Kind, batch: LogBatch) -> None:
+        self._enqueue(_Job(kind, batch, Log.encode(batch)))
+
+    def _enqueue(self, job: _Job) -> None:
+        self._jobs.append(job)
+        if len(self._jobs) == 1:
+            self._world.after(self._speed.draw_us(self._rng), self._finish)
+
+    def _finish(self) -> None:
+        if self._closed:
+            return
+        job = self._jobs.popleft()
+        if self._jobs:
+            self._world.after(self._speed.draw_us(self._rng), self._finish)
+        self._complete(job)
+        if not self._closed:
+            self._wake()
+
+    def _complete(self, job: _Job) -> None:
+        try:
+            self._put(job)
+        except DiskFull:
+            self.full = True
+            self._found_full = job if job.kind is Kind.BATCH else None
+        except FlushFailed:
+            self._closed = True
+            self._failed()
+        else:
+            self._finished = self._finished or job.kind is Kind.BATCH
+
+    def _put(self, job: _Job) -> None:
+        """Write the job to the log, and record it as durable."""
+        if job.kind is Kind.CHECKPOINT:
+            self.log.checkpoint(job.payload)
+        else:
+            self.log.write(job.payload)
+        self.data_dir.keep(job)

@@ -1,0 +1,101 @@
+"""A simulated process that runs asyncio code with the shipped AsyncClient."""
+
+import asyncio
+from collections.abc import Callable
+from functools import partial
+from typing import Any, cast
+
+from zkv.client.aio import AsyncClient
+from zkv.client.async_io import AsyncIo, Done, set_outcome
+from zkv.client.cache import ClientCache
+from zkv.core.client.request import KeyRequest, Request
+from zkv.core.client.short_calls import CALLS_MAX
+from zkv.errors import ZkvError
+from zkv.lab.sim.environment.world import SECOND, describe_error
+from zkv.lab.sim.gateways.event_loop import SimulatedLoop
+from zkv.lab.sim.processes.client import SimClient
+from zkv.net.machine import Machine
+
+_WALL_S = 1_700_000_000  # in 2023; all programs have the same wall clock
+_TIMEOUT_MS = 5_000
+
+
+class Program:
+    """`process` sends the requests of `client`, and runs `loop` after each turn. `fail` receives unhandled errors."""
+
+    def __init__(self, process: SimClient, fail: Callable[[str], None]) -> None:
+        self.process = process
+        self.name = process.name
+        self._fail = fail
+        process.has_lanes = False
+        self._begin()
+        process.watch = lambda: self.loop.run_ready()
+
+    def _begin(self) -> None:
+        world = self.process.world
+        rng = world.rng(f"program {self.name} {self.process.starts}")
+
+        def now_s() -> float:
+            return world.now_us / SECOND
+
+        own = Machine(lambda: _WALL_S + now_s(), now_s, rng.random, rng.randbytes)
+        self.loop = SimulatedLoop(world, own, self.process.wake, self._unhandled)
+        self.client: AsyncClient = _Client(_Io(self.process, self.loop))
+
+    def kill(self) -> None:
+        """End the process. It sends nothing more."""
+        self.process.ended()
+        self.loop.end()
+
+    def start(self) -> None:
+        """Start the process again, without any state."""
+        self.process.crash()
+        self._begin()
+
+    def _unhandled(self, context: dict[str, Any]) -> None:
+        error = context.get("exception")
+        is_of_request = "future" in context and not isinstance(context["future"], asyncio.Task)
+        if not (is_of_request and isinstance(error, ZkvError)):  # the caller of a request can have ended
+            self._fail(f"{self.name} did not handle {describe_error(error) if error else context['message']}")
+
+
+class _Io:
+    """Takes the place of AsyncIo."""
+
+    def __init__(self, process: SimClient, loop: SimulatedLoop) -> None:
+        self._process = process
+        self._loop = loop
+        self.cache = ClientCache(process.router.cache, process.clock.now_ms)
+        self.shard_starts = process.router.shard_starts
+
+    def check_caller(self) -> None:
+        """There is no other thread or process."""
+
+    def yields_after_hit(self) -> bool:
+        """Always, so that more tasks interleave."""
+        return True
+
+    def ask(self, request: Request[Any], deadline_ms: int, now_ms: int) -> "asyncio.Future[Any]":
+        future = self._loop.create_future()
+        self._start(request, deadline_ms - now_ms, partial(set_outcome, future), 1)
+        return future
+
+    def call(self, request: KeyRequest[Any], timeout_ms: int, done: Done) -> None:
+        self._start(request, timeout_ms, partial(self._call_back, done), CALLS_MAX)
+
+    def _call_back(self, done: Done, outcome: object) -> None:
+        if not self._loop.is_ended:
+            self._loop.call_soon(done, outcome)
+
+    def _start(self, request: Request[Any], timeout_ms: int, done: Done, open_max: int) -> None:
+        if self._loop.is_ended:
+            return
+        if not isinstance(request, KeyRequest) or not self._process.send_short(request, timeout_ms, done, open_max):
+            self._process.send_admin(request, timeout_ms, done)
+
+
+class _Client(AsyncClient):
+    def __init__(self, io: _Io) -> None:
+        self._timeout_ms = _TIMEOUT_MS
+        self._cache, self._io = io.cache, cast(AsyncIo, io)
+        self._documents = None

@@ -1,0 +1,56 @@
+"""The plan of a run: its size, and what to leave out. Seed and plan determine a run completely."""
+
+import msgspec
+
+from zkv.errors import InvalidRequest
+
+_CACHE_BURST_MS = 3_000
+
+
+class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """A run: one or more fault bursts under load, each followed by a quiet period with little load.
+
+    Leaving out fault kinds, single faults or clients does not change the random draws of the others.
+    """
+
+    bursts: int = 1
+    burst_ms: int = 8_000
+    every_ms: int = 0  # mean quiet time between the short bursts of a long burst; 0: none (zkv.lab.sim.faults.bursts)
+    calm_ms: int = 0  # quiet time after each burst but the last, which is followed by the convergence check
+    clients: int = 4
+    quiet: bool = False  # inject no faults
+    without: tuple[str, ...] = ()  # fault kinds to leave out
+    include: tuple[str, ...] = ()  # fault kinds of `zkv.lab.sim.faults.swarm` to add to those that the seed draws
+    skip: tuple[str, ...] = ()  # single faults to leave out: "kill 3" is the third "kill"
+    without_clients: tuple[int, ...] = ()  # clients to leave out, numbered from 1
+    operations: int = 0  # maximum per client; 0: no limit
+    coordinators: int = 1
+    gateways: int = 0  # with these, the loads are those of Redis and MongoDB clients (zkv.lab.sim.gateways)
+    elastic: bool = False  # also add, drain, replace and remove nodes (zkv.lab.sim.faults.cluster_changes)
+    cache: bool = False  # all clients have read caches, and shards split and merge (zkv.lab.sim.faults.holders)
+    crossed: bool = False  # uses share tables, and events are aimed at them (zkv.lab.sim.crossed)
+    lone: bool = False  # callers send series of single requests, so many turns are steady (zkv.lab.sim.lone_callers)
+    twins: bool = False  # compare each node with a twin that runs only full turns (zkv.lab.sim.processes.twin)
+    whims: bool = False  # also send conflicting admin commands (zkv.lab.sim.faults.conflicting_admin)
+    # rounds of all availability tests at the end; 0: the seed selects the tests (zkv.lab.sim.faults.availability)
+    trials: int = 0
+
+
+def for_caches(plan: Plan) -> Plan:
+    """The plan of `zkv sim --cache`: short runs, so that many seeds fit into a search."""
+    return msgspec.structs.replace(
+        plan, cache=True, burst_ms=min(plan.burst_ms, _CACHE_BURST_MS), clients=min(plan.clients, 3)
+    )
+
+
+def decode_plan(text: str) -> Plan:
+    """Decode a plan written by `encode_plan`. Raises InvalidRequest."""
+    try:
+        return msgspec.json.decode(text, type=Plan)
+    except ValueError as error:
+        raise InvalidRequest(f"a plan cannot be read: {error}") from error
+
+
+def encode_plan(plan: Plan) -> str:
+    """One line of JSON, without default values."""
+    return msgspec.json.encode(plan).decode()

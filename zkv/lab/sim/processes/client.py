@@ -1,0 +1,395 @@
+"""A simulated client. It uses the product's router and codec, and records each call in the history."""
+
+from collections.abc import Callable
+from functools import partial
+from random import Random
+from typing import NamedTuple, cast
+
+from zkv.core.client.attempts import SubRequest
+from zkv.core.client.cache.read_cache import MISS
+from zkv.core.client.operations import Receipt
+from zkv.core.client.request import ANY_REPLICA, READ, WRITE, AtomicRequest, KeyRequest
+from zkv.core.client.results import Finished
+from zkv.core.client.router import Router
+from zkv.core.client.scan import Scan, ScanPage
+from zkv.core.client.session import SequenceRange
+from zkv.core.client.short_calls import ShortCalls
+from zkv.core.message import Message
+from zkv.core.protocol.connection_string import Credentials
+from zkv.core.shard.commands import ALL, MAJORITY
+from zkv.core.shardmap.partitioner import after_prefix
+from zkv.errors import ConditionFailed, Unavailable, ZkvError
+from zkv.lab.checkers.history import Args, Outcome, Recorder, Token, Verb, text
+from zkv.lab.sim.environment.network import Network, ReceivedFrame
+from zkv.lab.sim.environment.world import MS, Clock, InvariantViolation, World
+from zkv.lab.sim.processes.heartbeats import known_version
+from zkv.lab.sim.processes.lanes import SimLanes
+from zkv.lab.sim.processes.process import BROADCAST, ROUTER, Process
+from zkv.wire import codec
+
+
+class PagedScan:
+    """Scans all rows with a prefix, forwards or backwards, in pages of random size. Has the interface of `Scan`."""
+
+    def __init__(self, table: str, prefix: bytes, rng: Random) -> None:
+        reverse, rows = rng.random() < 0.5, rng.choice([1, 2, 5])
+        self._scan = partial(Scan, table, prefix=prefix, limit=rows, reverse=reverse)
+        if rng.random() < 0.5:  # scan the range instead of the prefix; with a hash table, that visits all shards
+            self._scan = partial(Scan, table, start=prefix, end=after_prefix(prefix), limit=rows, reverse=reverse)
+        self._page: Scan | None = self._scan()
+
+    def next_request(self) -> KeyRequest[ScanPage] | None:
+        """Return the request for the next page, or None after the last one."""
+        return self._page.next_request() if self._page is not None else None
+
+    def add_page(self, page: ScanPage) -> None:
+        """Add a received page. The next one starts after its last row."""
+        assert self._page is not None
+        self._page.add_page(page)
+        if page.rows:
+            self._page.row_returned(page, page.rows[-1])
+        else:
+            self._page.page_returned(page)
+        cursor = self._page.cursor
+        self._page = self._scan(cursor=cursor) if cursor is not None else None
+
+
+_WALL_MS = 1_700_000_000_000  # in 2023; the client adds its operation_result clock
+_CONNECT_US = 5 * MS
+
+
+class RecordedCall(NamedTuple):
+    """An operation of a client, and its entry in the history."""
+
+    key: bytes
+    verb: Verb
+    args: Args
+    request: KeyRequest[object]
+
+
+class SimClient(Process):
+    """A simulated client. `process_at` returns the process with an address, to show whether it accepts connections."""
+
+    def __init__(  # noqa: PLR0913  those of a process, and those of `connect`
+        self,
+        world: World,
+        network: Network,
+        name: str,
+        clock: Clock,
+        *,
+        addresses: tuple[str, ...],
+        direct: bool,
+        process_at: Callable[[str], Process],
+        recorder: Recorder,
+        cache: int = 0,
+        user: Credentials | None = None,
+    ) -> None:
+        super().__init__(world, network, name, clock)
+        self.outcomes: dict[str, int] = {}
+        self.has_lanes = True  # an asyncio client has `send_short` in their place
+        self._process_at = process_at
+        self._identity = name  # of its connections
+        self._recorder = recorder
+        self._links: dict[str, int] = {}  # address -> `starts` of the connected process
+        self._calls: dict[Token, RecordedCall] = {}
+        self._unrecorded: list[tuple[object, Callable[[object], None]]] = []
+        self._new_router = partial(
+            Router, addresses, direct=direct, rng=world.rng(f"core {name}"), cache=cache, credentials=user
+        )
+        self._earlier_hits = 0  # of ended processes
+        self._lanes_rng = world.rng(f"lanes {name}")
+        self.start()
+
+    @property
+    def pending_calls(self) -> int:
+        """The number of unfinished requests."""
+        return self._lanes.unfinished
+
+    @property
+    def cache_hits(self) -> int:
+        """The number of keys that its caches have returned."""
+        return self._earlier_hits + self.router.cache.statistics().hits
+
+    def start(self) -> None:
+        """Start the client, without any state."""
+        now_ms = self.clock.now_ms()
+        self.router = self._new_router(wall_ms=_WALL_MS + now_ms, now_ms=now_ms)
+        self._lanes = SimLanes(self.router, self._lanes_rng)
+        self._short = ShortCalls(self.router)
+        self._links.clear()
+        self.began()
+
+    def crash(self) -> None:
+        """End the process and start a new one. Its unfinished calls have an unknown effect."""
+        self.ended()
+        self._earlier_hits = self.cache_hits
+        self.network.connect(self._identity, self._deliver_late)
+        self._identity = f"{self.name}.{self.starts}"
+        self.network.connect(self._identity, self.deliver)
+        self.start()
+        lost = Unavailable("the client has ended", effect="unknown")
+        for token in [*self._calls, *[request for request, _ in self._unrecorded]]:
+            self._finish(token, lost)
+
+    def _deliver_late(self, arrival: ReceivedFrame) -> None:
+        """Deliver broadcasts. Replies to the ended process are lost."""
+        if arrival.lane == BROADCAST:
+            self.deliver(arrival)
+
+    def submit(self, call: RecordedCall, deadline_ms: int) -> None:
+        """Submit one operation and record its start."""
+        if self.try_cache(call):
+            return
+        token = self._recorder.invoke(self.name, call.key, call.verb, call.args, self.moment_ns())
+        self._calls[token] = call
+        now_ms = self.clock.now_ms()
+        self._lanes.submit(call.request, token, now_ms + deadline_ms, now_ms)
+        self.wake()
+
+    def try_cache(self, call: RecordedCall) -> bool:
+        """Record the whole operation if it is a hit. Returns whether it is."""
+        found = self._from_cache(call.request)
+        if found is not MISS:
+            token = self._recorder.invoke(self.name, call.key, call.verb, call.args, self.moment_ns())
+            self._calls[token] = call
+            self._finish(token, found)
+        return found is not MISS
+
+    def _from_cache(self, request: object) -> object:
+        """Here all reads of keys use the cache, also those of transactions and locks: their checkers see the hits."""
+        cache = self.router.cache
+        if cache.capacity and self.has_lanes and type(request) is KeyRequest and request.kind == READ:
+            return cache.answer(request, self.clock.now_ms())
+        return MISS
+
+    def submit_batch(self, calls: dict[bytes, RecordedCall], request: KeyRequest[object], deadline_ms: int) -> None:
+        """Submit one request for several keys. The history has one operation for each key."""
+        now_ns = self.moment_ns()
+        tokens = [self._recorder.invoke(self.name, call.key, call.verb, call.args, now_ns) for call in calls.values()]
+
+        def on_result(result: object) -> None:
+            for token, (key, call) in zip(tokens, calls.items(), strict=True):
+                self._finish_batch_operation(token, key, call, result)
+
+        self.send_admin(request, deadline_ms, on_result)
+
+    def send_admin(self, request: object, deadline_ms: int, on_result: Callable[[object], None]) -> None:
+        """Submit a request that is not recorded here. `on_result` receives its result or ZkvError."""
+        if (found := self._from_cache(request)) is not MISS:
+            self.world.after(0, partial(on_result, found))
+            return
+        self._unrecorded.append((request, on_result))
+        now_ms = self.clock.now_ms()
+        lanes = self._lanes if self.has_lanes else self.router
+        lanes.submit(request, request, now_ms + deadline_ms, now_ms)  # type: ignore[arg-type]  # any Request
+        self.wake()
+
+    def send_short(
+        self, request: KeyRequest[object], deadline_ms: int, on_result: Callable[[object], None], open_max: int
+    ) -> bool:
+        """As `send_admin`, but at once, as the asyncio client sends a lone request. False: it needs the router."""
+        now_ms, short = self.clock.now_ms(), self._short
+        message = short.begin(request, request, now_ms + deadline_ms, now_ms, open_max)
+        if message is None:
+            return False
+        if not self._send(short.address, message):
+            short.not_sent()
+            return False
+        self._unrecorded.append((request, on_result))
+        return True
+
+    def send_numbered(
+        self,
+        request: AtomicRequest[object],
+        numbers: SequenceRange,
+        deadline_ms: int,
+        on_result: Callable[[object], None],
+    ) -> None:
+        """Submit an atomic batch under these sequence numbers, as a transaction over several shards does."""
+        self._unrecorded.append((request, on_result))
+        now_ms = self.clock.now_ms()
+        request.token, request.submitted_ms, request.deadline_ms = request, now_ms, now_ms + deadline_ms
+        part = SubRequest(request, request.items, request.size)
+        part.sequences, part.first = numbers, numbers.first
+        self.router.submit_part(part, now_ms)
+        self.wake()
+
+    def read_set(self, key: bytes, scan: Scan | PagedScan, deadline_ms: int) -> None:
+        """Read a set with a scan, and record that as one operation. `deadline_ms` is the deadline of each page."""
+        token = self._recorder.invoke(self.name, key, Verb.MEMBERS, Args(), self.moment_ns())
+        self._next_page(token, scan, (), deadline_ms)
+
+    def _next_page(self, token: Token, scan: Scan | PagedScan, elements: tuple[str, ...], deadline_ms: int) -> None:
+        request = scan.next_request()
+        if request is None:
+            self._recorder.complete(token, self.moment_ns(), outcome=Outcome(members=elements), effect="done")
+            return
+
+        def add_page(result: object) -> None:
+            if isinstance(result, ZkvError):
+                self._recorder.complete(token, self.moment_ns(), outcome=None, effect=result.effect)
+                return
+            assert isinstance(result, ScanPage)
+            scan.add_page(result)
+            rows = tuple([text(user_key) for user_key, _, _ in result.rows])
+            self._next_page(token, scan, elements + rows, deadline_ms)
+
+        self.send_admin(request, deadline_ms, add_page)
+
+    def turn(self) -> None:
+        """Connect, receive, tick, send, and return results."""
+        arrivals, now_ms, router = self.drain(), self.now_ms(), self.router
+        self._connect(now_ms)
+        short, ended = self._short, list[Finished]()
+        for arrival in arrivals:
+            if arrival.lane == BROADCAST:
+                router.on_broadcast(codec.decode_broadcast(arrival.body), now_ms)
+            elif not short.open:
+                self._lanes.receive(arrival.sender.decode(), codec.decode_to_client(arrival.body), now_ms)
+            elif not short.receive(arrival.sender.decode(), codec.decode_to_client(arrival.body), now_ms, ended):
+                short.hand_over(now_ms)
+        if short.open and now_ms >= self.next_ms():
+            short.hand_over(now_ms)
+        self._lanes.advance(self._send, now_ms)
+        router.tick(now_ms)
+        for address, message in router.take_messages(now_ms):
+            if not self._send(address, router.user.wrap(message) if router.user else message):
+                router.send_failed(address, message, now_ms)
+        finished = self._lanes.finished()
+        short.router_finished(finished, now_ms)
+        for token, result in ended + finished:
+            self._finish(token, result)
+
+    def _send(self, address: str, message: Message) -> bool:
+        if address in self._links:
+            frame = ReceivedFrame(ROUTER, self._identity.encode(), codec.encode(message))
+            self.network.send(self.name, target_of(address), frame, doubled=False)
+        return address in self._links
+
+    def handle_idle_frames(self, arrivals: list[ReceivedFrame], now_ms: int) -> bool:
+        """Ignore broadcasts of the map version that the client has."""
+        current = self.router.map_cache.map
+        return all(arrival.lane == BROADCAST and known_version(arrival, current) for arrival in arrivals)
+
+    def next_ms(self) -> int:
+        """Return the router's next deadline."""
+        return min(self._lanes.next_ms(), self._short.next_ms())
+
+    def _connect(self, now_ms: int) -> None:
+        """Report new and lost connections to the router, as socket monitors do."""
+        known = self.router.endpoints.by_address
+        for address in [address for address in self._links if address not in known]:
+            del self._links[address]
+        for address in list(known):
+            process = self._process_at(target_of(address))
+            link = self._links.get(address)
+            if link is not None and (
+                not process.alive or link != process.starts or address in self.router.endpoints.to_reconnect
+            ):
+                del self._links[address]
+                self.router.endpoints.to_reconnect.discard(address)
+                self.router.disconnected(address, now_ms)
+            elif link is None and process.alive:
+                self._links[address] = process.starts
+                self.router.connected(address, now_ms)
+
+    def _finish(self, token: object, result: object) -> None:
+        if not isinstance(token, int):
+            on_result = next(callback for request, callback in self._unrecorded if request is token)
+            self._unrecorded = [pair for pair in self._unrecorded if pair[0] is not token]
+            on_result(result)
+            return
+        call = self._calls.pop(token)
+        kind = type(result).__name__ if isinstance(result, ZkvError) else "done"
+        if isinstance(result, ZkvError) and not isinstance(result, ConditionFailed):
+            kind += f" ({result.effect})"
+        self.outcomes[kind] = self.outcomes.get(kind, 0) + 1
+        self._record(token, call, result)
+
+    def _finish_batch_operation(self, token: Token, key: bytes, call: RecordedCall, result: object) -> None:
+        operation_result = (
+            result.results.get(key, result) if isinstance(result, ZkvError) else cast(dict[bytes, object], result)[key]
+        )
+        if isinstance(operation_result, Receipt):
+            self.outcomes["done"] = self.outcomes.get("done", 0) + 1
+            self._record(token, call, operation_result)
+            return
+        kind = (
+            f"{type(operation_result).__name__} ({operation_result.effect})"
+            if isinstance(operation_result, ZkvError)
+            else "done"
+        )
+        self.outcomes[kind] = self.outcomes.get(kind, 0) + 1
+        now_ns = self.moment_ns()
+        if isinstance(operation_result, ZkvError):
+            self._recorder.complete(token, now_ns, outcome=None, effect=operation_result.effect)
+        else:
+            self._recorder.complete(token, now_ns, outcome=batch_outcome(call.verb, operation_result), effect="done")
+
+    def _record(self, token: Token, call: RecordedCall, result: object) -> None:
+        now_ns = self.moment_ns()
+        if isinstance(result, ConditionFailed):
+            outcome = Outcome(result.version or 0, failed=True)
+            self._recorder.complete(token, now_ns, outcome=outcome, effect="none")
+        elif isinstance(result, ZkvError):
+            self._recorder.complete(token, now_ns, outcome=None, effect=result.effect)
+        else:
+            assert isinstance(result, Receipt)
+            check_copies(call.request, result)
+            if not result.committed:  # the write may still be lost or take effect
+                self._recorder.complete(token, now_ns, outcome=None, effect="unknown")
+                return
+            # A read that did not allow stale values must be linearizable, even if its receipt states a staleness.
+            stale_ms = result.stale_ms if result.stale_ms >= 0 and call.request.level == ANY_REPLICA else None
+            outcome = outcome_of(call.verb, result)
+            self._recorder.complete(token, now_ns, outcome=outcome, effect="done", stale_ms=stale_ms)
+
+    def moment_ns(self) -> int:
+        """Return the simulated time, extended so that it differs between events and keeps their order."""
+        return self.world.now_us * 1_000 + self.world.events % 1_000
+
+
+def check_copies(request: KeyRequest[object], receipt: Receipt[object]) -> None:
+    """Raise InvariantViolation if a receipt has fewer copies than requested, or must be committed and is not.
+
+    Only a write with w=1 may be uncommitted. Tables have three replicas. During a move there are one or two more, which
+    does not change the minimum. A leader that lost its leadership before the reply to a majority write names no copies.
+    """
+    if request.kind != WRITE or (request.level == MAJORITY and receipt.committed and not receipt.holders):
+        return
+    copies_min = {MAJORITY: 2, ALL: 3}.get(request.level, request.level)
+    may_be_uncommitted = request.level == 1 and not receipt.version
+    if len(set(receipt.holders)) < copies_min or not (receipt.committed or may_be_uncommitted):
+        raise InvariantViolation(f"a write with w={request.level} returned {receipt}")
+
+
+def batch_outcome(verb: Verb, result: object) -> Outcome:
+    """Return the outcome of one operation of a batch, for the history."""
+    match verb:
+        case Verb.GET:
+            value = cast(bytes | None, result)
+            return Outcome(value=None if value is None else text(value), found=value is not None)
+        case Verb.DELETE:
+            return Outcome(found=bool(result))
+        case _:
+            return Outcome(cast(int, result))
+
+
+def target_of(address: str) -> str:
+    """Return the name of the process with this address."""
+    return address.partition(":")[0]
+
+
+def outcome_of(verb: Verb, receipt: Receipt[object]) -> Outcome:
+    """Return the outcome of an operation, for the history."""
+    match verb:
+        case Verb.GET:
+            value = receipt.result
+            assert value is None or isinstance(value, bytes)
+            return Outcome(receipt.version, None if value is None else value.decode("latin-1"), value is not None)
+        case Verb.DELETE:
+            return Outcome(receipt.version, found=bool(receipt.result))
+        case Verb.INCREMENT:
+            return Outcome(receipt.version, str(receipt.result))
+        case _:
+            return Outcome(receipt.version)

@@ -1,0 +1,297 @@
+"""Nodes of a simulated cluster: `core.node.turn`, with the simulator's network, disk and clock."""
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from copy import copy
+from random import Random
+
+from zkv.core.message import Message
+from zkv.core.multiraft.interfaces import RecoveredReplica
+from zkv.core.multiraft.multiraft import LostStateError, MultiRaft, PeerAddress
+from zkv.core.node.conditions import NodeConditions
+from zkv.core.node.node import CoordinatorMessage, Node
+from zkv.core.node.node_io import NodeIo, Received
+from zkv.core.node.registration import NodeIdentity
+from zkv.core.node.stats.cpu_reporter import CpuTimes
+from zkv.core.node.steady import SteadyTurns
+from zkv.core.node.turn import run_turn
+from zkv.core.protocol import versions
+from zkv.core.protocol.coordinator_group import NotLeader
+from zkv.core.protocol.coordinator_selector import CoordinatorSelector
+from zkv.core.protocol.frames import Forward, ForwardReply, PeerFrame, PeerMessage
+from zkv.core.protocol.messages import HeartbeatAck
+from zkv.core.shard.state_machine import ShardStateMachine
+from zkv.ids import NodeId, ReplicaId
+from zkv.lab.sim.environment.network import Network, ReceivedFrame
+from zkv.lab.sim.environment.world import Clock, InvariantViolation, World
+from zkv.lab.sim.processes.client import target_of
+from zkv.lab.sim.processes.durability import check_durable
+from zkv.lab.sim.processes.heartbeats import idle_frame
+from zkv.lab.sim.processes.process import (
+    BROADCAST,
+    LANES,
+    REPLIES,
+    ROUTER,
+    HostMachine,
+    StatefulProcess,
+    open_store,
+    rng_of,
+)
+from zkv.lab.sim.processes.twin import Twin
+from zkv.storage.errors import CorruptionError, DiskFull, FlushFailed
+from zkv.storage.memory import MemoryEngine
+from zkv.wire import codec
+
+SAMPLED_EVERY = 1  # sample the key of each operation, since a run has few
+RATES_KNOWN_MS = 1_500  # and runs are short
+_TRANSFER_TIMEOUT_MS = 3_000
+_STOPPING_MS = 20
+_CONTINUING = 0.4  # of the runs
+_CONTINUED = 0.2  # of their turns with writes or messages of other nodes
+_CONTINUATIONS_MAX = 2
+
+
+class SimNode(StatefulProcess):
+    """A simulated node. `join` returns the coordinators that it gets at its start. `has_twin`: see `twin.py`."""
+
+    node: Node
+    steady: SteadyTurns
+    choice: CoordinatorSelector
+
+    def __init__(
+        self,
+        world: World,
+        network: Network,
+        name: str,
+        clock: Clock,
+        machine: HostMachine,
+        *,
+        zone: str,
+        join: Callable[[], list[str]],
+        has_twin: bool = False,
+    ) -> None:
+        super().__init__(world, network, name, clock, machine)
+        self.zone = zone
+        self.cpu_times: Callable[[], CpuTimes | None] = lambda: None  # see `zkv.lab.sim.machines`
+        self._join = join
+        self.address = f"{name}:1"
+        self._coordinators: tuple[str, ...] = ()  # from the last shard map
+        self.may_be_refused = False  # the node was or will be removed from the cluster
+        self.steady_turns = 0
+        self._has_twin = has_twin
+        self._twin: Twin | None = None
+        self._io: NodeIo = self
+        self._continues_turns = world.rng("continued turns").random() < _CONTINUING  # in this run
+        self._more_rng = world.rng(f"continued turns {name}")
+        self._continuations = 0  # of the present turn
+        self._has_more = False
+
+    def start(self) -> None:
+        """Start with the data directory, unless it was permanently refused: then an operator must replace it."""
+        if self.broken:
+            return
+        data_dir = self.machine.data_dir
+        rng = self.world.rng(f"core {self.name} {self.starts}")
+        try:
+            self.store = open_store(self, self.machine, rng_of(rng), self._disk_failed)
+            twins_rng = copy(rng)
+            self.node = self._load(self.store.engine, self.store.recovered, rng)
+        except DiskFull as error:
+            self._refuse(str(error), permanent=False)
+            return
+        except FlushFailed:
+            self._disk_failed()
+            return
+        except (CorruptionError, LostStateError) as error:
+            self._refuse(str(error), permanent=True)
+            return
+        if self._has_twin:
+            engine, recovered = data_dir.copies()
+            self._twin = twin = Twin(self, self.store, self.node, self._load(engine, recovered, twins_rng), engine)
+            self._io = twin.recorder
+        self.steady = SteadyTurns(self.node, self._io)
+        self._stopping_ms = None
+        self.choice, self._coordinators = CoordinatorSelector(self._join()), ()
+        self.began()
+
+    def _load(self, engine: MemoryEngine, recovered: Mapping[ReplicaId, RecoveredReplica], rng: Random) -> Node:
+        data_dir = self.machine.data_dir
+        identity = NodeIdentity(NodeId(self.name), data_dir.incarnation, self.address, self.zone, 1.0)
+        node = Node(identity, data_dir.cluster, engine, rng, self.machine.timing)
+        node.load(recovered, self.clock.now_ms())
+        node.request_sampler.every, node.sizes.rates.known_ms = SAMPLED_EVERY, RATES_KNOWN_MS
+        node.registration.cpu.read_times = self.cpu_times
+        return node
+
+    @property
+    def host(self) -> MultiRaft[ShardStateMachine]:
+        """The replicas of this node."""
+        return self.node.host
+
+    @property
+    def broken(self) -> bool:
+        """Whether the node refuses its data directory permanently."""
+        return bool(self.machine.data_dir.start_error)
+
+    def _disk_failed(self) -> None:
+        """End the process after a failed flush, and record that in the data directory (rule 4)."""
+        self.ended()
+        self.machine.data_dir.was_damaged = True
+        self._refuse("a flush failed", permanent=True)
+
+    def _refuse(self, reason: str, *, permanent: bool) -> None:
+        """Record that the process does not run with this data directory."""
+        data_dir = self.machine.data_dir
+        self.world.log(f"{self.name}: does not start: {reason}")
+        if permanent and not data_dir.was_damaged:
+            raise InvariantViolation(f"{self.name} refuses an undamaged data directory: {reason}")
+        if permanent:
+            data_dir.start_error = reason
+
+    def turn(self) -> None:
+        """Run the same turn as `server/node.py`. End the process after a clean stop."""
+        stopping = self._stopping_ms is not None
+        transferred = run_turn(self.node, self._io, self.steady, stopping=stopping)
+        if self._twin is not None:
+            self._twin.repeat_turn(stopping=stopping, was_steady=self.steady.count > 0)
+        if self.store.has_flushed:  # the second flush of the turn has ended in it too
+            self.wake()
+        self.steady_turns += self.steady.count
+        self.steady.count = 0
+        if self._stopping_ms is not None and (
+            transferred or self.clock.now_ms() - self._stopping_ms > _TRANSFER_TIMEOUT_MS
+        ):
+            self.store.stop()
+            if self.alive:  # unless a flush failed
+                self.ended()
+
+    def handle_idle_frames(self, arrivals: list[ReceivedFrame], now_ms: int) -> bool:
+        """Handle heartbeats of other nodes, heartbeat replies of the coordinator, and known map versions."""
+        messages = [
+            message for arrival in arrivals if (message := idle_frame(arrival, self.node.follower.map)) is not None
+        ]
+        if len(messages) < len(arrivals):
+            return False
+        for node in (self.node,) if self._twin is None else (self.node, self._twin.node):
+            node.host.tick(now_ms)
+            node.is_steady = False
+            for message in messages:
+                if isinstance(message, PeerFrame):
+                    node.from_peer(message)
+                elif isinstance(message, HeartbeatAck):
+                    node.from_coordinator(message)
+        for arrival, message in zip(arrivals, messages, strict=True):
+            if isinstance(message, HeartbeatAck):
+                self.choice.reply_received(arrival.sender.decode())
+        return True
+
+    def next_ms(self) -> int:
+        """Return the next deadline of the core or the disk. While the node stops, its next check."""
+        if self._stopping_ms is not None:
+            return self.clock.now_ms() + _STOPPING_MS
+        next_ms = self.node.next_ms()
+        if self._twin is not None:
+            self._twin.check_next_ms(next_ms)
+        return min(next_ms, self.store.next_ms())
+
+    # For `run_turn` --------------------------------------------------------------------------------------------------
+
+    def receive(self) -> Received:
+        """Receive all frames, by socket. Whether more will follow is drawn here: a simulated turn takes no time."""
+        may_continue = self._continues_turns and self._continuations < _CONTINUATIONS_MAX
+        self._has_more = may_continue and self._more_rng.random() < _CONTINUED
+        requests: list[ReceivedFrame] = []
+        replies: list[ReceivedFrame] = []
+        broadcasts: list[ReceivedFrame] = []
+        lanes = {REPLIES: replies, BROADCAST: broadcasts}
+        for arrival in self.drain():
+            lanes.get(arrival.lane, requests).append(arrival)
+        decoded = [(arrival.sender, codec.decode_to_node(arrival.body)) for arrival in requests]
+        return Received(
+            tuple(decoded) if self._has_more else decoded,  # a tuple gets no steady turn, which would not continue
+            self._decode_replies(replies) if replies else (),
+            (codec.decode_broadcast(arrival.body) for arrival in broadcasts) if broadcasts else (),
+        )
+
+    def _decode_replies(self, arrivals: list[ReceivedFrame]) -> Iterator[CoordinatorMessage]:
+        for arrival in arrivals:
+            coordinator, message = arrival.sender.decode(), codec.decode_from_coordinator(arrival.body)
+            self.choice.reply_received(coordinator)
+            if isinstance(message, NotLeader):
+                self.choice.redirected(coordinator, message.leader)
+            else:
+                yield message
+
+    def has_more(self) -> bool:
+        """Whether the turn continues with what arrives next."""
+        if not self._has_more:
+            self._continuations = 0
+            return False
+        self._continuations += 1
+        self.wake()
+        return True
+
+    def conditions(self) -> NodeConditions:
+        """The state of the simulated process."""
+        return NodeConditions(engine_backlogged=self.store.backlogged)
+
+    def reply(self, client: bytes, message: Message) -> None:
+        """Send a message to a client."""
+        answer = ReceivedFrame(REPLIES, self.address.encode(), codec.encode(message))
+        self.network.send(self.name, client.decode(), answer, doubled=False)
+
+    def send_to_peers(self, messages: Mapping[PeerAddress, list[PeerMessage]], lane: int) -> None:
+        """Send one frame to each of these nodes. Raises InvariantViolation if a message had to wait for a flush."""
+        shard_map = self.node.follower.map
+        nodes = shard_map.nodes if shard_map is not None else {}
+        for (node, incarnation), batch in messages.items():
+            check_durable(batch, self.machine.data_dir)
+            known = nodes.get(node) if node != self.name else None
+            if known is not None:
+                frame = PeerFrame(
+                    self.node.cluster,
+                    NodeId(self.name),
+                    incarnation or known.incarnation,
+                    tuple(batch),
+                    protocol=versions.PROTOCOL_VERSION,
+                )
+                requests = any(isinstance(message, Forward | ForwardReply) for message in batch)
+                arrival = ReceivedFrame(LANES[lane], b"", codec.encode(frame))
+                self.network.send(self.name, node, arrival, doubled=not requests)
+
+    def send_to_coordinator(self, messages: Sequence[Message]) -> None:
+        """Send messages to the coordinator that leads, as far as this node knows."""
+        me = f"{self.name}#{self.starts}".encode()
+        for message in messages:
+            coordinator = self.choice.select(self.clock.now_ms())
+            self.network.send(self.name, target_of(coordinator), ReceivedFrame(ROUTER, me, codec.encode(message)))
+
+    def log(self, events: Sequence[str]) -> None:
+        """Add log lines to the trace."""
+        for event in events:
+            self.world.log(f"{self.name}: {event}")
+
+    def refused(self, reason: str) -> None:
+        """Stop the node: the coordinator refuses it permanently. It does not start with this data directory again."""
+        assert self.may_be_refused, f"{self.name} was refused: {reason}"
+        self.machine.data_dir.start_error = reason
+        self.stop()
+
+    def follow_map(self) -> None:
+        """Learn the coordinators of the shard map. Store the cluster's id in the data directory."""
+        shard_map = self.node.follower.map
+        if shard_map is not None and shard_map.coordinators is not self._coordinators:
+            self._coordinators = shard_map.coordinators
+            self.choice.set_coordinators(shard_map.coordinators)
+        if self.node.cluster:
+            self.machine.data_dir.cluster = self.node.cluster
+
+    def replies_sent(self) -> None:
+        """Nothing to do: latencies are not measured."""
+
+    def run_background_work(self, now_ms: int) -> None:
+        """Let the simulated disk do its work."""
+        self.store.run_background_work(self.node.host, now_ms)
+
+    def disk_state(self, now_ms: int) -> tuple[bool, bool]:
+        """Whether the disk is full, and whether a flush takes too long."""
+        return self.store.full, self.store.is_stalled(now_ms)

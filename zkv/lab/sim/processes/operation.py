@@ -1,0 +1,75 @@
+"""Runs an operation of several requests (`Steps`) on a simulated client, as the runners of the real clients do."""
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+from zkv.core.client.request import Request
+from zkv.core.client.steps import Pause, Steps, TimeLimited, Together
+from zkv.errors import ZkvError
+from zkv.lab.sim.environment.world import MS, World
+from zkv.lab.sim.processes.client import SimClient
+
+
+class SimOperation:
+    """One running operation. `requests` counts what it has sent. An error that it does not handle ends the run.
+
+    `deadline_ms` gives the deadline of each request. `stall_ms` gives the time between a result and the next step; None
+    ends the operation there, as if its process had died.
+    """
+
+    def __init__(
+        self,
+        world: World,
+        client: SimClient,
+        steps: Steps[object],
+        deadline_ms: Callable[[], int],
+        stall_ms: Callable[[], int | None] = lambda: 0,
+    ) -> None:
+        self.is_running = True
+        self.result: object = None
+        self.requests = 0
+        self._world = world
+        self._client = client
+        self._steps = steps
+        self._deadline_ms = deadline_ms
+        self._stall_ms = stall_ms
+        self._resume(None)
+
+    def _resume(self, answer: object) -> None:
+        try:
+            step = self._steps.throw(answer) if isinstance(answer, ZkvError) else self._steps.send(answer)
+        except StopIteration as end:
+            self.is_running, self.result = False, end.value
+            return
+        if isinstance(step, Pause):
+            self._world.after(int(step.pause_s * 1_000 * MS), partial(self._answered, None))
+        elif isinstance(step, TimeLimited):
+            self._send(step.request, max(int(step.timeout_s * 1_000), 1), self._answered)
+        elif isinstance(step, Together):
+            self._send_together(step)
+        else:
+            self._send(step, self._deadline_ms(), self._answered)
+
+    def _send_together(self, step: Together) -> None:
+        answers: dict[int, object] = {}
+
+        def add(place: int, answer: object) -> None:
+            answers[place] = answer
+            if len(answers) == len(step.requests):
+                self._answered([answers[one] for one in sorted(answers)])
+
+        for place, request in enumerate(step.requests):
+            self._send(request, self._deadline_ms(), partial(add, place))
+
+    def _send(self, request: Request[Any], deadline_ms: int, on_result: Callable[[object], None]) -> None:
+        self.requests += 1
+        self._client.send_admin(request, deadline_ms, on_result)
+
+    def _answered(self, answer: object) -> None:
+        stall_ms = self._stall_ms()
+        if stall_ms is None:
+            self.is_running = False
+            self._steps.close()
+        else:
+            self._world.after(stall_ms * MS, partial(self._resume, answer))

@@ -1,1 +1,0 @@
-"""The shipped Redis and MongoDB gateways in a simulated cluster, with the loads of `zkv.loads`."""

@@ -8,7 +8,7 @@ import pytest
 
 from zkv.backup.points import stored
 from zkv.backup.points.timeline import NO_PARENT, PointName, Timeline, shown_time
-from zkv.cli.backup_points import parse_time
+from zkv.cli.backups.backup_points import parse_time
 from zkv.errors import InvalidRequest
 
 BASE = "zkv-19700101T000000Z.0000000a.zkv"

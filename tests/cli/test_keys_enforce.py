@@ -4,8 +4,8 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from zkv.cli import keys_enforce
-from zkv.cli.keys_enforce import Process, enforce
+from zkv.cli.processes import keys_enforce
+from zkv.cli.processes.keys_enforce import Process, enforce
 from zkv.core.protocol.key_migration import KeyStep, KeyStepAnswer, SetKeyStep
 from zkv.errors import NotPossible
 

@@ -12,8 +12,8 @@ import pytest
 
 import zkv
 from tests.polling import is_readable
-from zkv.cli import lock_supervisor
-from zkv.cli.lock import LOCK_LOST
+from zkv.cli.data import lock_supervisor
+from zkv.cli.data.lock import LOCK_LOST
 from zkv.testing import Cluster
 
 pytestmark = pytest.mark.cluster

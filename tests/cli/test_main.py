@@ -14,8 +14,8 @@ from typer.main import get_command
 import zkv
 from zkv import errors
 from zkv.cli import main, options
+from zkv.cli.cluster.plan import SavedPlan
 from zkv.cli.main import EXIT_CODES, run
-from zkv.cli.plan import SavedPlan
 
 KEY_COMMANDS = ["put", "get", "delete", "incr", "mput", "mget", "scan", "import", "export"]
 CLUSTER_COMMANDS = ["tables", "status", "nodes", "shards", "locate", "ring", "operators", "apply", "tune"]
@@ -213,7 +213,7 @@ def test_get_imports_no_engine_and_no_other_command() -> None:
     command = ["get", "key", "--address", "127.0.0.1:1", "--timeout", "0.1"]
     loaded = modules_after(f"from zkv.cli import main; main.run({command})")
     assert main.__name__ in loaded
-    assert "zkv.cli.data" in loaded
+    assert "zkv.cli.data.rows" in loaded
     assert loaded & {"rocksdict", "sqlite3", "rich", "pydantic", "asyncio"} == set()
     assert loaded & {"pytest", "hypothesis", "numpy"} == set()
     assert loaded & {"zkv.lab.sim", "zkv.lab.bench", "zkv.lab.chaos", "zkv.lab.tour", "zkv.server.node"} == set()

@@ -18,9 +18,9 @@ from prompt_toolkit.document import Document
 import zkv
 from tests.client.fake_server import FakeServer
 from zkv.cli.main import SHELL_COMMANDS, run
-from zkv.cli.shell import FIXED_OPTIONS, OWN_COMMANDS
-from zkv.cli.shell_hints import EQUIVALENTS
-from zkv.cli.shell_prompt import History, Words
+from zkv.cli.shell.shell import FIXED_OPTIONS, OWN_COMMANDS
+from zkv.cli.shell.shell_hints import EQUIVALENTS
+from zkv.cli.shell.shell_prompt import History, Words
 from zkv.testing import Cluster
 
 

@@ -6,7 +6,8 @@ import msgspec
 import pytest
 
 from tests.core.coordinator.fake_cluster import FakeCluster, serving_cluster, status_of
-from zkv.cli import render, status
+from zkv.cli import render
+from zkv.cli.cluster import status
 from zkv.core.protocol import messages as m
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.ids import NodeId

@@ -16,8 +16,8 @@ import pytest
 import zkv
 from tests.cluster.waits import wait_until
 from tests.processes import is_running
-from zkv.cli import up as up_module
 from zkv.cli.main import run
+from zkv.cli.processes import up as up_module
 from zkv.exit_codes import Exit
 from zkv.local import gateway as local_gateway
 from zkv.local.cluster import LocalCluster

@@ -8,7 +8,7 @@ import pytest
 import zkv
 from tests.cluster.load import CheckedLoad
 from tests.cluster.waits import wait_until
-from zkv.cli.status import load_cluster_view
+from zkv.cli.cluster.status import load_cluster_view
 from zkv.core.client import admin
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.testing import Cluster

@@ -6,7 +6,7 @@ import pytest
 
 from tests.core.coordinator.fake_cluster import serving_cluster, status_of
 from tests.monitoring.clusters import COORDINATORS, NODES, answers_of, gateway, parsed, samples, view_with
-from zkv.cli import health
+from zkv.cli.cluster import health
 from zkv.cli.main import run
 from zkv.core.prometheus import Metrics, add_statuses
 from zkv.errors import Unavailable

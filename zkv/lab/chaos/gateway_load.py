@@ -1,4 +1,4 @@
-"""The process that runs all loads of `zkv.lab.loads` on the gateways. When its stdin closes, it checks them and ends."""
+"""The process that runs all loads of `zkv.lab.loads` on the gateways. It checks them when its stdin closes."""
 
 import asyncio
 import sys

@@ -1,4 +1,4 @@
-"""One load process, `python -m zkv.lab.chaos.load JSON`: runs a mix of all operations until stdin ends, and records each.
+"""One load process, `python -m zkv.lab.chaos.load JSON`: runs and records all kinds of operations until stdin ends.
 
 `application_load` adds transactions, locks and rows with a TTL.
 

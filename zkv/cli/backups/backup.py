@@ -1,0 +1,124 @@
+"""The command `zkv backup`."""
+
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager
+from typing import Annotated, BinaryIO
+
+import typer
+from msgspec import structs
+
+import zkv
+from zkv.backup.encryption import Keys, encrypting, load_keys
+from zkv.backup.format import ArchivedAccess, Header, HeaderWithQuotas
+from zkv.backup.last_success import record_success
+from zkv.backup.locations import Location, locate
+from zkv.backup.names import backup_name, series_of
+from zkv.backup.quotas import archived_quotas
+from zkv.backup.retention import Policy, prune
+from zkv.backup.saving import contents, write_archive
+from zkv.backup.tables import archived_table
+from zkv.backup.users import archived_access
+from zkv.cli import options as o
+from zkv.cli.backups import backup_options as b
+from zkv.cli.file_progress import progress
+from zkv.cli.render import data_output, note, print_json
+from zkv.client.snapshots import Snapshot
+from zkv.errors import InvalidRequest
+
+
+def backup(
+    path: Annotated[
+        str,
+        typer.Argument(
+            metavar="TARGET", help="A file, - for stdout, s3://BUCKET/NAME.zkv, a directory or s3://BUCKET/PREFIX/."
+        ),
+    ],
+    table: b.TablesOption = None,
+    users: b.UsersOption = None,
+    encryption_key: b.KeyOption = None,
+    keep: b.KeepOption = None,
+    keep_for: b.KeepForOption = None,
+    address: o.AddressOption = o.ADDRESS,
+    timeout: o.TimeoutOption = b.TIMEOUT_S,
+    as_json: o.JsonOption = False,
+) -> None:
+    """Save all tables as of one moment, and the users and roles, while the cluster serves.
+
+    An existing file is replaced only after a complete backup. In a directory or under a prefix, the backup is named
+    after the time, and --keep and --keep-for then delete older ones of the same tables.
+
+    Example: zkv backup monday.zkv
+    Example: zkv backup backups/ --keep 7
+    """
+    keys, policy, chosen = load_keys(encryption_key), b.policy_of(keep, keep_for), sorted(set(table or ()))
+    location, name = (None, path) if path == "-" else locate(path, keys)
+    if policy is not None and name:
+        advice = "give a directory, or s3://BUCKET/PREFIX/"
+        raise InvalidRequest("--keep and --keep-for need a place for several backups", advice=advice)
+    created_s = int(time.time())
+    if location is not None and not name:
+        name = backup_name(created_s, chosen)
+        path = location.address(name)
+    with o.connected(address, timeout) as client:
+        access = saved_access(client) if (not chosen if users is None else users) else ArchivedAccess()
+        with client.snapshot(*chosen) as view:
+            header = header_of(client, view, created_s, access, only=chosen)
+            rows = save(_stdout(keys) if location is None else location.writing(name), client, view, header)
+        deleted = _prune(location, policy, name, chosen) if location is not None and policy is not None else []
+        if why := record_success(client, "partial" if chosen else "full", created_s):
+            note(f"zkv: the metric of the last backup is not updated: {why}")
+    tables, names = [one.name for one in header.tables], [user.name for user in access.users]
+    if as_json and location is not None:
+        retention = {"deleted": deleted} if policy is not None else {}
+        print_json({"file": path, "tables": tables, "rows": rows, "users": names, **retention})
+    else:
+        also = f"; {b.counted(len(deleted), 'older backup')} deleted" if deleted else ""
+        note(f"{b.summary(rows, tables, names)} saved{'' if location is None else f' to {path}'}{also}")
+
+
+def saved_access(client: zkv.Client) -> ArchivedAccess:
+    """The users and roles, or none with a note if this client may not read them."""
+    access = archived_access(client)
+    if access is None:
+        note("zkv: users and roles are not saved: only a client with admin.keys can read them")
+    return access or ArchivedAccess()
+
+
+def header_of(
+    client: zkv.Client, view: Snapshot, created_s: int, access: ArchivedAccess, *, only: Sequence[str] = ()
+) -> Header:
+    """The header of a backup of this snapshot. `only`: its tables, unless it has all."""
+    tables = tuple([archived_table(info, pins) for info, pins in view.contents.tables.values()])
+    header = Header(created_s, view.contents.newest, tables, access)
+    found = archived_quotas(client, {table.name for table in tables})
+    if found is None:
+        note("zkv: quotas are not saved: no coordinator replies")
+    quotas = tuple([quota for quota in found or () if not only or quota.name in only])
+    return HeaderWithQuotas(**structs.asdict(header), quotas=quotas) if quotas else header
+
+
+def save(target: AbstractContextManager[BinaryIO], client: zkv.Client, view: Snapshot, header: Header) -> int:
+    """Write the backup, with a progress bar. Returns the number of rows."""
+    with target as file, progress("rows saved", None, None) as report:
+        return write_archive(file, header, contents(client, view, header.tables), report)
+
+
+@contextmanager
+def _stdout(keys: Keys) -> Iterator[BinaryIO]:
+    with encrypting(data_output(), keys) as file:
+        yield file
+
+
+def _prune(location: Location, policy: Policy, name: str, tables: Sequence[str]) -> list[str]:
+    """Returns the deleted names. Raises InvalidRequest if the new backup cannot be read back."""
+    try:
+        pruned = prune(location, policy, time.time(), series=series_of(tables), spared=[name])
+    except OSError:
+        note(f"zkv: {location.address(name)} is saved, but deleting older backups has failed")
+        raise
+    if name in pruned.refused:
+        what = f"{location.address(name)} cannot be read back: {pruned.refused[name]}"
+        raise InvalidRequest(what, advice="check the storage, and repeat the command")
+    b.note_refused(pruned)
+    return pruned.deleted

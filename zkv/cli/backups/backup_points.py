@@ -1,0 +1,159 @@
+"""The command `zkv backups follow`, and what the other commands about backups need for points in time."""
+
+import re
+import signal
+import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from datetime import UTC, datetime, time, timedelta
+from typing import Annotated, Any, Final
+
+import typer
+
+from zkv import limits
+from zkv.backup.archives import Archive
+from zkv.backup.encryption import Keys, load_keys
+from zkv.backup.interruptions import interrupted_when
+from zkv.backup.locations import Location, locate
+from zkv.backup.names import named
+from zkv.backup.points.follower import Follower, Settings
+from zkv.backup.points.segment import Point
+from zkv.backup.points.stored import PointArchive, timeline_of, verify_log
+from zkv.backup.points.timeline import NO_PARENT, Timeline, shown_time
+from zkv.cli import options as o
+from zkv.cli.backups import backup_options as b
+from zkv.cli.render import note, print_json
+from zkv.errors import InvalidRequest
+
+_COORDINATOR_S: Final = 5.0  # points need no coordinator, so they do not wait long for one
+_EVERY_S_MIN: Final = 0.1
+
+ToOption = Annotated[
+    str | None,
+    typer.Option(
+        "--to",
+        metavar="TIME",
+        help="The last point of a continuous backup at or before 14:05 (today), an ISO time, or `latest`.",
+    ),
+]
+
+
+def follow(
+    path: Annotated[str, typer.Argument(metavar="LOCATION", help="A directory, or s3://BUCKET/PREFIX/.")],
+    every: Annotated[str, typer.Option(metavar="TIME", help="The time between two points.")] = "5s",
+    full_every: Annotated[str, typer.Option(metavar="TIME", help="The time between two full backups.")] = "1d",
+    keep_changes: Annotated[
+        str, typer.Option(metavar="TIME", help="After a longer interruption, a new full backup is needed.")
+    ] = "1h",
+    keep: b.KeepOption = None,
+    keep_for: b.KeepForOption = None,
+    users: b.UsersOption = None,
+    encryption_key: b.KeyOption = None,
+    address: o.AddressOption = o.ADDRESS,
+    timeout: o.TimeoutOption = b.TIMEOUT_S,
+    as_json: o.JsonOption = False,
+) -> None:
+    """Save all tables, and then their changes, until SIGTERM or Ctrl-C. `zkv restore --to` restores each point.
+
+    After a restart, it continues with the changes since its last point. --json prints a line for each point.
+
+    Example: zkv backups follow backups/ --keep-for 7d
+    """
+    every_s, full_s, changes_s = [o.duration_s(text) or 0.0 for text in (every, full_every, keep_changes)]
+    if not _EVERY_S_MIN <= every_s <= full_s:
+        raise InvalidRequest(f"--every must be at least {_EVERY_S_MIN:g}s, and at most --full-every")
+    if not max(1, 2 * every_s) <= changes_s <= limits.KEEP_CHANGES_MS_MAX / 1_000:
+        most = limits.KEEP_CHANGES_MS_MAX // 86_400_000
+        raise InvalidRequest(f"--keep-changes must be from 1s to {most}d, and at least twice --every")
+    settings = Settings(every_s, full_s, changes_s, b.policy_of(keep, keep_for), users is not False, timeout)
+    location = _location(path, load_keys(encryption_key))
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    stopped = threading.Event()
+    with suppress(KeyboardInterrupt), interrupted_when(stopped.is_set), ThreadPoolExecutor(1) as thread:
+        try:
+            with o.connected(address, _COORDINATOR_S) as client:
+                Follower(client, location, settings, note, _print_point if as_json else lambda _: None).run(thread)
+        finally:
+            stopped.set()  # ends the thread's wait for the storage, as the closed client ends that for the cluster
+
+
+def _print_point(point: Point) -> None:
+    whole = sum([one.is_whole for _, shards in point.tables for one in shards])
+    name = point.name
+    print_json(
+        {"point": shown_time(name.time_ms), "file": name.file, "full": name.parent == NO_PARENT, "whole_shards": whole}
+    )
+    sys.stdout.flush()
+
+
+def point_archive(path: str, keys: Keys, to: str) -> PointArchive:
+    """The point that a ToOption names. It says which one that is. Raises InvalidRequest."""
+    time_ms = None if to == "latest" else parse_time(to, datetime.now(UTC))
+    archive = PointArchive(_location(path, keys), time_ms)
+    before = "" if time_ms is None else f", {(time_ms - archive.point.time_ms) / 1_000:.1f} s before the given time"
+    note(f"the point is {shown_time(archive.point.time_ms)}{before}")
+    return archive
+
+
+def note_later_points(path: str, keys: Keys, archive: Archive) -> None:
+    """Without a ToOption, a restore from a location leaves out the log. That must not go unnoticed."""
+    location, name = (None, path) if path == "-" else locate(path, keys)
+    if location is None or name:
+        return
+    if points := timeline_of(location, archive.name.rpartition("/")[2]).restorable[1:]:
+        note(f"zkv: this restores only the full backup; --to has its changes until {shown_time(points[-1].time_ms)}")
+
+
+def show_ranges(timeline: Timeline) -> None:
+    """Print the covered times, the gaps, and a missing file."""
+    ranges = timeline.ranges()
+    for place, one in enumerate(ranges):
+        if place:
+            print(f"gap of {(one.first_ms - ranges[place - 1].last_ms) / 1_000:,.0f} s")
+        print(f"{b.counted(one.points, 'point')} from {one}")
+    if missing := timeline.missing():
+        print(f"some points cannot be restored: {missing}")
+
+
+def described_log(location: Location, base: str) -> dict[str, Any]:
+    """For `list --json`."""
+    timeline = timeline_of(location, base)
+    ranges = [
+        {"from": shown_time(one.first_ms), "to": shown_time(one.last_ms), "points": one.points}
+        for one in timeline.ranges()
+    ]
+    return {"ranges": ranges, "log_problem": timeline.missing()}
+
+
+def verified_log(location: Location | None, base: str) -> dict[str, int]:
+    """For `verify --json`; empty if the backup has no log. Raises InvalidRequest."""
+    points = verify_log(location, base).points if location is not None and named(base) is not None else []
+    return {"points": len(points)} if points else {}
+
+
+def parse_time(text: str, now: datetime) -> int:
+    """In ms since 1970. A time without a zone is local; without a date, it is of today. Raises InvalidRequest."""
+    try:
+        if found := re.match(r"([0-9]{1,2}):", text):
+            clock = time.fromisoformat(found[1].zfill(2) + text[found.end(1) :])
+            moment = datetime.combine(now.astimezone(clock.tzinfo).date(), clock)
+        else:
+            moment = datetime.fromisoformat(text)
+        epoch, unit = datetime.fromtimestamp(0, UTC), timedelta(milliseconds=1)
+        first_ms, last_ms = sorted([(moment.replace(fold=fold).astimezone() - epoch) // unit for fold in (0, 1)])
+    except (ValueError, OverflowError) as error:
+        advice = "give one such as 14:05, 14:05:30 or 2026-12-26T14:05:00+01:00, or `latest`"
+        raise InvalidRequest(f"{text!r} is not a time", advice=advice) from error
+    if first_ms != last_ms:
+        what = f"{text!r} is repeated or skipped by a change of the local clock"
+        raise InvalidRequest(what, advice=f"give it with its zone: {shown_time(first_ms)} or {shown_time(last_ms)}")
+    return first_ms
+
+
+def _location(path: str, keys: Keys) -> Location:
+    location, name = (None, path) if path == "-" else locate(path, keys)
+    if location is None or name:
+        advice = "give a directory that exists, or s3://BUCKET/PREFIX/"
+        raise InvalidRequest(f"{path} cannot have a continuous backup", advice=advice)
+    return location

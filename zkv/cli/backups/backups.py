@@ -1,0 +1,176 @@
+"""The commands `zkv backups`. Only `follow` needs a cluster."""
+
+import os
+import time
+from collections import Counter
+from pathlib import Path
+from typing import Annotated, Any
+
+import typer
+
+from zkv.backup.archives import Archive, stored_archive, unless_deleted
+from zkv.backup.encryption import is_encrypted, load_keys, new_key
+from zkv.backup.format import rows_in
+from zkv.backup.locations import Location, locate
+from zkv.backup.names import Backup, backups_in
+from zkv.backup.points.stored import timeline_of
+from zkv.backup.retention import prune
+from zkv.backup.stores import OWNER_ONLY
+from zkv.cli import options as o
+from zkv.cli.backups import backup_options as b
+from zkv.cli.backups.backup_points import described_log, follow, show_ranges, verified_log
+from zkv.cli.file_progress import progress
+from zkv.cli.render import human_bytes, note, print_json, show_table
+from zkv.errors import InvalidRequest
+from zkv.storage.flushing import flush_fully
+from zkv.storage.whole_files import sync_names
+
+app = typer.Typer(
+    no_args_is_help=True,
+    help="Back up continuously; list, verify and delete backups.\n\nExample: zkv backups list backups/",
+)
+
+LocationArgument = Annotated[str, typer.Argument(metavar="LOCATION", help="A directory, or s3://BUCKET/PREFIX/.")]
+
+app.command()(follow)
+
+
+@app.command("list")
+def list_backups(path: LocationArgument, encryption_key: b.KeyOption = None, as_json: o.JsonOption = False) -> None:
+    """List the backups of a location, the oldest first. It reads only their first bytes.
+
+    For a continuous backup, it also shows the times that `zkv restore --to` accepts, and the gaps between them.
+
+    Example: zkv backups list backups/
+    """
+    location = _location(path, encryption_key)
+    rows = []
+    for backup in backups_in(location):
+        with unless_deleted(location, backup.name):
+            rows.append(_described(location, backup))
+    if as_json:
+        print_json(rows)
+        return
+    columns = ("name", "created", "size", "log", "encrypted", "tables")
+    for row in rows:
+        row.update(size=human_bytes(row["bytes"]), log=human_bytes(row["log_bytes"]) if row["log_bytes"] else None)
+        row["tables"] = f"({row['problem']})" if row["problem"] else "all" if row["full"] else ", ".join(row["tables"])
+    show_table(columns, [[row[name] for name in columns] for row in rows])
+    show_ranges(timeline_of(location))
+
+
+def _described(location: Location, backup: Backup) -> dict[str, Any]:
+    with location.store.open(backup.name) as file:
+        encrypted = is_encrypted(file)
+    tables, problem = [], ""
+    try:
+        with stored_archive(Location(location.store, location.keys if encrypted else ()), backup.name) as archive:
+            tables = [table.name for table in archive.read()[0].tables]
+    except InvalidRequest as error:
+        problem = error.what
+    found = {"name": backup.name, "created": _time(backup.created_s), "bytes": backup.size, "log_bytes": backup.log}
+    found |= described_log(location, backup.name) if backup.log else {}
+    return found | {"encrypted": encrypted, "full": not backup.series, "tables": tables, "problem": problem}
+
+
+@app.command()
+def verify(
+    path: b.SourceArgument,
+    is_all: Annotated[bool, typer.Option("--all", help="Each backup of the location, not only the newest.")] = False,
+    encryption_key: b.KeyOption = None,
+    as_json: o.JsonOption = False,
+) -> None:
+    """Read a whole backup, with its log, and check it as a restore does. Exit with 2 if it cannot be restored.
+
+    Example: zkv backups verify monday.zkv
+    """
+    if not is_all:
+        keys = load_keys(encryption_key)
+        with b.source_archive(path, keys) as archive:
+            _verify(archive, None if path == "-" else locate(path, keys)[0], as_json=as_json)
+        return
+    location, refused, intact = _location(path, encryption_key), [], 0
+    for backup in backups_in(location):
+        try:
+            with unless_deleted(location, backup.name), stored_archive(location, backup.name) as archive:
+                _verify(archive, location, as_json=as_json)
+                intact += 1
+        except InvalidRequest as error:
+            note(f"zkv: {backup.name}: {error.what}")
+            refused.append(backup.name)
+    if refused or not intact:
+        count = len(refused) + intact
+        what = f"{len(refused)} of {count} backups cannot be restored" if count else f"{path} has no backup"
+        raise InvalidRequest(what, advice="take a new backup")
+
+
+def _verify(archive: Archive, location: Location | None, *, as_json: bool) -> None:
+    counts: Counter[int] = Counter()
+    with progress("rows checked", archive, archive.size) as report:
+        header, pieces = archive.read()
+        for piece in pieces:
+            counts[piece.table] += rows_in(piece)
+            report(counts.total())
+    tables = {table.name: counts[place] for place, table in enumerate(header.tables)}
+    log = verified_log(location, archive.name.rpartition("/")[2])
+    users, created = [user.name for user in header.access.users], _time(header.created_s)
+    if as_json:
+        print_json(
+            {"file": archive.name, "created": created, "tables": tables, "rows": counts.total(), "users": users} | log
+        )
+    else:
+        show_table(("table", "rows"), tables.items())
+        print(f"{archive.name} is intact: {b.summary(counts.total(), list(tables), users)}, saved at {created}")
+        if log:
+            print(f"its log is intact: {b.counted(log['points'], 'point')}")
+
+
+@app.command("prune")
+def prune_backups(
+    path: LocationArgument,
+    keep: b.KeepOption = None,
+    keep_for: b.KeepForOption = None,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only print what would be deleted.")] = False,
+    encryption_key: b.KeyOption = None,
+) -> None:
+    """Delete old backups, and print their names. The newest one that is intact always stays.
+
+    Backups of different tables are counted apart. With both options, a backup stays if one of them keeps it.
+
+    Example: zkv backups prune backups/ --keep 7 --keep-for 30d
+    """
+    policy = b.policy_of(keep, keep_for)
+    if policy is None:
+        raise InvalidRequest("it is not stated which backups stay", advice="give --keep or --keep-for")
+    pruned = prune(_location(path, encryption_key), policy, time.time(), dry_run=dry_run)
+    for name in pruned.deleted:
+        print(name)
+    b.note_refused(pruned)
+    note(f"{b.counted(len(pruned.deleted), 'backup')} {'would be ' if dry_run else ''}deleted")
+    if pruned.refused:
+        raise typer.Exit(o.USAGE)
+
+
+@app.command()
+def key(path: Annotated[str, typer.Argument(metavar="FILE", help="It must not exist.")]) -> None:
+    """Write a new key for --encryption-key. Keep a copy apart from the backups: without it they cannot be read.
+
+    Example: zkv backups key backup.key
+    """
+    with open(path, "x", opener=lambda name, flags: os.open(name, flags, OWNER_ONLY)) as file:
+        file.write(f"{new_key()}\n")
+        file.flush()
+        flush_fully(file.fileno(), allow_fsync=True)
+    sync_names(Path(path).parent)
+    note(f"a new key is in {path}")
+
+
+def _location(path: str, key_file: str | None) -> Location:
+    location, name = locate(path, load_keys(key_file))
+    if name:
+        raise InvalidRequest(f"{path} is not a directory", advice="`zkv backups verify` shows the tables of one backup")
+    return location
+
+
+def _time(seconds: int) -> str:
+    return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(seconds))

@@ -1,0 +1,132 @@
+"""The command `zkv restore`."""
+
+import signal
+import sys
+import time
+from contextlib import nullcontext
+from typing import Annotated
+
+import typer
+
+from zkv.backup.archives import Archive
+from zkv.backup.encryption import load_keys
+from zkv.backup.interruptions import interrupted_when
+from zkv.backup.restoring import Checked, Restore, check
+from zkv.backup.row_writer import RowWriter
+from zkv.backup.selection import Selection
+from zkv.cli import options as o
+from zkv.cli.backups import backup_options as b
+from zkv.cli.backups.backup_points import ToOption, note_later_points, point_archive
+from zkv.cli.file_progress import progress
+from zkv.cli.interrupts import InterruptFlag
+from zkv.cli.render import is_terminal, note, print_json
+from zkv.client.callback_client import CallbackClient
+
+
+def restore(
+    path: b.SourceArgument,
+    to: ToOption = None,
+    table: b.TablesOption = None,
+    collection: Annotated[
+        list[str] | None,
+        typer.Option("--collection", metavar="DATABASE.NAME", help="Only this collection; can be repeated."),
+    ] = None,
+    new_name: Annotated[
+        str | None, typer.Option("--as", metavar="NAME", help="Another name for the one table or collection.")
+    ] = None,
+    replace: Annotated[
+        bool, typer.Option("--replace", help="Replace tables, users and roles of the same names, with all rows.")
+    ] = False,
+    yes: o.YesOption = False,
+    users: b.UsersOption = None,
+    encryption_key: b.KeyOption = None,
+    address: o.AddressOption = o.ADDRESS,
+    timeout: o.TimeoutOption = b.TIMEOUT_S,
+    as_json: o.JsonOption = False,
+) -> None:
+    """Create the users, roles and tables of a backup, with all rows.
+
+    The whole backup is checked first. The cluster may serve other tables meanwhile. Tables that exist and have rows are
+    refused without --replace, which asks on a terminal. After an interruption, repeat the command with --replace.
+
+    Example: zkv restore monday.zkv
+    Example: zkv restore backups/ --table orders --as old-orders
+    """
+    selection = Selection(table or (), collection or (), new_name)
+    selection.check()
+    keys = load_keys(encryption_key)
+    with b.source_archive(path, keys) if to is None else nullcontext(point_archive(path, keys, to)) as archive:
+        if to is None:
+            note_later_points(path, keys, archive)
+        restore_archive(archive, selection, address, timeout, replace=replace, yes=yes, users=users, as_json=as_json)
+
+
+def restore_archive(
+    archive: Archive,
+    selection: Selection,
+    address: str,
+    timeout_s: float,
+    *,
+    replace: bool,
+    yes: bool,
+    users: bool | None,
+    as_json: bool,
+) -> None:
+    """Check the backup, ask, write, and report."""
+    with progress("rows checked", archive, archive.size) as report:
+        checked = check(archive, selection, report, users=selection.is_all if users is None else users)
+    with o.connected(address, timeout_s) as client:
+        job = Restore(client, checked, timeout_s, replace=replace)
+        for name in job.skipped:
+            note(f"zkv: the quota of {name} is not restored: the table has rows, and is not in the backup")
+        for saved, _ in checked.collections.values():
+            for name in [index.name for index in saved.indexes if not index.is_ready]:
+                note(f"zkv: the index {name} of {saved.namespace} is not restored: it was still being built")
+        if replace and not yes:
+            _confirm(job, checked)
+        job.restore_users()
+        rows = _write(job, archive, address, timeout_s)
+    tables, names = [one.name for one in checked.tables.values()], [user.name for user in checked.access.users]
+    collections = [*map(str, checked.collections)]
+    if as_json:
+        also = {"collections": collections} if collections else {}
+        print_json({"file": archive.name, "tables": tables, "rows": rows, "users": names, **also})
+    else:
+        note(f"{b.summary(rows, tables, names, collections)} restored")
+
+
+def _confirm(job: Restore, checked: Checked) -> None:
+    """Without a terminal, `--replace` alone suffices, as scripts expect. Raises typer.Abort."""
+    lost = [f"all rows of {', '.join(job.replaced)}"] if job.replaced else []
+    lost += ["users and roles of the same names"] if checked.access.users or checked.access.roles else []
+    if lost and is_terminal(sys.stdin) and is_terminal(sys.stderr):
+        created = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(checked.header.created_s))
+        typer.confirm(f"Replace {', and '.join(lost)} by the backup of {created}?", abort=True, err=True)
+
+
+def _write(job: Restore, archive: Archive, address: str, timeout_s: float) -> int:
+    """Returns the number of rows."""
+    interruption = InterruptFlag()
+
+    def is_interrupted() -> bool:
+        return interruption.is_set
+
+    def terminate(*_: object) -> None:
+        interruption.is_set = True  # Python can discard the exception
+        raise KeyboardInterrupt
+
+    previous = signal.signal(signal.SIGTERM, terminate)
+    try:
+        job.prepare_tables()  # before the next client connects, whose map would otherwise have the dropped tables
+        with job.begun(), CallbackClient(address, timeout_s=timeout_s) as driver, interruption:
+            driver.ready()
+            with progress("rows restored", archive, archive.size) as report, interrupted_when(is_interrupted):
+                rows = job.write(archive, RowWriter(driver, is_interrupted), report)
+        if interruption.is_set:
+            raise KeyboardInterrupt
+    except KeyboardInterrupt:
+        note(f"zkv: interrupted; {job.unfinished}")
+        raise typer.Exit(o.INTERRUPTED) from None
+    finally:
+        signal.signal(signal.SIGTERM, previous)
+    return rows

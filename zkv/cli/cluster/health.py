@@ -1,0 +1,68 @@
+"""`zkv health`: check that every shard has a leader and all its copies, no process is down, and no disk is full."""
+
+import sys
+import time
+from typing import Annotated, Final
+
+import typer
+
+import zkv
+from zkv.cli import options as o
+from zkv.cli.cluster.status import load_whole_view
+from zkv.cli.render import print_json
+from zkv.errors import Timeout, Unavailable
+from zkv.monitoring.cluster_view import ClusterView
+from zkv.monitoring.problems import all_missing, warnings
+
+_POLL_S: Final = 0.2
+
+WaitOption = Annotated[
+    float,
+    typer.Option(
+        "--wait", metavar="SECONDS", min=0, callback=o.finite, help="Wait this long until nothing is missing."
+    ),
+]
+
+
+def health(
+    wait: WaitOption = 0.0,
+    address: o.AddressOption = o.ADDRESS,
+    timeout: o.TimeoutOption = o.TIMEOUT_S,
+    as_json: o.JsonOption = False,
+) -> None:
+    """Check that every shard has a leader and all its copies, no coordinator or gateway is down, and no disk is full.
+
+    Prints a line for each missing part, and a warning for each disk that fills up.
+    Exit code: 0 if nothing is missing, 1 otherwise, 4 without an answer.
+
+    Example: zkv health --wait 60
+    """
+    view = _wait_until_complete(address, timeout, wait)
+    missing = all_missing(view)
+    if as_json:
+        print_json({"healthy": not missing, "missing": missing, "warnings": warnings(view)})
+    else:
+        print("\n".join(missing) if missing else "healthy: every shard has a leader and all its copies")
+        for warning in warnings(view):
+            print(f"warning: {warning}", file=sys.stderr)
+    if missing:
+        raise typer.Exit(o.FAILED)
+
+
+def _wait_until_complete(address: str, timeout_s: float, wait_s: float) -> ClusterView:
+    """Return the cluster's state as soon as nothing is missing, or after `wait_s`. Raises Timeout, Unavailable."""
+    end = time.monotonic() + wait_s
+    while True:
+        try:
+            with o.connected(address, timeout_s) as client:
+                return _view_by(client, end)
+        except (Timeout, Unavailable):
+            if time.monotonic() >= end:
+                raise
+        time.sleep(_POLL_S)
+
+
+def _view_by(client: zkv.Client, end_s: float) -> ClusterView:
+    while all_missing(view := load_whole_view(client)) and time.monotonic() < end_s:
+        time.sleep(_POLL_S)
+    return view

@@ -1,0 +1,270 @@
+"""`zkv status`, and its parts `zkv nodes` and `zkv shards`."""
+
+from typing import Annotated
+
+import typer
+
+import zkv
+from zkv.cli import options as o
+from zkv.cli.cluster.gateways import show_gateways
+from zkv.cli.render import human_bytes, print_json, show_rows, show_table
+from zkv.client.runners import run
+from zkv.core.coordinator.nodes.reachability import describe_unreachable
+from zkv.core.shardmap.messages import TableInfo
+from zkv.core.shardmap.shard_map import ShardMap
+from zkv.errors import NoSuchTable
+from zkv.monitoring.cluster_view import GATEWAYS_S, ClusterView, Row, short_range, view_of, with_gateways
+from zkv.monitoring.durations import human_duration
+from zkv.monitoring.gateways import TABLE
+from zkv.monitoring.problems import all_missing, problems
+
+# Columns that `show_table` drops on a narrow terminal, in this order.
+_NODES_SPARE = ("weight", "disk", "memory", "zone", "writes/s", "reads/s")
+_PROCESSES_SPARE = ("restarts", "loop delay ms", "total disk", "uptime", "version")
+_COORDINATORS_SPARE = ("restarts", "memory", "uptime", "free disk")
+_SHARDS_SPARE = ("epoch", "term", "state", "keys", "learners")
+_BOUND_CHARACTERS_MAX = 24  # of a range bound in a table: a key can have thousands
+
+
+def status(
+    address: o.AddressOption = o.ADDRESS,
+    timeout: o.TimeoutOption = o.TIMEOUT_S,
+    as_json: o.JsonOption = False,
+    check: Annotated[bool, typer.Option("--check", help="Exit with 1 if something is missing, see `health`.")] = False,
+) -> None:
+    """Show the problems and a summary of the cluster.
+
+    The summary has nodes, coordinators, gateways, latencies, disks, leaders, keys, bytes and requests per second.
+
+    Example: zkv status --address 127.0.0.1:7400
+    """
+    with o.connected(address, timeout) as client:
+        view = load_whole_view(client)
+    listening = [*view.map.coordinators, *(node.address for node in view.map.nodes.values())]
+    found = [*problems(view), *o.access_problems(listening)]
+    if as_json:
+        gateways = None if view.gateways is None else view.gateway_rows()
+        processes = {"nodes": view.node_rows(), "coordinator_rows": view.coordinator_rows(), "gateways": gateways}
+        print_json(view.totals() | {"problems": found} | processes)
+    else:
+        _show_status(view, found)
+    if check and all_missing(view):
+        raise typer.Exit(o.FAILED)
+
+
+def _show_status(view: ClusterView, found: list[str]) -> None:
+    for problem in found:
+        print(f"{'problem':<13}{problem}")
+    for name, value in _summary(view):
+        print(f"{name:<13}{value}")
+    print()
+    show_nodes(view)
+    print()
+    show_rows([_process_cells(row) for row in view.node_rows()], as_json=False, spare=_PROCESSES_SPARE)
+    print()
+    show_rows([_coordinator_cells(row) for row in view.coordinator_rows()], as_json=False, spare=_COORDINATORS_SPARE)
+    if view.gateways:
+        print()
+        show_gateways(view.gateways)
+
+
+def nodes(
+    address: o.AddressOption = o.ADDRESS, timeout: o.TimeoutOption = o.TIMEOUT_S, as_json: o.JsonOption = False
+) -> None:
+    """List the nodes with their state, leaders, replicas and load.
+
+    Example: zkv nodes --json
+    """
+    with o.connected(address, timeout) as client:
+        view = load_cluster_view(client)
+    if as_json:
+        print_json({"nodes": view.node_rows()})
+        return
+    show_nodes(view)
+    for name, node in sorted(view.map.nodes.items()):
+        if reporters := view.unreachable_by(name):
+            print(describe_unreachable(name, node.address, reporters))
+
+
+def shards(
+    table: Annotated[
+        str | None, typer.Option("--table", "-t", metavar="NAME", help="List only the shards of this table.")
+    ] = None,
+    address: o.AddressOption = o.ADDRESS,
+    timeout: o.TimeoutOption = o.TIMEOUT_S,
+    as_json: o.JsonOption = False,
+) -> None:
+    """List the shards with range, leader and replicas.
+
+    Example: zkv shards --table default
+    """
+    with o.connected(address, timeout) as client:
+        view = load_cluster_view(client)
+    if table is not None:
+        table_named(view.map, table)
+    if as_json:
+        print_json(view.shard_rows(table))
+    else:
+        show_shards(view, table)
+
+
+def show_shards(view: ClusterView, table: str | None = None) -> None:
+    """Print a table of the shards of one table, or of all tables."""
+    rows = [_shard_cells(row) for row in view.shard_rows(table)]
+    if table is not None:
+        rows = [{name: value for name, value in row.items() if name != "table"} for row in rows]
+    show_rows(rows, as_json=False, spare=_SHARDS_SPARE)
+
+
+def table_named(shard_map: ShardMap, name: str) -> TableInfo:
+    """Return the table `name`. Raises NoSuchTable."""
+    info = shard_map.table(name)
+    if info is None:
+        raise NoSuchTable(f"there is no table {name!r}")
+    return info
+
+
+def show_nodes(view: ClusterView) -> None:
+    """Print a table of the nodes, and one of the under-replicated shards if there are any."""
+    show_rows([_node_cells(row) for row in view.node_rows()], as_json=False, spare=_NODES_SPARE)
+    if view.under_replicated:
+        print()
+        rows = [_shard_cells(row) for row in view.shard_rows() if row["shard"] in view.under_replicated]
+        columns = ["shard", "table", "leader", "replicas", "live"]
+        show_table(columns, [[row[name] for name in columns] for row in rows], title="under-replicated shards")
+
+
+def _summary(view: ClusterView) -> list[tuple[str, str]]:
+    totals = view.totals()
+    leaderless, under_replicated = totals["shards_without_leader"], totals["shards_below_replicas"]
+    assert isinstance(leaderless, list)
+    assert isinstance(under_replicated, list)
+    disk, memory = _int(totals["disk_bytes"]), _int(totals["memory_bytes"])
+    uncounted = f", {totals['shards_not_counted']} shards not counted yet" if totals["shards_not_counted"] else ""
+    lines = [
+        ("cluster", f"{totals['cluster']}, map version {totals['map_version']}"),
+        ("coordinator", _coordinators_text(view.coordinators, has_leader=view.has_coordinator)),
+        ("nodes", f"{totals['nodes_up']} up, {totals['nodes_down']} down"),
+        ("gateways", _gateways_text(view)),
+        ("shards", f"{totals['shards']} in {totals['tables']} tables"),
+        ("", f"{len(leaderless)} without a leader, {len(under_replicated)} under-replicated"),
+        ("keys", f"{totals['keys']:,}{uncounted}"),
+        (
+            "bytes",
+            f"{human_bytes(disk)} on disk, {human_bytes(memory)} in memory",
+        ),
+        ("requests", f"{totals['reads_per_s']:,} reads/s, {totals['writes_per_s']:,} writes/s"),
+    ]
+    return [*lines, ("unreachable", " ".join(view.unreachable))] if view.unreachable else lines
+
+
+def _coordinators_text(coordinators: list[str], *, has_leader: bool) -> str:
+    if not coordinators:
+        return "no coordinator answers; reads, writes and failover continue"
+    if not has_leader:
+        return f"no leader (only followers answer: {', '.join(coordinators)})"
+    leader, *followers = coordinators
+    return f"{leader} (followers: {', '.join(followers)})" if followers else leader
+
+
+def _gateways_text(view: ClusterView) -> str:
+    if view.gateways is None:
+        return f"unknown: the table {TABLE} cannot be read"
+    up = sum(gateway.is_up for gateway in view.gateways)
+    return f"{up} up, {len(view.gateways) - up} down"
+
+
+def _coordinator_cells(row: Row) -> Row:
+    uptime_s = row["uptime_s"]
+    return {
+        "coordinator": row["id"],
+        **{name: row[name] for name in ("state", "role", "address", "version")},
+        "memory": _size(row["memory_bytes"]),
+        "free disk": _size(row["disk_free_bytes"]),
+        "uptime": human_duration(uptime_s) if isinstance(uptime_s, int) else None,
+        "restarts": row["restarts"],
+    }
+
+
+def _node_cells(row: Row) -> Row:
+    """The column `state` also has the administrative state and a full disk, if they are unusual."""
+    conditions = ["disk full"] if row["disk_full"] else []
+    if row["duty"] != "serving":
+        conditions.insert(0, str(row["duty"]))
+    return {
+        "id": row["id"],
+        "state": ", ".join([str(row["state"]), *conditions]),
+        "address": f"was {row['address']}" if row["state"] == "silent" else row["address"],
+        "zone": row["zone"],
+        "weight": row["weight"],
+        "leaders": row["leaders"],
+        "shards": row["shards"],
+        "bytes": _size(row["bytes"]),
+        "reads/s": row["reads_per_s"],
+        "writes/s": row["writes_per_s"],
+        "disk": _size(row["disk_bytes"]),
+        "memory": _size(row["memory_bytes"]),
+    }
+
+
+def _process_cells(row: Row) -> Row:
+    """Latencies are `median / 99th percentile` in ms."""
+    trips = row["round_trips_ms"]
+    assert isinstance(trips, dict)
+    farthest = max((peer for peer, ms in trips.items() if ms is not None), key=trips.__getitem__, default=None)
+    uptime_s = row["uptime_s"]
+    return {
+        "id": row["id"],
+        "read ms": _quantiles(row, "read"),
+        "write ms": _quantiles(row, "write"),
+        "flush ms": _quantiles(row, "flush"),
+        "round trip ms": f"{_number(trips[farthest])} to {farthest}" if farthest else None,
+        "loop delay ms": _quantiles(row, "loop_delay"),
+        "free disk": _size(row["disk_free_bytes"]),
+        "total disk": _size(row["disk_total_bytes"]),
+        "uptime": human_duration(uptime_s) if isinstance(uptime_s, int) else None,
+        "restarts": row["restarts"],
+        "version": row["version"],
+    }
+
+
+def _quantiles(row: Row, name: str) -> str | None:
+    median, late = row[f"{name}_p50_ms"], row[f"{name}_p99_ms"]
+    return None if median is None else f"{_number(median)} / {_number(late)}"
+
+
+def _number(milliseconds: object) -> str:
+    assert isinstance(milliseconds, int | float)
+    return f"{milliseconds:.2g}" if milliseconds < 10 else f"{milliseconds:.0f}"
+
+
+def _shard_cells(row: Row) -> Row:
+    cells = {name: value for name, value in row.items() if name not in ("wanted", "one_group")}
+    epoch = row["epoch"]
+    assert isinstance(epoch, list)
+    readable = {
+        "range": short_range(str(row["range"]), _BOUND_CHARACTERS_MAX) + (" (one group)" if row["one_group"] else ""),
+        "live": f"{row['live']} of {row['wanted']}",
+        "epoch": f"{epoch[0]}.{epoch[1]}",
+    }
+    return cells | readable
+
+
+def _size(count: object) -> object:
+    return human_bytes(count) if isinstance(count, int) else count
+
+
+def _int(value: object) -> int:
+    assert isinstance(value, int)
+    return value
+
+
+def load_cluster_view(client: zkv.Client) -> ClusterView:
+    """Read the shard map and the status of every process."""
+    answers = client.status()
+    return view_of(answers, client.shard_map())
+
+
+def load_whole_view(client: zkv.Client) -> ClusterView:
+    """As `load_cluster_view`, with the gateways."""
+    return run(client.ask, with_gateways(load_cluster_view(client)), GATEWAYS_S)

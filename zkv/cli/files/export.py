@@ -1,0 +1,136 @@
+"""`zkv export`: write the rows of a table, the documents of a collection, or the keys of Redis to a file."""
+
+from collections.abc import Iterable, Iterator
+from contextlib import closing
+from functools import partial
+from typing import Annotated
+
+import typer
+
+import zkv
+from zkv import limits
+from zkv.cli import options as o
+from zkv.cli.file_progress import counted, progress, writing, writing_with_seeks
+from zkv.cli.files.import_documents import collection_of
+from zkv.cli.files.import_rows import TIMEOUT_S, FileFormat, row_format
+from zkv.cli.render import note
+from zkv.core.client.scan import Scan
+from zkv.core.shard.large_values.messages import LargeValue, StoredValue
+from zkv.errors import ConditionFailed, InvalidRequest
+from zkv.files.documents import write_documents
+from zkv.files.formats import Format, write_long_row, write_row
+from zkv.files.spreadsheet import BYTE_ORDER_MARK
+
+
+def export_rows(
+    path: Annotated[str, typer.Argument(metavar="[FILE]", help="Output file; default: stdout (`-`).")] = "-",
+    form: Annotated[
+        FileFormat | None,
+        typer.Option(
+            "--format",
+            "-f",
+            help="Format; default: by the file's name (*.csv: spreadsheet), or else tsv, jsonl for documents.",
+        ),
+    ] = None,
+    prefix: Annotated[str | None, typer.Option(help="Export only keys with this prefix.", metavar="TEXT")] = None,
+    table: o.TableOption = o.TABLE,
+    documents: Annotated[
+        str | None, typer.Option(help="Export the documents of this collection.", metavar="DATABASE.COLLECTION")
+    ] = None,
+    address: o.AddressOption = o.ADDRESS,
+    timeout: o.TimeoutOption = TIMEOUT_S,
+) -> None:
+    """Write the rows of a table, or the documents of a collection, to a file or stdout.
+
+    Hash tables have no defined order. An existing file is replaced only after a complete export.
+
+    The format rdb has all Redis databases and functions. Redis 7.2 or later and Valkey load it. If a key needs a
+    later server, as a hash with a TTL of a field does, the command names the key and the servers.
+
+    Example: zkv export --table names | sort > names.tsv
+    Example (documents): zkv export people.jsonl --documents shop.people
+    Example (for Redis): zkv export dump.rdb
+    """
+    chosen = row_format(path, form, documents)
+    if chosen is None:
+        if (prefix, table, documents) != (None, o.TABLE, None):
+            raise InvalidRequest("an RDB file excludes --table, --prefix and --documents", advice="leave them out")
+        _export_rdb(path, address, timeout)
+        return
+    if form is None and chosen is Format.csv:
+        chosen = Format.spreadsheet
+    if documents is not None:
+        if (prefix, table) != (None, o.TABLE):
+            raise InvalidRequest("--documents excludes --table and --prefix", advice="leave them out")
+        _export_documents(path, chosen, documents, address, timeout)
+        return
+    key_prefix = None if prefix is None else o.argument_bytes(prefix)
+    with o.connected(address, timeout) as client:
+        rows = _rows(client, Scan(table, prefix=key_prefix, headers=True))
+        with writing(path) as target, progress("rows exported", None, None) as report:
+            target.write(BYTE_ORDER_MARK if chosen is Format.spreadsheet else b"")
+            target.writelines(_lines(client, table, chosen, counted(rows, report)))
+            target.flush()
+
+
+def _export_documents(path: str, form: Format, namespace: str, address: str, timeout_s: float) -> None:
+    name, collection = collection_of(namespace)
+    with o.connected(address, timeout_s) as client:
+        database = client.documents(name)
+        if collection not in database.list_collection_names():
+            raise InvalidRequest(f"there is no collection {namespace!r}", advice="check its name")
+        with writing(path) as target, progress("documents exported", None, None) as report:
+            target.writelines(write_documents(counted(database[collection].find(), report), form))
+            target.flush()
+
+
+def _export_rdb(path: str, address: str, timeout_s: float) -> None:
+    from zkv.gateway.redis.model.rdb.files import write_file
+    from zkv.gateway.redis.model.rdb.packs import BORDER_LENGTHS
+    from zkv.gateway.redis.model.rdb.values import BORDER_VERSION, FIELD_TTL_VERSION
+    from zkv.moving.redis.comparison import shown
+    from zkv.moving.redis.stored import all_records
+    from zkv.moving.redis.target import Target
+
+    with (
+        o.connected(address, timeout_s) as client,
+        closing(Target(client, address, timeout_s)) as redis,
+        closing(all_records(client)) as records,
+        writing_with_seeks(path) as file,
+        progress("keys exported", None, None) as report,
+    ):
+        first_keys = write_file(file, redis.libraries().values(), counted(records, report))
+    if FIELD_TTL_VERSION in first_keys:
+        key = shown(*first_keys[FIELD_TTL_VERSION])
+        note(f"zkv: a hash field has a TTL, in {key}, so Valkey and Redis before 7.4 refuse the file")
+    if BORDER_VERSION in first_keys:
+        lengths = " or ".join([f"{one:,}" for one in sorted(BORDER_LENGTHS)])
+        note(
+            f"zkv: {shown(*first_keys[BORDER_VERSION])} is a stream with a field or value of {lengths} bytes, which no "
+            "form brings to all servers. Redis before 8.8 refuses the file. Valkey refuses it without "
+            "`rdb-version-check relaxed`; set that only on 9.1 or later, because earlier ones abort"
+        )
+
+
+def _rows(client: zkv.Client, scan: Scan) -> Iterator[tuple[bytes, StoredValue]]:
+    """The next page is on its way while the caller writes one."""
+    pending = client.ask(request) if (request := scan.next_request()) is not None else None
+    while pending is not None:
+        page = pending.result()
+        scan.add_page(page)
+        pending = client.ask(request) if (request := scan.next_request()) is not None else None
+        yield from ((key, value) for key, _, value in page.rows)
+
+
+def _lines(client: zkv.Client, table: str, form: Format, rows: Iterable[tuple[bytes, StoredValue]]) -> Iterator[bytes]:
+    write = write_row(form)
+    for key, value in rows:
+        if not isinstance(value, LargeValue):
+            yield write(key, value)
+            continue
+        try:  # the page can be old by now
+            source = client.open(key, "rb", table=table)
+        except ConditionFailed:  # there is no row
+            continue
+        with source:
+            yield from write_long_row(form, key, iter(partial(source.read, limits.PIECE_BYTES), b""))

@@ -1,0 +1,253 @@
+"""`zkv import`: copy many rows from a file to a table or a collection."""
+
+from contextlib import AbstractContextManager, nullcontext
+from enum import StrEnum
+from itertools import islice
+from pathlib import Path
+from typing import Annotated, BinaryIO
+
+import typer
+
+from zkv.cli import options as o
+from zkv.cli.file_progress import counted, progress
+from zkv.cli.files.import_documents import collection_of, import_documents
+from zkv.cli.files.import_server import import_from
+from zkv.cli.interrupts import InterruptFlag
+from zkv.cli.render import data_input, data_output, note, print_json
+from zkv.client.callback_client import CallbackClient
+from zkv.errors import InvalidRequest
+from zkv.files.columns import Mark
+from zkv.files.documents import Typing, read_documents
+from zkv.files.formats import CSV_FORMATS, Format, Reading, format_of, read_lines, write_row, write_tsv
+from zkv.files.loader import Loader
+from zkv.files.polled_input import polled
+from zkv.moving.move import Options
+
+_ERRORS_SHOWN = 100
+_DRY_RUN_ROWS = 10
+TIMEOUT_S = 30.0
+
+
+class FileFormat(StrEnum):
+    """The formats of rows, and `rdb` for the databases of the Redis gateway."""
+
+    tsv = "tsv"
+    csv = "csv"
+    spreadsheet = "spreadsheet"
+    jsonl = "jsonl"
+    rdb = "rdb"
+
+
+KeyOption = Annotated[
+    str | None,
+    typer.Option(help="Column or field of the key. The others become a JSON object as the value.", metavar="NAME"),
+]
+HeaderOption = Annotated[
+    bool | None, typer.Option("--header/--no-header", help="Whether the first row of a csv file has titles.")
+]
+DelimiterOption = Annotated[
+    str | None,
+    typer.Option(help="Delimiter of a csv file: comma, semicolon, tab, pipe or a character.", metavar="NAME"),
+]
+EncodingOption = Annotated[
+    str | None,
+    typer.Option(help="Encoding, such as cp1252 or utf-16. `binary` keeps the bytes of each row.", metavar="NAME"),
+]
+DocumentsOption = Annotated[
+    str | None,
+    typer.Option(help="Store each row as a document of this collection.", metavar="DATABASE.COLLECTION"),
+]
+SourceOption = Annotated[
+    str | None,
+    typer.Option(
+        "--from",
+        metavar="URI",
+        help="Copy from MongoDB or Redis: the URI's database, or all. The password can be in ZKV_SOURCE_PASSWORD.",
+    ),
+]
+DecimalOption = Annotated[
+    Mark | None, typer.Option(metavar="MARK", help="With --documents: the decimal mark of all numbers of a csv file.")
+]
+TextOption = Annotated[
+    list[str] | None, typer.Option(metavar="COLUMN", help="With --documents: keep this column of a csv file as text.")
+]
+
+
+def row_format(path: str, form: FileFormat | None, documents: str | None) -> Format | None:
+    """The format that the option names, or else the name of the file. None: it is RDB."""
+    if form is None:
+        return (
+            None
+            if path.lower().endswith(".rdb")
+            else format_of(path, Format.tsv if documents is None else Format.jsonl)
+        )
+    return None if form is FileFormat.rdb else Format(form)
+
+
+def import_rows(
+    path: Annotated[str, typer.Argument(metavar="[FILE]", help="Input file; default: stdin (`-`).")] = "-",
+    form: Annotated[
+        FileFormat | None,
+        typer.Option(
+            "--format", "-f", help="Format; default: by the name of the file, or else tsv, jsonl for documents."
+        ),
+    ] = None,
+    table: o.TableOption = o.TABLE,
+    address: o.AddressOption = o.ADDRESS,
+    timeout: o.TimeoutOption = TIMEOUT_S,
+    as_json: o.JsonOption = False,
+    key: KeyOption = None,
+    header: HeaderOption = None,
+    delimiter: DelimiterOption = None,
+    encoding: EncodingOption = None,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Print the first rows and write nothing.")] = False,
+    documents: DocumentsOption = None,
+    decimal: DecimalOption = None,
+    text: TextOption = None,
+    server: SourceOption = None,
+    follow: Annotated[bool, typer.Option("--follow", help="Apply the changes of the source until Ctrl-C.")] = False,
+    verify: Annotated[
+        bool, typer.Option("--verify", help="Only compare the source with zkv; with --follow, at the end.")
+    ] = False,
+    replace: Annotated[
+        bool,
+        typer.Option(
+            "--replace",
+            help="Replace whole collections or Redis databases: what only zkv has is deleted. A file replaces keys.",
+        ),
+    ] = False,
+    skip_unsupported: Annotated[
+        bool, typer.Option("--skip-unsupported", help="Leave out the parts of the source that zkv does not support.")
+    ] = False,
+) -> None:
+    """Write the rows of a file to a table or a collection, or copy the data of another database.
+
+    The exit code is 1 if a line was rejected, and 2 if an option must say how to read the file. After Ctrl-C, the
+    reported number of rows is the number of rows written from the start of the file.
+
+    With --from or an RDB file, the same command continues an interrupted import, and --dry-run only lists what is in
+    its way. The exit code is 1 if something was refused or differs.
+
+    Example: zkv import names.tsv --table names
+    Example (csv from Excel): zkv import users.csv --key email --dry-run
+    Example (documents): zkv import people.csv --documents shop.people
+    Example (MongoDB): zkv import --from mongodb://127.0.0.1:27018/shop --follow --verify
+    Example (Redis): zkv import --from redis://127.0.0.1:6380 --follow --verify
+    Example (snapshot of Redis): zkv import dump.rdb
+    """
+    reading = Reading(encoding=encoding, delimiter=delimiter, header=header, key=key)
+    typing = Typing(decimal, tuple(text or ()))
+    if typing != Typing() and (documents is None or row_format(path, form, documents) not in CSV_FORMATS):
+        raise InvalidRequest("--decimal and --text apply to csv files with --documents", advice="leave them out")
+    moving = Options(follow, verify, replace, skip_unsupported, dry_run)
+    if server is not None:
+        if (path, form, table, reading, documents) != ("-", None, o.TABLE, Reading(), None):
+            raise InvalidRequest("--from excludes a file, its options and --table", advice="leave them out")
+        import_from(server, moving, address, timeout, as_json=as_json)
+        return
+    if (rows := row_format(path, form, documents)) is None:
+        if (table, reading, documents) != (o.TABLE, Reading(), None):
+            raise InvalidRequest("an RDB file excludes --table and the options of rows", advice="leave them out")
+        import_from(path, moving, address, timeout, as_json=as_json, is_file=True)
+        return
+    if moving != Options(is_dry_run=dry_run):
+        raise InvalidRequest("--follow, --verify, --replace and --skip-unsupported need --from", advice="add it")
+    _check_options(rows, reading)
+    if documents is None:
+        _import_file(path, rows, reading, table, address, timeout, as_json=as_json, dry_run=dry_run)
+        return
+    if table != o.TABLE:
+        raise InvalidRequest("--table and --documents exclude each other", advice="give one of them")
+    collection = collection_of(documents)
+    with (
+        _reading(path) as source,
+        read_documents(source, rows, reading, typing, note) as lines,
+        progress("documents imported", source, None if rows in CSV_FORMATS else _size(path)) as report,
+    ):
+        import_documents(counted(lines, report), collection, address, timeout, as_json=as_json, dry_run=dry_run)
+
+
+def _import_file(
+    path: str,
+    form: Format,
+    reading: Reading,
+    table: str,
+    address: str,
+    timeout: float,
+    *,
+    as_json: bool,
+    dry_run: bool,
+) -> None:
+    if dry_run:
+        _show_first_rows(path, form, reading, as_json=as_json)
+        return
+    with _reading(path) as source, CallbackClient(address, timeout_s=timeout) as driver:
+        driver.ready()
+        interruption = InterruptFlag()
+        loader = Loader(driver, table, lambda: interruption.is_set)
+        with interruption, progress("rows imported", source, _size(path)) as report:
+            lines = read_lines(polled(source, driver, loader.send, loader.stops), form, reading)
+            loader.load(counted(lines, report))
+            if interruption.is_set:
+                note("zkv: waiting for the requests in flight; press Ctrl-C again to stop immediately")
+            loader.finish()
+    _report(loader, as_json=as_json)
+    if loader.failure is not None:
+        raise loader.failure
+    if loader.refusal is not None:
+        raise _refused(loader.refusal, loader.stored)
+    if interruption.is_set:
+        raise typer.Exit(o.INTERRUPTED)
+    if loader.rejected:
+        raise typer.Exit(o.FAILED)
+
+
+def _check_options(form: Format, reading: Reading) -> None:
+    """Raises InvalidRequest if an option does not apply to the format."""
+    if form not in CSV_FORMATS and (reading.delimiter is not None or reading.header is not None):
+        raise InvalidRequest("--delimiter and --header apply to csv files", advice="add --format csv")
+    if form is Format.tsv and reading.key is not None:
+        raise InvalidRequest("--key applies to csv and jsonl files", advice="add --format csv or --format jsonl")
+
+
+def _show_first_rows(path: str, form: Format, reading: Reading, *, as_json: bool) -> None:
+    """Print the first rows as they would be stored, in the form of `zkv scan`."""
+    write = write_row(Format.jsonl) if as_json else write_tsv
+    with _reading(path) as source:
+        lines = list(islice(read_lines(source, form, reading), _DRY_RUN_ROWS))
+    output = data_output()
+    output.writelines(write(line.key, line.value) for line in lines if not line.fault)
+    output.flush()
+    faults = [line for line in lines if line.fault]
+    for line in faults:
+        note(f"line {line.number}: {line.fault}")
+    if faults:
+        raise typer.Exit(o.FAILED)
+
+
+def _refused(refusal: InvalidRequest, stored: int) -> typer.Exit:
+    """Print why the file cannot be read further, and return the exit."""
+    written = f"{stored:,} rows before it were written" if stored else "nothing was written"
+    note(f"zkv: {refusal.what}; {written}; {refusal.advice}")
+    return typer.Exit(o.USAGE)
+
+
+def _report(loader: Loader, *, as_json: bool) -> None:
+    errors = sorted(loader.errors)
+    if as_json:
+        lines = [{"line": number, "why": reason} for number, reason in errors]
+        print_json({"rows": loader.stored, "refused": loader.rejected, "lines": lines})
+    elif loader.refusal is None or loader.stored or loader.rejected:
+        note(f"{loader.stored:,} rows imported, {loader.rejected:,} lines rejected")
+        for number, reason in errors[:_ERRORS_SHOWN]:
+            note(f"line {number}: {reason}")
+        if loader.rejected > _ERRORS_SHOWN:
+            note(f"{loader.rejected - _ERRORS_SHOWN:,} more errors (use --json to list them)")
+
+
+def _reading(path: str) -> AbstractContextManager[BinaryIO]:
+    return nullcontext(data_input()) if path == "-" else Path(path).open("rb")
+
+
+def _size(path: str) -> int | None:
+    return None if path == "-" or not Path(path).is_file() else Path(path).stat().st_size

@@ -1,0 +1,270 @@
+"""The command `zkv gateway`: serves other protocols, such as HTTP, for a cluster."""
+
+import os
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from zkv.cli import options as o
+from zkv.cli.processes.process_options import (
+    SLOW_MS,
+    ConfigOption,
+    LogFormatOption,
+    LogLevelOption,
+    SlowOption,
+    current_log_level,
+)
+from zkv.core.protocol.addresses import invalid_listen_address
+from zkv.errors import StartError
+from zkv.server.logs import begin_logging
+from zkv.server.reloads import reloading
+from zkv.server.settings import GATEWAY_VARIABLES
+from zkv.server.slow_log import SLOW_LOG
+
+if TYPE_CHECKING:
+    from zkv.gateway.access.certificate import Certificate
+    from zkv.gateway.service import Listener
+
+
+def _between_commas(texts: list[str] | None) -> list[str] | None:
+    """Option callback. A variable can have several values, between commas or spaces."""
+    return texts and [part.strip() for text in texts for part in text.split(",") if part.strip()]
+
+
+def _repeatable(name: str, meaning: str, metavar: str = "HOST:PORT") -> object:
+    return typer.Option(envvar=GATEWAY_VARIABLES[name], metavar=metavar, callback=_between_commas, help=meaning)
+
+
+Texts = list[str] | None
+HttpOption = Annotated[Texts, _repeatable("http", "Serve HTTP here. Can be repeated, as all of these.")]
+RedisOption = Annotated[Texts, _repeatable("redis", "Serve the Redis protocol here.")]
+RedisClusterOption = Annotated[
+    Texts, _repeatable("redis_cluster", "Serve the Redis protocol here as a node of a Redis Cluster.")
+]
+SentinelOption = Annotated[Texts, _repeatable("sentinel", "Answer here as a Redis Sentinel; --redis is its master.")]
+MasterNameOption = Annotated[
+    Texts, _repeatable("master_name", "The name of the master of --sentinel. The default is mymaster.", "NAME")
+]
+AnnounceOption = Annotated[
+    Texts, _repeatable("announce", "How Redis clients reach this port, if differently.", "PORT=HOST:PORT")
+]
+RedeliverOption = Annotated[
+    Texts,
+    _repeatable("redeliver", "Blocking pops of these Redis lists deliver at least once.", "PATTERN,..."),
+]
+PipelinesByShardOption = Annotated[
+    bool,
+    typer.Option(
+        "--pipelines-by-shard",
+        envvar=GATEWAY_VARIABLES["pipelines_by_shard"],
+        help="Write the SETs of a pipeline on --redis by shard: faster, but in order only within a hash tag.",
+    ),
+]
+MongoOption = Annotated[Texts, _repeatable("mongo", "Serve the MongoDB protocol here.")]
+IdOption = Annotated[
+    str | None,
+    typer.Option(
+        "--id",
+        metavar="NAME",
+        envvar=GATEWAY_VARIABLES["id"],
+        help="Name in `zkv status`. The default is HOSTNAME:PORT.",
+    ),
+]
+MongosOption = Annotated[
+    Texts, _repeatable("mongos", "Serve the MongoDB protocol here as a mongos: drivers use all of them.")
+]
+AdvertiseOption = Annotated[
+    Texts, _repeatable("advertise", "How MongoDB clients reach each address of --mongo, if differently.")
+]
+CourseOption = Annotated[
+    Texts, _repeatable("course", "Serve the course's HTTP routes here, one port for each node.", "HOST:FIRST-LAST")
+]
+CacheOption = Annotated[
+    int | None,
+    typer.Option(
+        envvar=GATEWAY_VARIABLES["cache"],
+        metavar="N",
+        parser=o.byte_count,
+        help="Size of the read cache; 0: none. The default is 32MiB.",
+    ),
+]
+TemporarySpaceOption = Annotated[
+    int | None,
+    typer.Option(
+        envvar=GATEWAY_VARIABLES["temporary_space"],
+        metavar="N",
+        parser=o.byte_count,
+        help="Size of all temporary files of MongoDB queries, in TMPDIR. The default is 16GiB.",
+    ),
+]
+TestCommandsOption = Annotated[
+    bool, typer.Option("--test-commands", help="Allow MongoDB clients to make commands fail, for tests of drivers.")
+]
+AuditOption = Annotated[
+    Path | None,
+    typer.Option(metavar="FILE", envvar="ZKV_AUDIT_LOG", help="Append logins, refusals and commands to this file."),
+]
+AnonymousOption = Annotated[
+    bool, typer.Option("--anonymous", help="Serve clients without a login, too, until all programs have passwords.")
+]
+RequireUsersOption = Annotated[
+    bool, typer.Option("--require-users", help="Serve no client, instead of all, until the cluster has a user.")
+]
+DrainOption = Annotated[
+    float,
+    typer.Option(
+        metavar="SECONDS",
+        min=0,
+        callback=o.finite,
+        help="After SIGTERM, fail /readyz and serve on for this long, so that load balancers notice it first.",
+    ),
+]
+MetricsOption = Annotated[
+    str, typer.Option(metavar="HOST:PORT", help="Serve /metrics, /healthz and /readyz here, without login or TLS.")
+]
+TlsCertOption = Annotated[
+    Path | None,
+    typer.Option(metavar="FILE", envvar="ZKV_TLS_CERT", help="Serve TLS only, with this certificate chain (PEM)."),
+]
+TlsKeyOption = Annotated[
+    Path | None,
+    typer.Option(metavar="FILE", envvar="ZKV_TLS_KEY", help="Private key of --tls-cert, if in another file."),
+]
+
+
+def gateway(
+    context: typer.Context,
+    address: o.AddressOption = o.ADDRESS,
+    gateway_id: IdOption = None,
+    http: HttpOption = None,
+    redis: RedisOption = None,
+    redis_cluster: RedisClusterOption = None,
+    sentinel: SentinelOption = None,
+    master_name: MasterNameOption = None,
+    announce: AnnounceOption = None,
+    redeliver: RedeliverOption = None,
+    pipelines_by_shard: PipelinesByShardOption = False,
+    mongo: MongoOption = None,
+    mongos: MongosOption = None,
+    advertise: AdvertiseOption = None,
+    test_commands: TestCommandsOption = False,
+    course: CourseOption = None,
+    tls_cert: TlsCertOption = None,
+    tls_key: TlsKeyOption = None,
+    audit_log: AuditOption = None,
+    anonymous: AnonymousOption = False,
+    require_users: RequireUsersOption = False,
+    cache: CacheOption = None,
+    temporary_space: TemporarySpaceOption = None,
+    metrics: MetricsOption = "",
+    drain: DrainOption = 0.0,
+    allow_host: o.AllowHostOption = None,
+    only_free: Annotated[bool, typer.Option("--only-free", help="Skip addresses that are in use.")] = False,
+    timeout: o.TimeoutOption = o.TIMEOUT_S,
+    log_level: LogLevelOption = "info",
+    log_format: LogFormatOption = "text",
+    slow_request_ms: SlowOption = SLOW_MS,
+    config: ConfigOption = None,
+) -> None:
+    """Serve HTTP, Redis and MongoDB clients until SIGTERM or Ctrl-C.
+
+    A gateway stores nothing. It is a client of the cluster, and any number of them can run.
+
+    Example: zkv gateway --http 127.0.0.1:7480 --redis 127.0.0.1:6379 --mongo localhost:27017
+    """
+    # Imported here because the client commands do not need asyncio.
+    from zkv.gateway.access.access import AccessOptions
+    from zkv.gateway.listeners import parse_listeners
+    from zkv.gateway.probes import Supervision
+    from zkv.gateway.reporter import gateway_name
+    from zkv.gateway.run import run, serve
+    from zkv.server.audit import AuditLog
+
+    given = {"http": http, "redis": [*(redis or ()), *(redis_cluster or ()), *(sentinel or ())]}
+    given |= {"mongo": [*(mongo or ()), *(mongos or ())], "course": course}
+    listeners = {name: parse_listeners(texts) for name, texts in given.items() if texts}
+    begin_logging("gateway", log_level, log_format)
+    SLOW_LOG.set_threshold(slow_request_ms)
+    if only_free:
+        listeners = _possible(listeners)
+    if not listeners:
+        raise StartError("the gateway has no address to listen on", advice="give --http, --redis, --mongo or --course")
+    certificate = _certificate(tls_cert, tls_key)
+    audit = AuditLog(audit_log, "gateway") if audit_log is not None else None
+    routers = [one for one in parse_listeners(mongos or ()) if one in listeners.get("mongo", ())]
+    of_mongo = {"advertised": parse_listeners(advertise or ()), "mongos": routers, "has_test_commands": test_commands}
+    of_mongo |= {"temporary_bytes": temporary_space}
+    roles = _redis_roles(listeners, redis_cluster, sentinel, master_name, announce, by_shard=pipelines_by_shard)
+    of_redis = {"roles": roles, "job_lists": _job_lists(redeliver or [], has_redis=bool(given["redis"]))}
+    serving = serve(
+        address,
+        listeners,
+        timeout_s=timeout,
+        access_options=AccessOptions(certificate, audit, anonymous, tuple(allow_host or ()), require_users),
+        cache=cache,
+        only_free=only_free,
+        supervision=Supervision(gateway_name(gateway_id, listeners), _checked_metrics(metrics), drain),
+        options={"mongo": of_mongo, "redis": of_redis},
+    )
+    with reloading(partial(current_log_level, context, config, log_level), certificate):
+        run(serving)
+
+
+def _certificate(chain: Path | None, key: Path | None) -> "Certificate | None":
+    from zkv.gateway.access.certificate import Certificate
+
+    if key is not None and chain is None:
+        raise StartError("--tls-key has no certificate", advice="give --tls-cert, too")
+    return Certificate(chain, key) if chain is not None else None
+
+
+def _checked_metrics(address: str) -> str:
+    if address and (reason := invalid_listen_address(address)):
+        raise typer.BadParameter(f"--metrics {address!r} {reason}")
+    return address
+
+
+def _job_lists(patterns: list[str], *, has_redis: bool) -> list[bytes]:
+    if patterns and not has_redis:
+        raise StartError("--redeliver has no effect", advice="give --redis or --redis-cluster, too")
+    return [*map(os.fsencode, patterns)]
+
+
+def _redis_roles(
+    listeners: "dict[str, list[Listener]]",
+    cluster: list[str] | None,
+    sentinels: list[str] | None,
+    names: list[str] | None,
+    announced: list[str] | None,
+    *,
+    by_shard: bool,
+) -> object:
+    if not (cluster or sentinels or names or announced or by_shard):
+        return None
+    from zkv.gateway.listeners import parse_announced, parse_listeners
+    from zkv.gateway.redis.server.topology.listeners import MASTER_NAME, Roles
+
+    if (names and not sentinels) or (announced and not (cluster or sentinels)):
+        raise StartError("--master-name or --announce has no effect", advice="give --sentinel or --redis-cluster, too")
+    if by_shard and "redis" not in listeners:
+        raise StartError("--pipelines-by-shard has no effect", advice="give --redis, too")
+    nodes, watching = parse_listeners(cluster or ()), parse_listeners(sentinels or ())
+    plain = [one for one in listeners["redis"] if one not in (*nodes, *watching)]
+    reached = parse_announced(announced or (), listeners["redis"])
+    return Roles(nodes, watching, names or [MASTER_NAME], reached, plain if by_shard else ())
+
+
+def _possible(listeners: "dict[str, list[Listener]]") -> "dict[str, list[Listener]]":
+    """The listeners without MongoDB addresses that are in use: its clients connect to all that are reported."""
+    from zkv.gateway.run import warn_in_use
+    from zkv.local.ports import is_free
+
+    found = dict(listeners)
+    wanted = found.pop("mongo", [])
+    if free := [address for address in wanted if is_free(address.port)]:
+        found["mongo"] = free
+    elif wanted:
+        warn_in_use("mongo", wanted)
+    return found

@@ -1,0 +1,99 @@
+"""`zkv node`: run a node."""
+
+from functools import partial
+from typing import Annotated
+
+import typer
+
+from zkv.cli.processes.process_options import (
+    SLOW_MS,
+    AuditOption,
+    ConfigOption,
+    DataOption,
+    EngineOption,
+    FlushOption,
+    IdOption,
+    KeysOption,
+    LogFormatOption,
+    LogLevelOption,
+    MetricsOption,
+    PlainOption,
+    SlowOption,
+    check_settings,
+    current_log_level,
+)
+from zkv.server.logs import begin_logging
+from zkv.server.reloads import reloading
+from zkv.server.settings import VARIABLES, NodeSettings
+from zkv.server.slow_log import SLOW_LOG
+
+
+def node(
+    context: typer.Context,
+    id: IdOption,
+    data: DataOption,
+    listen: Annotated[str, typer.Option(envvar=VARIABLES["listen"], metavar="HOST:PORT", help="Address for requests.")],
+    join: Annotated[
+        str, typer.Option(envvar=VARIABLES["join"], metavar="HOST:PORT[,...]", help="Addresses of the coordinators.")
+    ],
+    advertise: Annotated[
+        str,
+        typer.Option(
+            envvar=VARIABLES["advertise"], metavar="HOST:PORT", help="Address for other processes, if not --listen."
+        ),
+    ] = "",
+    zone: Annotated[
+        str,
+        typer.Option(
+            envvar=VARIABLES["zone"], help="Failure domain: replicas of a shard are placed in different zones."
+        ),
+    ] = "",
+    weight: Annotated[float, typer.Option(envvar=VARIABLES["weight"], help="Relative share of the data.")] = 1.0,
+    engine: EngineOption = "auto",
+    flush: FlushOption = "thread",
+    lease_reads: Annotated[
+        bool,
+        typer.Option(
+            "--lease-reads/--no-lease-reads",
+            envvar=VARIABLES["lease_reads"],
+            help="Serve reads by the leader's lease, or confirm each by a round of heartbeats.",
+        ),
+    ] = True,
+    metrics: MetricsOption = "",
+    keys: KeysOption = None,
+    audit_log: AuditOption = None,
+    accept_plain: PlainOption = False,
+    log_level: LogLevelOption = "info",
+    log_format: LogFormatOption = "text",
+    slow_request_ms: SlowOption = SLOW_MS,
+    config: ConfigOption = None,
+) -> None:
+    """Run a node until SIGTERM or Ctrl-C.
+
+    Example: zkv node --id n1 --data /var/lib/zkv/n1 --listen 10.0.0.2:7410 --join 10.0.0.1:7400 --zone rack1
+    """
+    coordinators = tuple(part.strip() for part in join.split(",") if part.strip())
+    settings = NodeSettings(
+        id=id,
+        data=data,
+        listen=listen,
+        join=coordinators,
+        advertise=advertise,
+        zone=zone,
+        weight=weight,
+        engine=engine,
+        flush=flush,
+        lease_reads=lease_reads,
+        metrics=metrics,
+        keys=keys,
+        audit_log=audit_log,
+        accept_plain=accept_plain,
+    )
+    check_settings(settings)
+    begin_logging(id, log_level, log_format)
+    SLOW_LOG.set_threshold(slow_request_ms)
+    # Imported here because the library of the storage engine would slow down `zkv --help`.
+    from zkv.server.run import run_node
+
+    with reloading(partial(current_log_level, context, config, log_level)):
+        raise typer.Exit(run_node(settings))

@@ -1,0 +1,98 @@
+"""Options that `zkv node`, `zkv coordinator` and `zkv gateway` share."""
+
+from pathlib import Path
+from typing import Annotated, cast
+
+import typer
+
+from zkv.cli.processes.config_file import file_settings, use_config_file
+from zkv.errors import StartError
+from zkv.server.logs import FORMAT_VARIABLE, LEVEL_VARIABLE, LogFormat, LogLevel
+from zkv.server.settings import VARIABLES, CoordinatorSettings, EngineName, FlushPlace, NodeSettings
+
+IdOption = Annotated[
+    str, typer.Option("--id", envvar=VARIABLES["id"], metavar="NAME", help="Permanent name of the process.")
+]
+DataOption = Annotated[
+    Path,
+    typer.Option("--data", envvar=VARIABLES["data"], metavar="DIR", help="Data directory, used by this process only."),
+]
+EngineOption = Annotated[
+    EngineName,
+    typer.Option(
+        envvar=VARIABLES["engine"],
+        help="Storage engine of a new data directory; auto: RocksDB if it is installed.",
+    ),
+]
+FlushOption = Annotated[
+    FlushPlace, typer.Option(envvar=VARIABLES["flush"], help="Flush the log in a thread or in the event loop.")
+]
+MetricsOption = Annotated[
+    str,
+    typer.Option(envvar=VARIABLES["metrics"], metavar="HOST:PORT", help="Address of /metrics, /healthz and /readyz."),
+]
+KeysOption = Annotated[
+    Path | None,
+    typer.Option(
+        "--keys", envvar=VARIABLES["keys"], metavar="FILE", help="Key file: accept only clients and peers with keys."
+    ),
+]
+AuditOption = Annotated[
+    Path | None,
+    typer.Option(
+        "--audit-log",
+        envvar=VARIABLES["audit_log"],
+        metavar="FILE",
+        help="Append logins, refusals and administrative commands to this file, as JSON.",
+    ),
+]
+PlainOption = Annotated[
+    bool,
+    typer.Option(
+        "--accept-plain",
+        envvar=VARIABLES["accept_plain"],
+        help="With --keys: also accept connections without keys, until `zkv keys enforce`.",
+    ),
+]
+ConfigOption = Annotated[
+    Path | None,
+    typer.Option(
+        envvar=VARIABLES["config"],
+        metavar="FILE",
+        is_eager=True,
+        callback=use_config_file,
+        help="TOML file with options. The command line and variables have precedence.",
+    ),
+]
+LogLevelOption = Annotated[LogLevel, typer.Option(envvar=LEVEL_VARIABLE, help="Least level of the logged lines.")]
+LogFormatOption = Annotated[LogFormat, typer.Option(envvar=FORMAT_VARIABLE, help="Format of the log on stderr.")]
+SlowOption = Annotated[
+    int,
+    typer.Option(
+        envvar="ZKV_SLOW_REQUEST_MS",
+        metavar="MS",
+        min=0,
+        max=3_600_000,
+        help="Log requests that take this long; 0: none.",
+    ),
+]
+SLOW_MS = 1_000
+
+
+def current_log_level(context: typer.Context, config: Path | None, at_start: LogLevel) -> LogLevel:
+    """The log level that a start would have now: only the file of `--config` can change. Raises StartError."""
+    source = context.get_parameter_source("log_level")
+    if config is None or (source is not None and source.name in ("COMMANDLINE", "ENVIRONMENT")):
+        return at_start
+    try:
+        return cast(LogLevel, file_settings(context, config).get("log_level", "info"))
+    except typer.BadParameter as error:
+        raise StartError(error.message) from None
+
+
+def check_settings(settings: CoordinatorSettings | NodeSettings) -> None:
+    """Report invalid settings as wrong usage, so that a supervisor does not restart the process."""
+    try:
+        settings.validate()
+    except StartError as error:
+        raise typer.BadParameter(error.what) from None

@@ -11,33 +11,33 @@ from zkv.cli.cluster import status
 from zkv.core.protocol import messages as m
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.ids import NodeId
-from zkv.monitoring.cluster_view import ClusterView, heartbeat_ages
+from zkv.monitoring.cluster_state import ClusterState, heartbeat_ages
 from zkv.monitoring.explanations import Explanations
 from zkv.monitoring.live_nodes import LiveNodes
 from zkv.monitoring.process_status import CoordinatorStatus, NodeStatus, ReplicaStatus
 
 
-def view_of(fake: FakeCluster) -> ClusterView:
+def state_of(fake: FakeCluster) -> ClusterState:
     coordinator = msgspec.convert(status_of(fake), CoordinatorStatus)
-    return ClusterView(ShardMap(fake.map), {}, ["coordinator"], [], coordinator, heartbeat_ages([coordinator]))
+    return ClusterState(ShardMap(fake.map), {}, ["coordinator"], [], coordinator, heartbeat_ages([coordinator]))
 
 
 def test_shard_without_majority_shows_no_leader() -> None:
     fake = serving_cluster("n1", "n2", "n3")
     shards = [info.shard for info in fake.map.shards]
-    before = view_of(fake)
+    before = state_of(fake)
     assert before.totals()["shards_without_leader"] == []
     assert sum(int(str(row["leaders"])) for row in before.node_rows()) == len(shards)
     fake.kill("n2")
     fake.kill("n3")
     fake.run(3_000)
     assert any(info.leader_member() is not None for info in fake.map.shards), "the map still has the last leaders"
-    view = view_of(fake)
-    assert view.totals()["shards_without_leader"] == shards
-    assert {row["leader"] for row in view.shard_rows()} == {None}
-    assert {row["leaders"] for row in view.node_rows()} == {0}
-    assert [row["led"] for row in view.table_rows()] == [0]
-    assert "the shard has no leader: no answer from n2 and n3" in Explanations(view).shard(shards[0])
+    state = state_of(fake)
+    assert state.totals()["shards_without_leader"] == shards
+    assert {row["leader"] for row in state.shard_rows()} == {None}
+    assert {row["leaders"] for row in state.node_rows()} == {0}
+    assert [row["led"] for row in state.table_rows()] == [0]
+    assert "the shard has no leader: no answer from n2 and n3" in Explanations(state).shard(shards[0])
 
 
 def test_leader_is_that_of_the_nodes_without_a_coordinator() -> None:
@@ -63,9 +63,9 @@ def test_node_and_shard_tables_fit_terminal_without_cuts(
 ) -> None:
     monkeypatch.setattr(render, "is_terminal", lambda stream: True)
     monkeypatch.setenv("COLUMNS", str(columns))
-    view = view_of(serving_cluster("node1", "node2", "node3"))
+    state = state_of(serving_cluster("node1", "node2", "node3"))
     for show in (status.show_nodes, status.show_shards):
-        show(view)
+        show(state)
         lines = capsys.readouterr().out.splitlines()
         assert max(map(len, lines)) <= columns
         assert {"node1", "node2", "node3"} <= {word for line in lines for word in line.split()}
@@ -76,7 +76,7 @@ def test_node_state_includes_draining_and_full_disk(capsys: pytest.CaptureFixtur
     fake = serving_cluster("n1", "n2", "n3", "n4")
     fake.ask(m.ChangeNode(70, NodeId("n4"), "drain"))
     fake.run(1_000)
-    view = replace(view_of(fake), statuses={"n4": NodeStatus(disk_full=True)})
-    status.show_nodes(view)
+    state = replace(state_of(fake), statuses={"n4": NodeStatus(disk_full=True)})
+    status.show_nodes(state)
     rows = capsys.readouterr().out.splitlines()[1:5]
     assert [row.partition("  ")[2].partition("  ")[0] for row in rows] == ["up", "up", "up", "up, draining, disk full"]

@@ -8,7 +8,7 @@ import pytest
 import zkv
 from tests.cluster.load import CheckedLoad
 from tests.cluster.waits import wait_until
-from zkv.cli.cluster.status import load_cluster_view
+from zkv.cli.cluster.status import load_cluster_state
 from zkv.core.client import admin
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.testing import Cluster
@@ -114,7 +114,7 @@ def test_growing_table_with_delimiter_keeps_groups_whole(cluster: Cluster) -> No
         wait_until(lambda: len(starts()) >= len(groups), "each group has its own shard", within_s=60)
         assert set(starts()) == {b""} | groups - {b"user0/"}, "no shard begins inside a group, and none is empty"
         wait_until(
-            lambda: all(row["one_group"] for row in load_cluster_view(client).shard_rows("shop")),
+            lambda: all(row["one_group"] for row in load_cluster_state(client).shard_rows("shop")),
             "the status lists the shards with one group",
             within_s=20,
         )

@@ -8,7 +8,7 @@ from typing import Any
 from tests.core.coordinator.fake_cluster import FakeCluster, status_of
 from tests.core.node_statistics import node
 from zkv.core.prometheus import Metrics
-from zkv.monitoring.cluster_view import ClusterView, view_of
+from zkv.monitoring.cluster_state import ClusterState, state_of
 from zkv.monitoring.gateways import Gateway, GatewayReport
 from zkv.monitoring.metrics import add_cluster
 
@@ -43,13 +43,13 @@ def answers_of(fake: FakeCluster, *dead: str) -> Answers:
     return found
 
 
-def view_with(fake: FakeCluster, answers: Answers, gateways: Sequence[Gateway] = ()) -> ClusterView:
-    return replace(view_of(answers, fake.map), gateways=list(gateways))
+def state_with(fake: FakeCluster, answers: Answers, gateways: Sequence[Gateway] = ()) -> ClusterState:
+    return replace(state_of(answers, fake.map), gateways=list(gateways))
 
 
 def samples(fake: FakeCluster, answers: Answers, gateways: Sequence[Gateway] = ()) -> dict[str, float]:
     metrics = Metrics()
-    add_cluster(metrics, answers, view_with(fake, answers, gateways))
+    add_cluster(metrics, answers, state_with(fake, answers, gateways))
     return parsed(metrics.text())
 
 

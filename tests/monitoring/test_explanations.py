@@ -9,7 +9,7 @@ from zkv import limits
 from zkv.core.coordinator.schedulers.range_balance import EVERY_MS, FIRST_MS
 from zkv.core.protocol import messages as m
 from zkv.core.shardmap.shard_map import ShardMap
-from zkv.monitoring.cluster_view import ClusterView, heartbeat_ages
+from zkv.monitoring.cluster_state import ClusterState, heartbeat_ages
 from zkv.monitoring.explanations import Explanations
 from zkv.monitoring.process_status import CoordinatorStatus
 
@@ -17,7 +17,7 @@ from zkv.monitoring.process_status import CoordinatorStatus
 def explanations(fake: RangeCluster) -> Explanations:
     coordinator = msgspec.convert(status_of(fake), CoordinatorStatus)
     return Explanations(
-        ClusterView(ShardMap(fake.map), {}, ["coordinator"], [], coordinator, heartbeat_ages([coordinator]))
+        ClusterState(ShardMap(fake.map), {}, ["coordinator"], [], coordinator, heartbeat_ages([coordinator]))
     )
 
 

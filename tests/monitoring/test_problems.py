@@ -6,18 +6,18 @@ import msgspec
 
 from tests.core.coordinator.fake_cluster import FakeCluster, serving_cluster, status_of
 from zkv.core.shardmap.shard_map import ShardMap
-from zkv.monitoring.cluster_view import ClusterView, heartbeat_ages
+from zkv.monitoring.cluster_state import ClusterState, heartbeat_ages
 from zkv.monitoring.problems import missing_parts, problems
 from zkv.monitoring.process_status import CoordinatorStatus, LatencySummary, NodeStatus, ReplicaStatus
 
 NODES = ("n1", "n2", "n3")
 
 
-def view_of(fake: FakeCluster, statuses: dict[str, NodeStatus]) -> ClusterView:
+def state_of(fake: FakeCluster, statuses: dict[str, NodeStatus]) -> ClusterState:
     coordinator = msgspec.convert(status_of(fake), CoordinatorStatus)
     silent = [name for name in NODES if name not in statuses]
     ages_ms = heartbeat_ages([coordinator], statuses.values())
-    return ClusterView(ShardMap(fake.map), statuses, ["coordinator"], silent, coordinator, ages_ms)
+    return ClusterState(ShardMap(fake.map), statuses, ["coordinator"], silent, coordinator, ages_ms)
 
 
 def answers(
@@ -32,51 +32,51 @@ def answers(
     return {node: status(node) for node in nodes}
 
 
-def without_coordinator(view: ClusterView) -> ClusterView:
-    return replace(view, coordinator=CoordinatorStatus(), coordinators=[])
+def without_coordinator(state: ClusterState) -> ClusterState:
+    return replace(state, coordinator=CoordinatorStatus(), coordinators=[])
 
 
 def test_complete_cluster_has_no_problem() -> None:
     fake = serving_cluster(*NODES)
-    view = view_of(fake, answers(fake, *NODES, leader="n1", term=9))
-    assert list(problems(view)) == []
-    assert list(missing_parts(view)) == []
+    state = state_of(fake, answers(fake, *NODES, leader="n1", term=9))
+    assert list(problems(state)) == []
+    assert list(missing_parts(state)) == []
 
 
 def test_map_without_coordinator_makes_no_silent_node_a_leader() -> None:
     fake = serving_cluster(*NODES)
     before = {info.leader_member().node for info in fake.map.shards}  # type: ignore[union-attr]  # all have one
     assert before
-    view = without_coordinator(view_of(fake, answers(fake, "n2")))
-    assert {row["leader"] for row in view.shard_rows()} == {None}
-    assert [row["state"] for row in view.node_rows()] == ["silent", "up", "silent"]
-    assert next(problems(view)).startswith("no leader: shard")
+    state = without_coordinator(state_of(fake, answers(fake, "n2")))
+    assert {row["leader"] for row in state.shard_rows()} == {None}
+    assert [row["state"] for row in state.node_rows()] == ["silent", "up", "silent"]
+    assert next(problems(state)).startswith("no leader: shard")
 
 
 def test_leader_elected_without_coordinator_is_shown() -> None:
     fake = serving_cluster(*NODES)
-    view = without_coordinator(view_of(fake, answers(fake, "n2", "n3", leader="n3", term=99)))
-    assert {row["leader"] for row in view.shard_rows()} == {"n3"}
-    assert all("has 2 of 3 copies; not up: n1" in line for line in missing_parts(view))
+    state = without_coordinator(state_of(fake, answers(fake, "n2", "n3", leader="n3", term=99)))
+    assert {row["leader"] for row in state.shard_rows()} == {"n3"}
+    assert all("has 2 of 3 copies; not up: n1" in line for line in missing_parts(state))
 
 
 def test_leader_of_an_old_term_is_not_shown() -> None:
     fake = serving_cluster(*NODES)
     elected = answers(fake, "n1", leader="n1", term=50) | answers(fake, "n2", "n3", leader="n2", term=51)
-    assert {row["leader"] for row in view_of(fake, elected).shard_rows()} == {"n2"}
+    assert {row["leader"] for row in state_of(fake, elected).shard_rows()} == {"n2"}
 
 
 def test_copy_that_is_far_behind_is_missing() -> None:
     fake = serving_cluster(*NODES)
     statuses = answers(fake, "n1", "n2", leader="n1", term=9, applied=50_000) | answers(fake, "n3", term=9, applied=10)
-    assert "the copy on n3 is 49,990 log entries behind" in "\n".join(missing_parts(view_of(fake, statuses)))
+    assert "the copy on n3 is 49,990 log entries behind" in "\n".join(missing_parts(state_of(fake, statuses)))
 
 
 def test_problem_of_silent_node_states_the_age_of_its_last_message() -> None:
     fake = serving_cluster(*NODES)
     heard = NodeStatus(round_trips={"n1": LatencySummary(heard_ms_ago=130_000)})
-    view = replace(without_coordinator(view_of(fake, {"n2": heard})), heartbeat_ages_ms=heartbeat_ages([], [heard]))
-    assert "n1 does not answer; its last message came 2 min ago" in list(problems(view))
+    state = replace(without_coordinator(state_of(fake, {"n2": heard})), heartbeat_ages_ms=heartbeat_ages([], [heard]))
+    assert "n1 does not answer; its last message came 2 min ago" in list(problems(state))
 
 
 def test_slow_node_is_a_problem() -> None:
@@ -87,6 +87,6 @@ def test_slow_node_is_a_problem() -> None:
         name: msgspec.structs.replace(status, latencies={"flush": LatencySummary(latest_p50_ms=times[name])})
         for name, status in statuses.items()
     }
-    view = view_of(fake, slowed)
-    assert list(problems(view)) == ["n2 is slow: a log flush takes 25 ms, on the other nodes 1 ms"]
-    assert [row["slow"] for row in view.node_rows()] == [None, "disk", None]
+    state = state_of(fake, slowed)
+    assert list(problems(state)) == ["n2 is slow: a log flush takes 25 ms, on the other nodes 1 ms"]
+    assert [row["slow"] for row in state.node_rows()] == [None, "disk", None]

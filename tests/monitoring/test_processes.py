@@ -5,29 +5,29 @@ import time
 import pytest
 
 from tests.core.coordinator.fake_cluster import serving_cluster, status_of
-from tests.monitoring.clusters import COORDINATORS, NODES, answers_of, gateway, parsed, samples, view_with
+from tests.monitoring.clusters import COORDINATORS, NODES, answers_of, gateway, parsed, samples, state_with
 from zkv.cli.cluster import health
 from zkv.cli.main import run
 from zkv.core.prometheus import Metrics, add_statuses
 from zkv.errors import Unavailable
-from zkv.monitoring import cluster_view
+from zkv.monitoring import cluster_state
 from zkv.monitoring.gateways import DOWN_S, replaced_by
 from zkv.monitoring.problems import all_missing, problems, warnings
 
 
 def test_healthy_cluster_misses_nothing() -> None:
     fake = serving_cluster(*NODES)
-    view = view_with(fake, answers_of(fake), [gateway("g1", DOWN_S - 1)])
-    assert (all_missing(view), list(problems(view))) == ([], [])
-    assert [(row["id"], row["state"]) for row in view.coordinator_rows()] == [(name, "up") for name in COORDINATORS]
+    state = state_with(fake, answers_of(fake), [gateway("g1", DOWN_S - 1)])
+    assert (all_missing(state), list(problems(state))) == ([], [])
+    assert [(row["id"], row["state"]) for row in state.coordinator_rows()] == [(name, "up") for name in COORDINATORS]
 
 
 def test_dead_coordinator_and_gateway_are_problems() -> None:
     fake = serving_cluster(*NODES)
     answers, gateways = answers_of(fake, "c3"), [gateway("g1"), gateway("g2", 120)]
-    view = view_with(fake, answers, gateways)
-    assert all_missing(view) == list(problems(view))
-    assert all_missing(view) == [
+    state = state_with(fake, answers, gateways)
+    assert all_missing(state) == list(problems(state))
+    assert all_missing(state) == [
         "coordinator c3 is down",
         "gateway g2 is down; its last report came 2 min ago; start it, or `zkv gateways forget g2`",
     ]
@@ -37,7 +37,7 @@ def test_dead_coordinator_and_gateway_are_problems() -> None:
 
 def test_coordinators_are_named_without_a_leader_and_without_any_answer() -> None:
     fake = serving_cluster(*NODES)
-    leaderless, *silent = all_missing(view_with(fake, answers_of(fake, "c1", "c3")))
+    leaderless, *silent = all_missing(state_with(fake, answers_of(fake, "c1", "c3")))
     assert leaderless.startswith("no coordinator leads")
     assert silent == ["coordinator c1 does not answer", "coordinator c3 does not answer"]
     (address,) = fake.map.coordinators
@@ -50,7 +50,7 @@ def test_coordinator_that_answers_is_missing_while_it_does_not_vote() -> None:
     members = answers["c1:7400"]["coordinators"]
     members[1]["state"] = "silent"  # it reaches the client, but not the leader
     members[2:] = [members[2] | {"state": "lost"}, members[2] | {"role": "learner"}]
-    assert all_missing(view_with(fake, answers)) == [
+    assert all_missing(state_with(fake, answers)) == [
         "coordinator c2 is down",
         "coordinator c3 has a new data directory, and is not a voter again yet",
     ]
@@ -60,23 +60,23 @@ def test_process_that_does_not_answer_is_missing_before_it_is_marked_down() -> N
     fake = serving_cluster(*NODES)
     answers = answers_of(fake) | {"n2": None}
     del answers["c3:7400"]
-    assert all_missing(view_with(fake, answers)) == ["n2 does not answer", "coordinator c3 does not answer"]
+    assert all_missing(state_with(fake, answers)) == ["n2 does not answer", "coordinator c3 does not answer"]
 
 
 @pytest.mark.parametrize(("full", "is_read"), [(0, True), (1, True), (2, False)])
 def test_gateways_are_unknown_while_full_disks_refuse_their_reports(
     monkeypatch: pytest.MonkeyPatch, full: int, is_read: bool
 ) -> None:
-    monkeypatch.setattr(cluster_view, "TABLE", "default")
+    monkeypatch.setattr(cluster_state, "TABLE", "default")
     fake = serving_cluster(*NODES)
     answers = answers_of(fake)
     for shard in fake.map.shards:
         answers["n3"]["shards"][str(shard.shard)] |= {"role": "leader", "term": shard.term}
     for name in NODES[:full]:
         answers[name]["disk_full"] = True
-    assert (next(cluster_view.with_gateways(view_with(fake, answers)), None) is not None) == is_read
+    assert (next(cluster_state.with_gateways(state_with(fake, answers)), None) is not None) == is_read
     answers["n3"]["disk_full"] = True
-    assert next(cluster_view.with_gateways(view_with(fake, answers)), None) is None
+    assert next(cluster_state.with_gateways(state_with(fake, answers)), None) is None
 
 
 def test_no_shard_has_a_leader_without_a_majority() -> None:
@@ -131,12 +131,12 @@ def test_low_disk_is_a_warning_and_a_full_one_is_not_healthy() -> None:
     fake = serving_cluster(*NODES)
     answers = answers_of(fake)
     answers["n1"] |= {"disk_low": True, "disk_free_bytes": 300 << 20, "disk_reserve_bytes": 200 << 20}
-    view = view_with(fake, answers)
-    (warning,) = warnings(view)
+    state = state_with(fake, answers)
+    (warning,) = warnings(state)
     assert warning.startswith("the disk of n1 fills up: 300 MiB are free, and writes end at 200 MiB; delete rows")
-    assert (all_missing(view), list(problems(view))) == ([], [warning])
+    assert (all_missing(state), list(problems(state))) == ([], [warning])
     answers["n1"]["disk_full"] = True
-    view = view_with(fake, answers)
-    (missing,) = all_missing(view)
+    state = state_with(fake, answers)
+    (missing,) = all_missing(state)
     assert missing.startswith("n1 has a full disk and accepts no writes except deletes; delete rows")
-    assert (warnings(view), list(problems(view))) == ([], [missing])
+    assert (warnings(state), list(problems(state))) == ([], [missing])

@@ -18,7 +18,7 @@ from zkv.core.client.admin import set_gathering
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shardmap.partitioner import HASH_SLOTS
 from zkv.core.shardmap.slots import slots_of
-from zkv.monitoring.cluster_view import ClusterView, view_of
+from zkv.monitoring.cluster_state import ClusterState, state_of
 from zkv.testing import Cluster
 
 _FIRST_NODES = 3
@@ -78,32 +78,32 @@ def held(shards: Iterable[ShardDescriptor]) -> Counter[str]:
     return bits
 
 
-def bytes_by_node(view: ClusterView) -> dict[str, int]:
+def bytes_by_node(state: ClusterState) -> dict[str, int]:
     """Return the bytes that each node has counted in its replicas. Empty: not all are counted yet."""
-    sizes = {node: [replica.bytes for replica in status.shards.values()] for node, status in view.statuses.items()}
+    sizes = {node: [replica.bytes for replica in status.shards.values()] for node, status in state.statuses.items()}
     replicas = [size for own in sizes.values() for size in own]
-    is_counted = len(replicas) == _FIRST_NODES * len(view.map.shards) and min(replicas) >= 0
+    is_counted = len(replicas) == _FIRST_NODES * len(state.map.shards) and min(replicas) >= 0
     return {node: sum(own) for node, own in sizes.items()} if is_counted else {}
 
 
-def leaders(view: ClusterView) -> Counter[str]:
+def leaders(state: ClusterState) -> Counter[str]:
     """Return the number of shards that each node leads."""
-    return Counter(leader.node for info in view.map.shards.values() if (leader := info.leader_member()))
+    return Counter(leader.node for info in state.map.shards.values() if (leader := info.leader_member()))
 
 
-def settle(client: zkv.Client, nodes: int, within_s: float) -> tuple[ClusterView, float]:
+def settle(client: zkv.Client, nodes: int, within_s: float) -> tuple[ClusterState, float]:
     """Wait until no operator runs and every node leads. Returns the state, and the slots that were copied meanwhile."""
     deadline, quiet_since = time.monotonic() + within_s, time.monotonic()
     before, copied = held(client.shard_map().shards), 0
     while True:
-        view = view_of(client.status(), client.shard_map())
-        now = held(view.map.shards.values())
+        state = state_of(client.status(), client.shard_map())
+        now = held(state.map.shards.values())
         before, copied = now, copied + sum((bits & ~before[node]).bit_count() for node, bits in now.items())
-        if view.operator_rows():
+        if state.operator_rows():
             quiet_since = time.monotonic()
-        is_done = time.monotonic() - quiet_since >= _QUIET_S and len(leaders(view)) == nodes and bytes_by_node(view)
+        is_done = time.monotonic() - quiet_since >= _QUIET_S and len(leaders(state)) == nodes and bytes_by_node(state)
         if is_done or time.monotonic() > deadline:
-            return view, copied
+            return state, copied
         time.sleep(_POLL_S)
 
 
@@ -111,11 +111,11 @@ def join(cluster: Cluster, client: zkv.Client, before: int, nodes: int, within_s
     """Add nodes, print the figures of this step, and return whether its targets are met."""
     began = time.monotonic()
     cluster.start(*(f"node{number}" for number in range(before + 1, nodes + 1)))
-    view, copied = settle(client, nodes, within_s)
-    sizes, led = bytes_by_node(view), leaders(view)
+    state, copied = settle(client, nodes, within_s)
+    sizes, led = bytes_by_node(state), leaders(state)
     off = max((abs(size * nodes / sum(sizes.values()) - 1) for size in sizes.values()), default=1.0)
     moved = copied / (_FIRST_NODES * HASH_SLOTS * (nodes - before) / nodes)
-    print(f"{before} to {nodes} nodes: {len(view.map.shards)} shards after {time.monotonic() - began:.0f} s")
+    print(f"{before} to {nodes} nodes: {len(state.map.shards)} shards after {time.monotonic() - began:.0f} s")
     return all(
         [
             _report(f"{len(led)} nodes lead, {min(led.values())} to {max(led.values())} shards", len(led) == nodes),

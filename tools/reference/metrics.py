@@ -11,7 +11,7 @@ from zkv.core.latency_histogram import LatencyHistogram
 from zkv.core.shardmap.messages import MapSnapshot, Partitioner, TableInfo
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.ids import TableId
-from zkv.monitoring.cluster_view import ClusterView
+from zkv.monitoring.cluster_state import ClusterState
 from zkv.monitoring.metrics import add_cluster
 from zkv.monitoring.process_status import CoordinatorStatus, NodeStatus
 
@@ -30,17 +30,17 @@ def sections() -> dict[str, prometheus.Metrics]:
     processes, cluster, whole, gateway = [prometheus.Metrics() for _ in range(4)]
     prometheus.add_statuses(processes, {"node1": _NODE})
     prometheus.add_statuses(cluster, {"coordinator": _COORDINATOR})
-    add_cluster(whole, {}, _view())
+    add_cluster(whole, {}, _state())
     prometheus.add_requests(gateway, "http", 0, {("GET", "200"): 0}, LatencyHistogram())
     prometheus.add_cache(gateway, ReadCache(0).statistics()._asdict())
     return {"Processes": processes, "Coordinators": cluster, "Tables and replicas": whole, "Gateways": gateway}
 
 
-def _view() -> ClusterView:
+def _state() -> ClusterState:
     default = TableInfo(TableId(1), "default", Partitioner.HASH, 1)
     shard_map = ShardMap(MapSnapshot(1, 1, 1, (), (), (default,), (), ()))
     quotas: dict[str, dict[str, int | str]] = {"default": {"max_bytes": 1, "when_full": "refuse", "used_bytes": 0}}
-    return ClusterView(shard_map, {"node1": NodeStatus()}, [], [], CoordinatorStatus(quotas=quotas))
+    return ClusterState(shard_map, {"node1": NodeStatus()}, [], [], CoordinatorStatus(quotas=quotas))
 
 
 def paragraphs() -> Iterator[str]:

@@ -13,15 +13,15 @@ from zkv.core.shardmap.partitioner import hash_slot, partition_key
 from zkv.core.shardmap.shard_map import is_live
 from zkv.errors import NoSuchTable, NotPossible, Unavailable
 from zkv.ids import NodeId, ShardId
-from zkv.monitoring.cluster_view import ClusterView, Row, range_text
+from zkv.monitoring.cluster_state import ClusterState, Row, range_text
 
 
 class Explanations:
-    """Explains the state in one ClusterView."""
+    """Explains the state in one ClusterState."""
 
-    def __init__(self, view: ClusterView) -> None:
-        self._view = view
-        self._map = view.map
+    def __init__(self, state: ClusterState) -> None:
+        self._state = state
+        self._map = state.map
 
     def key(self, key: bytes, table: str) -> list[str]:
         """Return the reasons for the location of a key."""
@@ -50,13 +50,13 @@ class Explanations:
         ]
         if info.state == ShardState.DROPPING:
             return [*lines, "the table was dropped: the replicas are being deleted"]
-        lines += [self._placement(table, info), self._view.live.leader_text(info)]
+        lines += [self._placement(table, info), self._state.live.leader_text(info)]
         lines += self._gathering([voter.node for voter in info.membership.voters])
         lines += [
             self._lost_replica(info, voter.node) for voter in info.membership.voters if not is_live(self._map, voter)
         ]
         lines += [*self._groups(table, info), *self._size(table, info), *self._requests(info)]
-        rows = [row for row in self._view.operator_rows() if row["shard"] == number]
+        rows = [row for row in self._state.operator_rows() if row["shard"] == number]
         return lines + self._operators(rows, "no operator is running for this shard")
 
     def node(self, name: str) -> list[str]:
@@ -64,7 +64,7 @@ class Explanations:
         node = self._map.nodes.get(NodeId(name))
         if node is None:
             raise NotPossible(f"there is no node {name}")
-        row = next(row for row in self._view.node_rows() if row["id"] == name)
+        row = next(row for row in self._state.node_rows() if row["id"] == name)
         lines = [
             f"{name} is {node.state.name.lower()} at {node.address}, weight {node.weight:g}, "
             f"{f'zone {node.zone}' if node.zone else 'its own zone'}",
@@ -73,7 +73,7 @@ class Explanations:
         lines += self._share(NodeId(name)) + self._gathering([name])
         if node.state == NodeState.DOWN:
             lines.append(self._failure(NodeId(name)))
-        rows = [row for row in self._view.operator_rows() if name in (row["from"], row["to"])]
+        rows = [row for row in self._state.operator_rows() if name in (row["from"], row["to"])]
         return lines + self._operators(rows, "no operator is running for this node")
 
     def _gathering(self, nodes: Collection[str]) -> list[str]:
@@ -81,12 +81,12 @@ class Explanations:
             f"the leaders of {', '.join(one.others)} gather on {one.home}, because the nodes compete for the cores of "
             f"their machine ({one.why}); they spread after {one.spread_in_ms / 1_000:.0f} s without that, or after "
             "`zkv tune --gather off`"
-            for one in self._view.coordinator.gathered
+            for one in self._state.coordinator.gathered
             if not {one.home, *one.others}.isdisjoint(nodes)
         ]
 
     def _operators(self, rows: list[Row], none: str) -> list[str]:
-        if not self._view.has_coordinator:
+        if not self._state.has_coordinator:
             return ["the running operators are unknown: no leading coordinator has answered"]
         return [_operator_text(row) for row in rows] or [none]
 
@@ -102,7 +102,7 @@ class Explanations:
         replicas = sum(len(info.membership.voters) for info in self._map.shards.values())
         fair = replicas * node.weight / sum(other.weight for other in serving)
         lines = [f"its fair share by weight is {fair:.1f} of {replicas} replicas"]
-        load = self._view.node_load(name)
+        load = self._state.node_load(name)
         if load is not None and self._map.tuning.balance:
             if any(table.partitioner == Partitioner.RANGE for table in self._map.tables.values()):
                 lines.append(_load_text("bytes in range tables", load.bytes, load.bytes_in_shares, load.bytes_off))
@@ -130,28 +130,28 @@ class Explanations:
         text = (
             f"keys that are equal up to the first {key_text(delimiter)} are a group, and no split falls inside a group"
         )
-        has_one_group = info.shard in self._view.coordinator.one_group
+        has_one_group = info.shard in self._state.coordinator.one_group
         return [f"{text}; this shard has a single group, so it is not split" if has_one_group else text]
 
     def _size(self, table: TableInfo, info: ShardDescriptor) -> list[str]:
-        threshold, size = self._view.threshold("split_bytes"), self._view.shard_bytes(info.shard)
+        threshold, size = self._state.threshold("split_bytes"), self._state.shard_bytes(info.shard)
         if threshold is None:
             return []
         text = "size not counted yet" if size is None else f"size {size} bytes"
-        above = self._view.coordinator.split_above or threshold
+        above = self._state.coordinator.split_above or threshold
         if table.partitioner == Partitioner.RANGE and self._map.tuning.balance:
             shards, nodes = self._map.shard_count(table.table), serving_nodes(self._map.nodes.values())
             above, threshold = spread_size(above, shards, nodes), spread_size(threshold, shards - 1, nodes)
         text += f"; it splits above {above} bytes" if above else "; automatic splits by size are off"
-        merged_max = bytes_together_max(self._view.threshold("merge_bytes") or 0, threshold)
-        cold_s = (self._view.threshold("cold_ms") or 0) / 1_000
+        merged_max = bytes_together_max(self._state.threshold("merge_bytes") or 0, threshold)
+        cold_s = (self._state.threshold("cold_ms") or 0) / 1_000
         merge = f"it merges with a neighbour if both are cold for {cold_s:g} s and have at most {merged_max} bytes"
         if table.partitioner == Partitioner.HASH:
             merge += ", except at the borders of the table's creation and those that its nodes need"
         return [text, merge if merged_max else "automatic merges are off"]
 
     def _requests(self, info: ShardDescriptor) -> list[str]:
-        load = self._view.shard_load(info.shard)
+        load = self._state.shard_load(info.shard)
         if load is None:
             return []
         text = f"{load.requests:.0f} requests/s, long-term average {load.steady:.0f}{self._hot(info)}"
@@ -161,9 +161,9 @@ class Explanations:
         return [f"{text}; {moved if load.stays_ms else 'the balancer may move it'}"]
 
     def _hot(self, info: ShardDescriptor) -> str:
-        status = self._view.coordinator
+        status = self._state.coordinator
         if not status.hot_above:
-            is_useless = status.gathered and self._view.threshold("split_requests")
+            is_useless = status.gathered and self._state.threshold("split_requests")
             return "; no split by load while leaders gather" if is_useless else "; automatic splits by load are off"
         if info.shard in status.hot_keys:
             what = "key group" if self._map.tables[info.table].delimiter else "key"
@@ -177,7 +177,7 @@ class Explanations:
         return f"the replica on {name} is down: {self._failure(name)}"
 
     def _failure(self, name: NodeId) -> str:
-        age_ms = self._view.heartbeat_age_ms(name)
+        age_ms = self._state.heartbeat_age_ms(name)
         grace_s = self._map.tuning.grace_ms / 1_000
         if age_ms is None:
             return f"{name} is down; its replicas are rebuilt on other nodes after {grace_s:g} s"

@@ -1,30 +1,30 @@
-"""The metrics that need a view of the whole cluster: missing processes, gateways, tables and replica lag."""
+"""The metrics that need the state of the whole cluster: missing processes, gateways, tables and replica lag."""
 
 from collections.abc import Mapping
 
 from zkv.core import prometheus
 from zkv.core.prometheus import Metrics, Status
-from zkv.monitoring.cluster_view import ClusterView
+from zkv.monitoring.cluster_state import ClusterState
 from zkv.monitoring.gateways import Gateway
 
 
-def add_cluster(metrics: Metrics, statuses: Mapping[str, Status | None], view: ClusterView) -> None:
+def add_cluster(metrics: Metrics, statuses: Mapping[str, Status | None], state: ClusterState) -> None:
     """Add the metrics of all processes, and of the cluster. They need no leading coordinator."""
-    gateways = {f"gateway/{one.report.name}": _status_of(one) for one in view.gateways or ()}
-    nodes_up = sum(view.live.state(node) == "up" for node in view.map.nodes)
+    gateways = {f"gateway/{one.report.name}": _status_of(one) for one in state.gateways or ()}
+    nodes_up = sum(state.live.state(node) == "up" for node in state.map.nodes)
     availability = prometheus.Availability(
         nodes_up,
-        len(view.map.nodes) - nodes_up,
-        len(view.map.shards),
-        sum(view.live.leader(shard) is None for shard in view.map.shards.values()),
-        len(view.under_replicated),
+        len(state.map.nodes) - nodes_up,
+        len(state.map.shards),
+        sum(state.live.leader(shard) is None for shard in state.map.shards.values()),
+        len(state.under_replicated),
     )
-    prometheus.add_statuses(metrics, {**dict.fromkeys(view.unreachable), **statuses, **gateways}, availability)
-    for node, entries in sorted(view.lag_entries.items()):
+    prometheus.add_statuses(metrics, {**dict.fromkeys(state.unreachable), **statuses, **gateways}, availability)
+    for node, entries in sorted(state.lag_entries.items()):
         meaning = "Log entries by which the slowest replica on this node lags behind the others of its shard."
         metrics.add("zkv_replica_lag_entries", "gauge", meaning, entries, process=node)
-    for table in sorted(view.map.tables_by_name):
-        _add_table(metrics, view, table)
+    for table in sorted(state.map.tables_by_name):
+        _add_table(metrics, state, table)
 
 
 def _status_of(gateway: Gateway) -> Status | None:
@@ -36,20 +36,20 @@ def _status_of(gateway: Gateway) -> Status | None:
     return {"role": "gateway"} | {name: getattr(report, name) for name in names}
 
 
-def _add_table(metrics: Metrics, view: ClusterView, table: str) -> None:
-    shards = view.map.shards_of(view.map.tables_by_name[table].table)
+def _add_table(metrics: Metrics, state: ClusterState, table: str) -> None:
+    shards = state.map.shards_of(state.map.tables_by_name[table].table)
     by_shard: dict[tuple[str, str], list[int | None]] = {
         ("zkv_table_shards", "Shards of the table."): [len(shards)],
         ("zkv_table_shards_without_leader", "Those that serve no reads and writes."): [
-            view.live.leader(shard) is None for shard in shards
+            state.live.leader(shard) is None for shard in shards
         ],
-        ("zkv_table_rows", "Rows, as last counted."): [view.key_count(shard) for shard in shards],
-        ("zkv_table_bytes", "Estimated size of one copy."): [view.shard_bytes(shard.shard) for shard in shards],
+        ("zkv_table_rows", "Rows, as last counted."): [state.key_count(shard) for shard in shards],
+        ("zkv_table_bytes", "Estimated size of one copy."): [state.shard_bytes(shard.shard) for shard in shards],
     }
     for (name, meaning), values in by_shard.items():
         if None not in values:  # a partial sum would look like a loss of data
             metrics.add(name, "gauge", meaning, sum(filter(None, values)), table=table)
-    quota = view.coordinator.quotas.get(table)
+    quota = state.coordinator.quotas.get(table)
     if quota is not None:
         labels = {"table": table, "when_full": str(quota["when_full"])}
         metrics.add("zkv_table_quota_bytes", "gauge", "Quota of the table.", int(quota["max_bytes"]), **labels)

@@ -9,7 +9,7 @@ from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.slow_nodes import Slowness
 from zkv.errors import DISK_FULL_ADVICE
 from zkv.ids import NodeId, ShardId
-from zkv.monitoring.cluster_view import ClusterView
+from zkv.monitoring.cluster_state import ClusterState
 from zkv.monitoring.durations import human_duration
 from zkv.monitoring.process_status import NodeStatus
 
@@ -21,96 +21,96 @@ _SLOW: Final = {
 }
 
 
-def all_missing(view: ClusterView) -> list[str]:
+def all_missing(state: ClusterState) -> list[str]:
     """Return why the cluster is not healthy: full disks, and missing leaders, copies, coordinators and gateways."""
-    parts = [*missing_parts(view), *_silent_nodes(view), *_missing_coordinators(view), *_missing_gateways(view)]
-    return [_full_disk(name) for name, status in sorted(view.statuses.items()) if status.disk_full] + parts
+    parts = [*missing_parts(state), *_silent_nodes(state), *_missing_coordinators(state), *_missing_gateways(state)]
+    return [_full_disk(name) for name, status in sorted(state.statuses.items()) if status.disk_full] + parts
 
 
-def warnings(view: ClusterView) -> list[str]:
+def warnings(state: ClusterState) -> list[str]:
     """Return a line for each disk that will soon be full."""
-    statuses = sorted(view.statuses.items())
+    statuses = sorted(state.statuses.items())
     return [_low_disk(name, status) for name, status in statuses if status.disk_low and not status.disk_full]
 
 
-def missing_parts(view: ClusterView) -> Iterator[str]:
+def missing_parts(state: ClusterState) -> Iterator[str]:
     """Yield a line for each shard without a leader, and for each with too few or lagging copies."""
-    if not view.map.shards and all(view.live.state(node) != "up" for node in view.map.nodes):
+    if not state.map.shards and all(state.live.state(node) != "up" for node in state.map.nodes):
         yield "no node is up"
-    for _, shard in sorted(view.map.shards.items()):
-        wanted = view.live.wanted(shard)
+    for _, shard in sorted(state.map.shards.items()):
+        wanted = state.live.wanted(shard)
         if not wanted:
             continue
-        name = f"shard {shard.shard} of table {view.map.tables[shard.table].name}"
-        if view.live.leader(shard) is None:
+        name = f"shard {shard.shard} of table {state.map.tables[shard.table].name}"
+        if state.live.leader(shard) is None:
             yield f"{name} has no leader"
-        if (copies := view.live.copies(shard)) < wanted:
-            yield f"{name} has {copies} of {wanted} copies{_absent(view, shard)}"
-        for node, entries in view.live.lagging(shard):
+        if (copies := state.live.copies(shard)) < wanted:
+            yield f"{name} has {copies} of {wanted} copies{_absent(state, shard)}"
+        for node, entries in state.live.lagging(shard):
             yield f"{name}: the copy on {node} is {entries:,} log entries behind"
 
 
-def problems(view: ClusterView) -> Iterator[str]:
+def problems(state: ClusterState) -> Iterator[str]:
     """Yield a line for each fault in the cluster, the most severe first."""
-    leaderless = [id for id, shard in sorted(view.map.shards.items()) if view.live.leader(shard) is None]
+    leaderless = [id for id, shard in sorted(state.map.shards.items()) if state.live.leader(shard) is None]
     if leaderless:
         yield f"no leader: {_shards(leaderless)}"
-    if view.under_replicated:
-        yield f"too few copies: {_shards(view.under_replicated)}"
+    if state.under_replicated:
+        yield f"too few copies: {_shards(state.under_replicated)}"
     yield from (
-        recovery_advice(view.map, shard)
-        for _, shard in sorted(view.map.shards.items())
-        if needs_recovery(view.map, shard)
+        recovery_advice(state.map, shard)
+        for _, shard in sorted(state.map.shards.items())
+        if needs_recovery(state.map, shard)
     )
-    for table, reason in sorted(view.coordinator.waiting_drops.items()):
+    for table, reason in sorted(state.coordinator.waiting_drops.items()):
         yield f"the drop of table {table} waits: {reason}; after a loss for good, see `zkv recover drop {table}`"
-    yield from _missing_coordinators(view)
-    for name in sorted(view.map.nodes):
-        yield from _node_problems(view, name)
-    yield from _missing_gateways(view)
+    yield from _missing_coordinators(state)
+    for name in sorted(state.map.nodes):
+        yield from _node_problems(state, name)
+    yield from _missing_gateways(state)
 
 
-def _missing_coordinators(view: ClusterView) -> Iterator[str]:
-    if not view.has_coordinator:
+def _missing_coordinators(state: ClusterState) -> Iterator[str]:
+    if not state.has_coordinator:
         yield "no coordinator leads: tables and nodes cannot be changed, and failed replicas are not rebuilt"
-    for member in view.members:
+    for member in state.members:
         if member.state == "lost":
             yield f"coordinator {member.name} has a new data directory, and is not a voter again yet"
         elif member.state == "down":
-            yield f"coordinator {member.name} {'is down' if view.has_coordinator else 'does not answer'}"
+            yield f"coordinator {member.name} {'is down' if state.has_coordinator else 'does not answer'}"
         elif member.status is None:
             yield f"coordinator {member.name} does not answer"
 
 
-def _silent_nodes(view: ClusterView) -> Iterator[str]:
+def _silent_nodes(state: ClusterState) -> Iterator[str]:
     """A node that has just stopped is still up in the map. The next one must not be restarted yet."""
-    voters = {voter.node for shard in view.map.shards.values() for voter in shard.membership.voters}
+    voters = {voter.node for shard in state.map.shards.values() for voter in shard.membership.voters}
     for name in sorted(voters):
-        if view.live.state(name) == "up" and name not in view.statuses:
+        if state.live.state(name) == "up" and name not in state.statuses:
             yield f"{name} does not answer"
 
 
-def _missing_gateways(view: ClusterView) -> Iterator[str]:
-    for gateway in view.gateways or ():
+def _missing_gateways(state: ClusterState) -> Iterator[str]:
+    for gateway in state.gateways or ():
         if not gateway.is_up:
             name, age = gateway.report.name, human_duration(gateway.silent_s)
             yield f"gateway {name} is down; its last report came {age} ago; start it, or `zkv gateways forget {name}`"
 
 
-def _node_problems(view: ClusterView, name: NodeId) -> Iterator[str]:
-    status, state = view.statuses.get(name), view.live.state(name)
-    if reporters := view.unreachable_by(name):
-        yield describe_unreachable(name, view.map.nodes[name].address, reporters)
-    elif state == "down":
-        yield f"{name} is down{_last_heartbeat(view, name)}"
+def _node_problems(state: ClusterState, name: NodeId) -> Iterator[str]:
+    status, liveness = state.statuses.get(name), state.live.state(name)
+    if reporters := state.unreachable_by(name):
+        yield describe_unreachable(name, state.map.nodes[name].address, reporters)
+    elif liveness == "down":
+        yield f"{name} is down{_last_heartbeat(state, name)}"
     elif status is None:
-        yield f"{name} does not answer{_last_heartbeat(view, name)}"
+        yield f"{name} does not answer{_last_heartbeat(state, name)}"
     if status is not None and status.disk_full:
         yield _full_disk(name)
     elif status is not None and status.disk_low:
         yield _low_disk(name, status)
-    if name in view.slow_nodes:
-        yield f"{name} is slow: {_slowness_text(view.slow_nodes[name])}"
+    if name in state.slow_nodes:
+        yield f"{name} is slow: {_slowness_text(state.slow_nodes[name])}"
 
 
 def _full_disk(name: str) -> str:
@@ -125,8 +125,8 @@ def _low_disk(name: str, status: NodeStatus) -> str:
     )
 
 
-def _last_heartbeat(view: ClusterView, name: str) -> str:
-    age_ms = view.heartbeat_age_ms(name)
+def _last_heartbeat(state: ClusterState, name: str) -> str:
+    age_ms = state.heartbeat_age_ms(name)
     return "" if age_ms is None else f"; its last message came {human_duration(age_ms / 1_000)} ago"
 
 
@@ -134,8 +134,8 @@ def _slowness_text(slow: Slowness) -> str:
     return f"{_SLOW[slow.reason].format(f'{slow.node_ms:.3g} ms')}, on the other nodes {slow.others_ms:.3g} ms"
 
 
-def _absent(view: ClusterView, shard: ShardDescriptor) -> str:
-    nodes = [voter.node for voter in shard.membership.voters if view.live.state(voter.node) != "up"]
+def _absent(state: ClusterState, shard: ShardDescriptor) -> str:
+    nodes = [voter.node for voter in shard.membership.voters if state.live.state(voter.node) != "up"]
     return f"; not up: {', '.join(nodes)}" if nodes else ""
 
 

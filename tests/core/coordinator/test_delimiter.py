@@ -17,7 +17,7 @@ from zkv.core.shardmap.creation_options import with_options
 from zkv.core.shardmap.key_groups import group_start
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.ids import NodeId, ReplicaId
-from zkv.monitoring.cluster_view import ClusterView
+from zkv.monitoring.cluster_state import ClusterState
 from zkv.monitoring.explanations import Explanations
 from zkv.monitoring.process_status import CoordinatorStatus
 
@@ -84,9 +84,9 @@ def test_shard_with_one_group_is_listed_and_not_split() -> None:
     report_size(cluster, info, b"")
     assert starts(cluster) == [b""]
     assert status_of(cluster)["one_group"] == [info.shard]
-    view = ClusterView(ShardMap(cluster.map), {}, [], [], msgspec.convert(status_of(cluster), CoordinatorStatus))
-    assert [row["one_group"] for row in view.shard_rows("shop")] == [True]
-    assert "this shard has a single group, so it is not split" in "\n".join(Explanations(view).shard(info.shard))
+    state = ClusterState(ShardMap(cluster.map), {}, [], [], msgspec.convert(status_of(cluster), CoordinatorStatus))
+    assert [row["one_group"] for row in state.shard_rows("shop")] == [True]
+    assert "this shard has a single group, so it is not split" in "\n".join(Explanations(state).shard(info.shard))
 
 
 def test_requested_split_inside_group_is_refused() -> None:

@@ -15,7 +15,7 @@ from zkv.core.protocol.gathering import CpuReport, SetGathering
 from zkv.core.shard.descriptor import leader_of
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.ids import NodeId
-from zkv.monitoring.cluster_view import ClusterView
+from zkv.monitoring.cluster_state import ClusterState
 from zkv.monitoring.explanations import Explanations
 from zkv.monitoring.process_status import CoordinatorStatus
 
@@ -197,7 +197,7 @@ def test_explain_gives_the_reason() -> None:
     answer = cluster.answers.pop()
     assert isinstance(answer, m.StatusAnswer)
     status = msgspec.msgpack.decode(answer.metrics, type=CoordinatorStatus)
-    explain = Explanations(ClusterView(ShardMap(cluster.map), {}, ["coordinator"], [], status, {}))
+    explain = Explanations(ClusterState(ShardMap(cluster.map), {}, ["coordinator"], [], status, {}))
     reason = f"gather on {home}, because the nodes compete for the cores of their machine (3 nodes had 1.3 cores for 9,"
     assert reason in "\n".join(explain.node("n2"))
     assert reason in "\n".join(explain.shard(cluster.map.shards[0].shard))

@@ -4,7 +4,7 @@ import json
 
 from tests.gateway.dashboard.large_cluster import shard_map, statuses
 from zkv.gateway.dashboard.cluster_events import event, picture_of, shard_event
-from zkv.monitoring.cluster_view import view_of
+from zkv.monitoring.cluster_state import state_of
 
 
 def data_of(sent: bytes) -> object:
@@ -16,7 +16,7 @@ def data_of(sent: bytes) -> object:
 
 def test_summary_has_the_problems_and_the_nodes() -> None:
     snapshot = shard_map([b"m"])
-    summary, shards = picture_of(view_of(statuses(snapshot, "node1"), snapshot))
+    summary, shards = picture_of(state_of(statuses(snapshot, "node1"), snapshot))
     assert summary["warnings"] == ["node1 does not answer"]
     assert [row["id"] for row in summary["nodes"]] == ["node0", "node1", "node2"]  # type: ignore[attr-defined]
     assert [(row["range"], row["leader"], row["share"]) for row in shards.values()] == [
@@ -29,7 +29,7 @@ def test_shards_are_sent_when_they_change() -> None:
     snapshot = shard_map([b"m"])
 
     def shards(rows: int) -> dict[object, dict[str, object]]:
-        return dict(picture_of(view_of(statuses(snapshot, rows=rows), snapshot)).shards)
+        return dict(picture_of(state_of(statuses(snapshot, rows=rows), snapshot)).shards)
 
     before, after = shards(10), shards(10)
     assert len(data_of(shard_event(None, before))) == 2  # type: ignore[arg-type]
@@ -44,7 +44,7 @@ def test_shards_are_sent_when_they_change() -> None:
 def test_a_large_cluster_with_long_keys_has_small_events() -> None:
     bounds = [b"%04d" % number + b"k" * 4_000 for number in range(1_999)]
     snapshot = shard_map(bounds, nodes=20)
-    summary, shards = picture_of(view_of(statuses(snapshot), snapshot))
+    summary, shards = picture_of(state_of(statuses(snapshot), snapshot))
     assert len(shards) == 2_000
     assert len(event("summary", summary)) < 20_000
     assert len(shard_event(None, shards)) < 600_000
@@ -52,7 +52,7 @@ def test_a_large_cluster_with_long_keys_has_small_events() -> None:
 
 def test_a_cluster_with_many_problems_lists_some() -> None:
     snapshot = shard_map([b"%03d" % number for number in range(99)], nodes=60)
-    summary, _ = picture_of(view_of(statuses(snapshot, *[f"node{number}" for number in range(50)]), snapshot))
+    summary, _ = picture_of(state_of(statuses(snapshot, *[f"node{number}" for number in range(50)]), snapshot))
     warnings = summary["warnings"]
     assert isinstance(warnings, list)
     assert (len(warnings), warnings[-1]) == (21, "there are more problems; `zkv status` lists all")
@@ -60,5 +60,5 @@ def test_a_cluster_with_many_problems_lists_some() -> None:
 
 def test_line_ends_in_keys_begin_no_event() -> None:
     snapshot = shard_map([b"\n\nevent: summary\ndata: 1"])
-    _, shards = picture_of(view_of(statuses(snapshot), snapshot))
+    _, shards = picture_of(state_of(statuses(snapshot), snapshot))
     assert data_of(shard_event(None, shards)) == list(shards.values())

@@ -6,7 +6,7 @@ import typer
 
 from zkv.cli import options as o
 from zkv.cli.cluster.nodes import NodeArgument
-from zkv.cli.cluster.status import load_cluster_view
+from zkv.cli.cluster.status import load_cluster_state
 from zkv.monitoring.explanations import Explanations
 
 app = typer.Typer(help="Explain the location of a shard, node or key.", no_args_is_help=True)
@@ -25,7 +25,7 @@ def explain_shard(
     Example: zkv explain shard 3
     """
     with o.connected(address, timeout) as client:
-        print("\n".join(Explanations(load_cluster_view(client)).shard(shard)))
+        print("\n".join(Explanations(load_cluster_state(client)).shard(shard)))
 
 
 @app.command("node")
@@ -39,7 +39,7 @@ def explain_node(
     Example: zkv explain node node4
     """
     with o.connected(address, timeout) as client:
-        print("\n".join(Explanations(load_cluster_view(client)).node(node)))
+        print("\n".join(Explanations(load_cluster_state(client)).node(node)))
 
 
 @app.command("key")
@@ -54,4 +54,4 @@ def explain_key(
     Example: zkv explain key user:42
     """
     with o.connected(address, timeout) as client:
-        print("\n".join(Explanations(load_cluster_view(client)).key(o.argument_bytes(key), table)))
+        print("\n".join(Explanations(load_cluster_state(client)).key(o.argument_bytes(key), table)))

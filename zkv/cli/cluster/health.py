@@ -8,10 +8,10 @@ import typer
 
 import zkv
 from zkv.cli import options as o
-from zkv.cli.cluster.status import load_whole_view
+from zkv.cli.cluster.status import load_whole_state
 from zkv.cli.render import print_json
 from zkv.errors import Timeout, Unavailable
-from zkv.monitoring.cluster_view import ClusterView
+from zkv.monitoring.cluster_state import ClusterState
 from zkv.monitoring.problems import all_missing, warnings
 
 _POLL_S: Final = 0.2
@@ -37,32 +37,32 @@ def health(
 
     Example: zkv health --wait 60
     """
-    view = _wait_until_complete(address, timeout, wait)
-    missing = all_missing(view)
+    state = _wait_until_complete(address, timeout, wait)
+    missing = all_missing(state)
     if as_json:
-        print_json({"healthy": not missing, "missing": missing, "warnings": warnings(view)})
+        print_json({"healthy": not missing, "missing": missing, "warnings": warnings(state)})
     else:
         print("\n".join(missing) if missing else "healthy: every shard has a leader and all its copies")
-        for warning in warnings(view):
+        for warning in warnings(state):
             print(f"warning: {warning}", file=sys.stderr)
     if missing:
         raise typer.Exit(o.FAILED)
 
 
-def _wait_until_complete(address: str, timeout_s: float, wait_s: float) -> ClusterView:
+def _wait_until_complete(address: str, timeout_s: float, wait_s: float) -> ClusterState:
     """Return the cluster's state as soon as nothing is missing, or after `wait_s`. Raises Timeout, Unavailable."""
     end = time.monotonic() + wait_s
     while True:
         try:
             with o.connected(address, timeout_s) as client:
-                return _view_by(client, end)
+                return _state_by(client, end)
         except (Timeout, Unavailable):
             if time.monotonic() >= end:
                 raise
         time.sleep(_POLL_S)
 
 
-def _view_by(client: zkv.Client, end_s: float) -> ClusterView:
-    while all_missing(view := load_whole_view(client)) and time.monotonic() < end_s:
+def _state_by(client: zkv.Client, end_s: float) -> ClusterState:
+    while all_missing(state := load_whole_state(client)) and time.monotonic() < end_s:
         time.sleep(_POLL_S)
-    return view
+    return state

@@ -5,14 +5,14 @@ from typing import Annotated
 import typer
 
 from zkv.cli import options as o
-from zkv.cli.cluster.status import load_cluster_view, table_named
+from zkv.cli.cluster.status import load_cluster_state, table_named
 from zkv.cli.render import print_json
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shardmap.messages import Partitioner, TableInfo
 from zkv.core.shardmap.partitioner import hash_slot, partition_key
 from zkv.errors import Unavailable
 from zkv.files.formats import json_field
-from zkv.monitoring.cluster_view import range_text
+from zkv.monitoring.cluster_state import range_text
 
 
 def locate(
@@ -30,9 +30,9 @@ def locate(
     """
     name = o.argument_bytes(key)
     with o.connected(address, timeout) as client:
-        view = load_cluster_view(client)
-    info = table_named(view.map, table)
-    shard = view.map.locate(info.table, partition_key(info.partitioner, name))
+        state = load_cluster_state(client)
+    info = table_named(state.map, table)
+    shard = state.map.locate(info.table, partition_key(info.partitioner, name))
     if shard is None:
         raise Unavailable(f"the shard map has no shard for {key!r}")
     row: dict[str, object] = {
@@ -42,8 +42,8 @@ def locate(
         "shard": shard.shard,
         "range": range_text(info.partitioner, shard),
         "replicas": [voter.node for voter in shard.membership.voters],
-        "leader": view.live.leader(shard),
-        "why": [*_reasons(name, info, shard), view.live.leader_text(shard)],
+        "leader": state.live.leader(shard),
+        "why": [*_reasons(name, info, shard), state.live.leader_text(shard)],
     }
     if as_json:
         print_json(json_field("key", name) | row)

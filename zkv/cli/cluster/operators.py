@@ -8,7 +8,7 @@ import typer
 import zkv
 from zkv.cli import options as o
 from zkv.cli.cluster.nodes import WITHIN_S, WithinOption
-from zkv.cli.cluster.status import load_cluster_view
+from zkv.cli.cluster.status import load_cluster_state
 from zkv.cli.render import note, print_json, show_rows
 from zkv.core.client import admin
 from zkv.errors import NotPossible, Timeout, Unavailable
@@ -36,10 +36,10 @@ def operators(
     if context.invoked_subcommand is not None:
         return
     with o.connected(address, timeout) as client:
-        view = load_cluster_view(client)
-    if not view.has_coordinator:
+        state = load_cluster_state(client)
+    if not state.has_coordinator:
         raise Unavailable("the running operators are unknown: no leading coordinator has answered")
-    rows = view.operator_rows()
+    rows = state.operator_rows()
     if as_json:
         print_json({"operators": rows})
     elif rows:

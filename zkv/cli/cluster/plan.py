@@ -10,13 +10,13 @@ import typer
 import zkv
 from zkv.cli import options as o
 from zkv.cli.cluster.nodes import WITHIN_S, NodeArgument, WaitOption, WithinOption, wait_until_empty
-from zkv.cli.cluster.status import load_cluster_view
+from zkv.cli.cluster.status import load_cluster_state
 from zkv.cli.render import data_input, human_bytes, show_rows
 from zkv.core.client import admin
 from zkv.core.protocol.messages import PlanAnswer
 from zkv.core.shardmap.messages import ClusterSettings
 from zkv.errors import InvalidRequest
-from zkv.monitoring.cluster_view import ClusterView
+from zkv.monitoring.cluster_state import ClusterState
 
 app = typer.Typer(help="Preview the replica moves of a change.", no_args_is_help=True)
 
@@ -110,7 +110,7 @@ def apply(
 
 def _show_plan(client: zkv.Client, action: str, node: str, replacement: str, *, as_json: bool) -> None:
     answer = client.ask(admin.plan_node(node, action, heir=replacement)).result()
-    saved = _saved(answer, action, node, replacement, load_cluster_view(client))
+    saved = _saved(answer, action, node, replacement, load_cluster_state(client))
     if as_json:
         print(msgspec.json.encode(saved).decode())
         return
@@ -122,12 +122,12 @@ def _show_plan(client: zkv.Client, action: str, node: str, replacement: str, *, 
         print(f"risk: {risk}")
 
 
-def _saved(answer: PlanAnswer, action: str, node: str, replacement: str, view: ClusterView) -> SavedPlan:
-    tuning = view.map.tuning
+def _saved(answer: PlanAnswer, action: str, node: str, replacement: str, state: ClusterState) -> SavedPlan:
+    tuning = state.map.tuning
     moves: list[dict[str, object]] = []
     sizes: list[int | None] = []
     for move in answer.moves:
-        size = view.shard_bytes(move.shard)
+        size = state.shard_bytes(move.shard)
         sizes.append(size)
         target = move.target or None
         moves.append({"shard": move.shard, "from": move.source, "to": target, "bytes": size, "why": move.why})
@@ -141,7 +141,7 @@ def _saved(answer: PlanAnswer, action: str, node: str, replacement: str, view: C
         replacement,
         bytes=None if len(known) < len(sizes) else sum(known),
         estimated_s=_estimated_s(len(moves), sum(known), tuning),
-        risks=_risks(answer, view, action, node),
+        risks=_risks(answer, state, action, node),
     )
 
 
@@ -151,12 +151,12 @@ def _estimated_s(moves: int, size: int, tuning: ClusterSettings) -> float:
     return round(copying + moves / (_REPLICAS_PER_S * tuning.moves_per_node), 1)
 
 
-def _risks(answer: PlanAnswer, view: ClusterView, action: str, node: str) -> list[str]:
+def _risks(answer: PlanAnswer, state: ClusterState, action: str, node: str) -> list[str]:
     risks = [f"shard {move.shard}: no node can take the replica" for move in answer.moves if not move.target]
-    if view.under_replicated:
-        risks.append(f"shards {view.under_replicated} are already under-replicated")
+    if state.under_replicated:
+        risks.append(f"shards {state.under_replicated} are already under-replicated")
     if action == "remove":
         risks.append(f"the shards of {node} have one replica fewer until they are rebuilt")
-    if any(view.shard_bytes(move.shard) is None for move in answer.moves):
+    if any(state.shard_bytes(move.shard) is None for move in answer.moves):
         risks.append("some shards are not counted yet: the real size and time are higher")
     return risks

@@ -10,7 +10,7 @@ import zkv
 from zkv.cli import options as o
 from zkv.cli.cluster.recover_drop import recover_drop
 from zkv.cli.cluster.recover_map import recover_map
-from zkv.cli.cluster.status import load_cluster_view
+from zkv.cli.cluster.status import load_cluster_state
 from zkv.core.client import admin
 from zkv.core.coordinator.operators.recovery import lost_voters, needs_recovery, recovery_reject_reason
 from zkv.core.shardmap.shard_map import ShardMap
@@ -46,13 +46,13 @@ def recover_shard(
     Example: zkv recover shard 3 --from node1 --accept-data-loss
     """
     with o.connected(address, timeout) as client:
-        view = load_cluster_view(client)
-        info = view.map.shards.get(ShardId(shard))
-        reason = recovery_reject_reason(view.map, info, NodeId(node))
+        state = load_cluster_state(client)
+        info = state.map.shards.get(ShardId(shard))
+        reason = recovery_reject_reason(state.map, info, NodeId(node))
         if reason or info is None:
             raise NotPossible(reason, advice="see `zkv shards` and `zkv nodes`")
-        names = " and ".join(sorted(voter.node for voter in lost_voters(view.map, info)))
-        status = view.statuses.get(node)
+        names = " and ".join(sorted(voter.node for voter in lost_voters(state.map, info)))
+        status = state.statuses.get(node)
         replica = status.shards.get(str(shard)) if status is not None else None
         since = _since(replica.leader_seen_ms_ago if replica is not None else -1)
         print(f"Shard {shard} continues with the copy on {node}. {names} lost their disks.")

@@ -5,7 +5,7 @@ from typing import Annotated
 import typer
 
 from zkv.cli import options as o
-from zkv.cli.cluster.status import load_cluster_view
+from zkv.cli.cluster.status import load_cluster_state
 from zkv.core.client import admin
 from zkv.errors import NotPossible, Unavailable
 
@@ -26,10 +26,10 @@ def recover_drop(
     Example: zkv recover drop staging --accept-data-loss
     """
     with o.connected(address, timeout) as client:
-        view = load_cluster_view(client)
-        if not view.has_coordinator:
+        state = load_cluster_state(client)
+        if not state.has_coordinator:
             raise Unavailable("no leading coordinator has answered", advice="see `zkv coordinators`")
-        table, reason = view.map.table(name), view.coordinator.waiting_drops.get(name)
+        table, reason = state.map.table(name), state.coordinator.waiting_drops.get(name)
         if table is None or reason is None:
             raise NotPossible(f"no drop of table {name} waits for transactions", advice="see `zkv status`")
         print(f"The drop of table {name} waits: {reason}.")

@@ -13,7 +13,7 @@ from zkv.core.coordinator.nodes.reachability import describe_unreachable
 from zkv.core.shardmap.messages import TableInfo
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.errors import NoSuchTable
-from zkv.monitoring.cluster_view import GATEWAYS_S, ClusterView, Row, short_range, view_of, with_gateways
+from zkv.monitoring.cluster_state import GATEWAYS_S, ClusterState, Row, short_range, state_of, with_gateways
 from zkv.monitoring.durations import human_duration
 from zkv.monitoring.gateways import TABLE
 from zkv.monitoring.problems import all_missing, problems
@@ -39,33 +39,33 @@ def status(
     Example: zkv status --address 127.0.0.1:7400
     """
     with o.connected(address, timeout) as client:
-        view = load_whole_view(client)
-    listening = [*view.map.coordinators, *(node.address for node in view.map.nodes.values())]
-    found = [*problems(view), *o.access_problems(listening)]
+        state = load_whole_state(client)
+    listening = [*state.map.coordinators, *(node.address for node in state.map.nodes.values())]
+    found = [*problems(state), *o.access_problems(listening)]
     if as_json:
-        gateways = None if view.gateways is None else view.gateway_rows()
-        processes = {"nodes": view.node_rows(), "coordinator_rows": view.coordinator_rows(), "gateways": gateways}
-        print_json(view.totals() | {"problems": found} | processes)
+        gateways = None if state.gateways is None else state.gateway_rows()
+        processes = {"nodes": state.node_rows(), "coordinator_rows": state.coordinator_rows(), "gateways": gateways}
+        print_json(state.totals() | {"problems": found} | processes)
     else:
-        _show_status(view, found)
-    if check and all_missing(view):
+        _show_status(state, found)
+    if check and all_missing(state):
         raise typer.Exit(o.FAILED)
 
 
-def _show_status(view: ClusterView, found: list[str]) -> None:
+def _show_status(state: ClusterState, found: list[str]) -> None:
     for problem in found:
         print(f"{'problem':<13}{problem}")
-    for name, value in _summary(view):
+    for name, value in _summary(state):
         print(f"{name:<13}{value}")
     print()
-    show_nodes(view)
+    show_nodes(state)
     print()
-    show_rows([_process_cells(row) for row in view.node_rows()], as_json=False, spare=_PROCESSES_SPARE)
+    show_rows([_process_cells(row) for row in state.node_rows()], as_json=False, spare=_PROCESSES_SPARE)
     print()
-    show_rows([_coordinator_cells(row) for row in view.coordinator_rows()], as_json=False, spare=_COORDINATORS_SPARE)
-    if view.gateways:
+    show_rows([_coordinator_cells(row) for row in state.coordinator_rows()], as_json=False, spare=_COORDINATORS_SPARE)
+    if state.gateways:
         print()
-        show_gateways(view.gateways)
+        show_gateways(state.gateways)
 
 
 def nodes(
@@ -76,13 +76,13 @@ def nodes(
     Example: zkv nodes --json
     """
     with o.connected(address, timeout) as client:
-        view = load_cluster_view(client)
+        state = load_cluster_state(client)
     if as_json:
-        print_json({"nodes": view.node_rows()})
+        print_json({"nodes": state.node_rows()})
         return
-    show_nodes(view)
-    for name, node in sorted(view.map.nodes.items()):
-        if reporters := view.unreachable_by(name):
+    show_nodes(state)
+    for name, node in sorted(state.map.nodes.items()):
+        if reporters := state.unreachable_by(name):
             print(describe_unreachable(name, node.address, reporters))
 
 
@@ -99,18 +99,18 @@ def shards(
     Example: zkv shards --table default
     """
     with o.connected(address, timeout) as client:
-        view = load_cluster_view(client)
+        state = load_cluster_state(client)
     if table is not None:
-        table_named(view.map, table)
+        table_named(state.map, table)
     if as_json:
-        print_json(view.shard_rows(table))
+        print_json(state.shard_rows(table))
     else:
-        show_shards(view, table)
+        show_shards(state, table)
 
 
-def show_shards(view: ClusterView, table: str | None = None) -> None:
+def show_shards(state: ClusterState, table: str | None = None) -> None:
     """Print a table of the shards of one table, or of all tables."""
-    rows = [_shard_cells(row) for row in view.shard_rows(table)]
+    rows = [_shard_cells(row) for row in state.shard_rows(table)]
     if table is not None:
         rows = [{name: value for name, value in row.items() if name != "table"} for row in rows]
     show_rows(rows, as_json=False, spare=_SHARDS_SPARE)
@@ -124,18 +124,18 @@ def table_named(shard_map: ShardMap, name: str) -> TableInfo:
     return info
 
 
-def show_nodes(view: ClusterView) -> None:
+def show_nodes(state: ClusterState) -> None:
     """Print a table of the nodes, and one of the under-replicated shards if there are any."""
-    show_rows([_node_cells(row) for row in view.node_rows()], as_json=False, spare=_NODES_SPARE)
-    if view.under_replicated:
+    show_rows([_node_cells(row) for row in state.node_rows()], as_json=False, spare=_NODES_SPARE)
+    if state.under_replicated:
         print()
-        rows = [_shard_cells(row) for row in view.shard_rows() if row["shard"] in view.under_replicated]
+        rows = [_shard_cells(row) for row in state.shard_rows() if row["shard"] in state.under_replicated]
         columns = ["shard", "table", "leader", "replicas", "live"]
         show_table(columns, [[row[name] for name in columns] for row in rows], title="under-replicated shards")
 
 
-def _summary(view: ClusterView) -> list[tuple[str, str]]:
-    totals = view.totals()
+def _summary(state: ClusterState) -> list[tuple[str, str]]:
+    totals = state.totals()
     leaderless, under_replicated = totals["shards_without_leader"], totals["shards_below_replicas"]
     assert isinstance(leaderless, list)
     assert isinstance(under_replicated, list)
@@ -143,9 +143,9 @@ def _summary(view: ClusterView) -> list[tuple[str, str]]:
     uncounted = f", {totals['shards_not_counted']} shards not counted yet" if totals["shards_not_counted"] else ""
     lines = [
         ("cluster", f"{totals['cluster']}, map version {totals['map_version']}"),
-        ("coordinator", _coordinators_text(view.coordinators, has_leader=view.has_coordinator)),
+        ("coordinator", _coordinators_text(state.coordinators, has_leader=state.has_coordinator)),
         ("nodes", f"{totals['nodes_up']} up, {totals['nodes_down']} down"),
-        ("gateways", _gateways_text(view)),
+        ("gateways", _gateways_text(state)),
         ("shards", f"{totals['shards']} in {totals['tables']} tables"),
         ("", f"{len(leaderless)} without a leader, {len(under_replicated)} under-replicated"),
         ("keys", f"{totals['keys']:,}{uncounted}"),
@@ -155,7 +155,7 @@ def _summary(view: ClusterView) -> list[tuple[str, str]]:
         ),
         ("requests", f"{totals['reads_per_s']:,} reads/s, {totals['writes_per_s']:,} writes/s"),
     ]
-    return [*lines, ("unreachable", " ".join(view.unreachable))] if view.unreachable else lines
+    return [*lines, ("unreachable", " ".join(state.unreachable))] if state.unreachable else lines
 
 
 def _coordinators_text(coordinators: list[str], *, has_leader: bool) -> str:
@@ -167,11 +167,11 @@ def _coordinators_text(coordinators: list[str], *, has_leader: bool) -> str:
     return f"{leader} (followers: {', '.join(followers)})" if followers else leader
 
 
-def _gateways_text(view: ClusterView) -> str:
-    if view.gateways is None:
+def _gateways_text(state: ClusterState) -> str:
+    if state.gateways is None:
         return f"unknown: the table {TABLE} cannot be read"
-    up = sum(gateway.is_up for gateway in view.gateways)
-    return f"{up} up, {len(view.gateways) - up} down"
+    up = sum(gateway.is_up for gateway in state.gateways)
+    return f"{up} up, {len(state.gateways) - up} down"
 
 
 def _coordinator_cells(row: Row) -> Row:
@@ -259,12 +259,12 @@ def _int(value: object) -> int:
     return value
 
 
-def load_cluster_view(client: zkv.Client) -> ClusterView:
+def load_cluster_state(client: zkv.Client) -> ClusterState:
     """Read the shard map and the status of every process."""
     answers = client.status()
-    return view_of(answers, client.shard_map())
+    return state_of(answers, client.shard_map())
 
 
-def load_whole_view(client: zkv.Client) -> ClusterView:
-    """As `load_cluster_view`, with the gateways."""
-    return run(client.ask, with_gateways(load_cluster_view(client)), GATEWAYS_S)
+def load_whole_state(client: zkv.Client) -> ClusterState:
+    """As `load_cluster_state`, with the gateways."""
+    return run(client.ask, with_gateways(load_cluster_state(client)), GATEWAYS_S)

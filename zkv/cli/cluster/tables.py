@@ -7,14 +7,14 @@ import typer
 
 import zkv
 from zkv.cli import options as o
-from zkv.cli.cluster.status import load_cluster_view, show_shards, table_named
+from zkv.cli.cluster.status import load_cluster_state, show_shards, table_named
 from zkv.cli.render import human_bytes, print_json, show_rows
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shardmap.messages import Partitioner
 from zkv.core.shardmap.partitioner import HASH_SLOTS, hash_slot
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.core.shardmap.slots import border_at, key_in_slot
-from zkv.monitoring.cluster_view import Row
+from zkv.monitoring.cluster_state import Row
 
 app = typer.Typer(help="Create, limit, drop, split, merge and show tables.", no_args_is_help=True)
 
@@ -33,7 +33,7 @@ def tables(
     Example: zkv tables
     """
     with o.connected(address, timeout) as client:
-        rows = load_cluster_view(client).table_rows()
+        rows = load_cluster_state(client).table_rows()
     show_rows(rows if as_json else _table_cells(rows), as_json=as_json)
 
 
@@ -219,15 +219,15 @@ def show(
     Example: zkv table show default --json
     """
     with o.connected(address, timeout) as client:
-        view = load_cluster_view(client)
-    table_named(view.map, name)
-    table = next(row for row in view.table_rows() if row["table"] == name)
+        state = load_cluster_state(client)
+    table_named(state.map, name)
+    table = next(row for row in state.table_rows() if row["table"] == name)
     if as_json:
-        print_json(table | {"shards": view.shard_rows(name)})
+        print_json(table | {"shards": state.shard_rows(name)})
         return
     show_rows(_table_cells([table]), as_json=False)
     print()
-    show_shards(view, name)
+    show_shards(state, name)
 
 
 def _table_cells(rows: list[Row]) -> list[Row]:

@@ -6,7 +6,7 @@ import typer
 
 import zkv
 from zkv.cli import options as o
-from zkv.cli.cluster.status import load_cluster_view
+from zkv.cli.cluster.status import load_cluster_state
 from zkv.cli.render import print_json, show_fields
 from zkv.core.client import admin
 from zkv.core.client.request import AdminRequest
@@ -105,19 +105,19 @@ def _apply(requests: list[AdminRequest[None]], address: str, timeout: float, *, 
 
 def _tuning_of(client: zkv.Client) -> dict[str, object]:
     """Return the settings as a row. The thresholds for splits and merges are None if no coordinator answers."""
-    tuning, view = client.shard_map().tuning, load_cluster_view(client)
+    tuning, state = client.shard_map().tuning, load_cluster_state(client)
     return {
         "balance": "on" if tuning.balance else "off",
         "grace_s": tuning.grace_ms / 1_000,
         "moves_per_node": tuning.moves_per_node,
         "bytes_per_s": tuning.bytes_per_s,
-        "split_bytes": view.threshold("split_bytes"),
-        "split_requests": view.threshold("split_requests"),
-        "merge_bytes": view.threshold("merge_bytes"),
-        "hot_s": None if (hot_ms := view.threshold("hot_ms")) is None else hot_ms / 1_000,
-        "cold_s": None if (cold_ms := view.threshold("cold_ms")) is None else cold_ms / 1_000,
-        "gather": None if (gathers := view.threshold("gathers")) is None else "on" if gathers else "off",
-        "spread": None if (spreads := view.threshold("spreads")) is None else "on" if spreads else "off",
+        "split_bytes": state.threshold("split_bytes"),
+        "split_requests": state.threshold("split_requests"),
+        "merge_bytes": state.threshold("merge_bytes"),
+        "hot_s": None if (hot_ms := state.threshold("hot_ms")) is None else hot_ms / 1_000,
+        "cold_s": None if (cold_ms := state.threshold("cold_ms")) is None else cold_ms / 1_000,
+        "gather": None if (gathers := state.threshold("gathers")) is None else "on" if gathers else "off",
+        "spread": None if (spreads := state.threshold("spreads")) is None else "on" if spreads else "off",
     }
 
 

@@ -15,7 +15,7 @@ from zkv.errors import InvalidRequest
 from zkv.lab.tour import placement_stats, plots
 from zkv.lab.tour.ring_model import ModelRing, key_tokens, moved_by_method, node_names
 from zkv.lab.tour.svg import COLOURS
-from zkv.monitoring.cluster_view import Row, range_text
+from zkv.monitoring.cluster_state import Row, range_text
 
 app = typer.Typer(help="Experiments on partitioning, for docs/start/course.md.", no_args_is_help=True)
 

@@ -17,7 +17,7 @@ from typing import Annotated
 import typer
 
 import zkv
-from zkv.cli.cluster.status import load_cluster_view
+from zkv.cli.cluster.status import load_cluster_state
 from zkv.cli.options import HOSTS_VARIABLE, TABLE, AllowHostOption
 from zkv.cli.processes.up_nodes import change_node
 from zkv.cli.render import note, show_table
@@ -220,8 +220,8 @@ class _Run:
         """Write a key through one node and read it through another. Print the addresses, next steps and nodes."""
         try:
             with zkv.connect(*self._coordinators, keys=self._keys) as client:
-                view = load_cluster_view(client)
-            has_table = view.map.table(TABLE) is not None
+                state = load_cluster_state(client)
+            has_table = state.map.table(TABLE) is not None
             text = self._write_and_read() if has_table else f"The table {TABLE!r} was dropped."
         except ZkvError as error:
             note(f"zkv: the cluster serves, but the first write and read failed: {error}")
@@ -230,7 +230,7 @@ class _Run:
         self._print_addresses(served)
         self._print_next_commands(served, has_table=has_table)
         names = ["id", "state", "address", "shards"]
-        show_table(names, [[row[name] for name in names] for row in view.node_rows()])
+        show_table(names, [[row[name] for name in names] for row in state.node_rows()])
         print(f"\n{text}\nPress Ctrl-C to stop the cluster. The data is kept.\n", flush=True)
 
     def _print_addresses(self, served: Mapping[str, int]) -> None:

@@ -11,7 +11,7 @@ from zkv.core.shardmap.shard_map import ShardMap
 from zkv.errors import Timeout, Unavailable
 from zkv.gateway.course.ring import Ring
 from zkv.gateway.http import limits
-from zkv.monitoring.cluster_view import view_of
+from zkv.monitoring.cluster_state import state_of
 
 
 class Counts(NamedTuple):
@@ -32,9 +32,9 @@ async def count_keys(client: AsyncClient, ring: Ring) -> Counts:
     with suppress(Timeout, Unavailable):
         if (counts := await _counted(client, ShardMap(ring.map))) is not None:
             return Counts(counts)
-    view, counts = view_of(await client.status(), ring.map), Counter()
+    state, counts = state_of(await client.status(), ring.map), Counter()
     for info in ring.map.shards:
-        replicas = [status.shards.get(str(info.shard)) for status in view.statuses.values()]
+        replicas = [status.shards.get(str(info.shard)) for status in state.statuses.values()]
         counts[info.shard] = max([0, *(replica.rows for replica in replicas if replica is not None)])
     return Counts(counts, is_exact=False)
 

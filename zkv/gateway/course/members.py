@@ -20,7 +20,7 @@ from zkv.gateway.http import arguments as a
 from zkv.gateway.http import limits
 from zkv.gateway.http.messages import Response
 from zkv.gateway.http.tables import current_map
-from zkv.monitoring.cluster_view import view_of
+from zkv.monitoring.cluster_state import state_of
 
 _POLL_S: Final = 0.25
 _QUIET_POLLS: Final = round((STABLE_MS / 1_000 + 1) / _POLL_S)  # longer than the coordinator waits before it balances
@@ -149,8 +149,8 @@ class Members:
 
     async def _has_operators(self, ring: Ring) -> bool:
         """Without a leading coordinator, that is unknown, and counts as yes."""
-        view = view_of(await self._client.status(), ring.map)
-        return not view.has_coordinator or bool(view.coordinator.operators)
+        state = state_of(await self._client.status(), ring.map)
+        return not state.has_coordinator or bool(state.coordinator.operators)
 
     async def _wait_until(self, condition: Callable[[Ring], bool]) -> None:
         while not condition(await self.ring()):

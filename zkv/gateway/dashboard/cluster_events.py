@@ -8,7 +8,7 @@ import msgspec
 
 from zkv.core.shardmap.messages import TableInfo
 from zkv.gateway.http import limits
-from zkv.monitoring.cluster_view import ClusterView, Row, ring_share, short_range
+from zkv.monitoring.cluster_state import ClusterState, Row, ring_share, short_range
 from zkv.monitoring.problems import problems
 
 _TOTALS: Final = (
@@ -52,21 +52,21 @@ class Picture(NamedTuple):
     shards: ShardRows
 
 
-def picture_of(view: ClusterView) -> Picture:
+def picture_of(state: ClusterState) -> Picture:
     """Select what the page shows."""
-    warnings = list(islice(problems(view), limits.DASHBOARD_WARNINGS_MAX + 1))
+    warnings = list(islice(problems(state), limits.DASHBOARD_WARNINGS_MAX + 1))
     if len(warnings) > limits.DASHBOARD_WARNINGS_MAX:
         warnings[limits.DASHBOARD_WARNINGS_MAX :] = ["there are more problems; `zkv status` lists all"]
     summary: Row = {
-        "totals": _selected(view.totals(), _TOTALS),
+        "totals": _selected(state.totals(), _TOTALS),
         "warnings": warnings,
-        "nodes": [_selected(row, _NODE) | {"conditions": _conditions(row)} for row in view.node_rows()],
-        "coordinators": view.coordinator_rows(),
-        "gateways": view.gateway_rows(),
-        "operators": view.operator_rows()[: limits.DASHBOARD_OPERATORS_MAX],
+        "nodes": [_selected(row, _NODE) | {"conditions": _conditions(row)} for row in state.node_rows()],
+        "coordinators": state.coordinator_rows(),
+        "gateways": state.gateway_rows(),
+        "operators": state.operator_rows()[: limits.DASHBOARD_OPERATORS_MAX],
     }
-    tables = sorted(view.map.tables.values(), key=lambda table: table.name)
-    shards = {row["shard"]: row for table in tables for row in _shard_rows(view, table)}
+    tables = sorted(state.map.tables.values(), key=lambda table: table.name)
+    shards = {row["shard"]: row for table in tables for row in _shard_rows(state, table)}
     return Picture(summary, shards)
 
 
@@ -96,8 +96,8 @@ def _conditions(row: Row) -> list[str]:
     return [*found, *(["disk full"] if row["disk_full"] else []), *(["slow"] if row["slow"] else [])]
 
 
-def _shard_rows(view: ClusterView, table: TableInfo) -> Iterator[Row]:
-    for row, shard in zip(view.shard_rows(table.name), view.map.shards_of(table.table), strict=True):
+def _shard_rows(state: ClusterState, table: TableInfo) -> Iterator[Row]:
+    for row, shard in zip(state.shard_rows(table.name), state.map.shards_of(table.table), strict=True):
         share = ring_share(table.partitioner, shard)
         yield _selected(row, _SHARD) | {
             "range": short_range(str(row["range"]), _BOUND_CHARACTERS_MAX),

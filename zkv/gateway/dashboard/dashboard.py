@@ -7,7 +7,7 @@ from typing import Final
 from zkv.client.aio import AsyncClient
 from zkv.core.shardmap.partitioner import partition_key
 from zkv.errors import InvalidRequest, NoSuchTable, Unavailable, ZkvError
-from zkv.gateway.cluster_views import read_view
+from zkv.gateway.cluster_state import read_cluster_state
 from zkv.gateway.dashboard.cluster_events import Picture, ShardRows, event, picture_of, shard_event
 from zkv.gateway.dashboard.page import page
 from zkv.gateway.http import arguments as a
@@ -16,7 +16,7 @@ from zkv.gateway.http.messages import EVENTS, STREAM_HEADERS, Response, to_json
 from zkv.gateway.http.overview import Statuses
 from zkv.gateway.http.problems import members, status_of
 from zkv.gateway.http.shared_result import SharedResult
-from zkv.monitoring.cluster_view import ClusterView, range_text
+from zkv.monitoring.cluster_state import ClusterState, range_text
 from zkv.monitoring.explanations import Explanations
 
 _EVERY_S: Final = 2.0
@@ -49,19 +49,19 @@ class Dashboard:
         call.open(table)
         if not key:
             raise InvalidRequest("give the key as ?key=...")
-        view = await self._view()
-        info = view.map.table(table)
+        state = await self._state()
+        info = state.map.table(table)
         if info is None:
             raise NoSuchTable(f"there is no table {table!r}")
-        shard = view.map.locate(info.table, partition_key(info.partitioner, key))
+        shard = state.map.locate(info.table, partition_key(info.partitioner, key))
         if shard is None:
             raise Unavailable("the shard map has no shard for the key")
         place = {
             "shard": shard.shard,
             "range": range_text(info.partitioner, shard),
-            "leader": view.live.leader(shard),
+            "leader": state.live.leader(shard),
             "replicas": [voter.node for voter in shard.membership.voters],
-            "why": Explanations(view).key(key, table),
+            "why": Explanations(state).key(key, table),
         }
         return Response(200, to_json(place))
 
@@ -81,7 +81,7 @@ class Dashboard:
 
     async def _look(self) -> Picture:
         """In a thread: a cluster of thousands of shards takes so long that other clients would notice."""
-        return await asyncio.to_thread(picture_of, await self._view())
+        return await asyncio.to_thread(picture_of, await self._state())
 
-    async def _view(self) -> ClusterView:
-        return await read_view(self._client, await self._statuses.get())
+    async def _state(self) -> ClusterState:
+        return await read_cluster_state(self._client, await self._statuses.get())

@@ -12,7 +12,7 @@ from zkv.core import prometheus
 from zkv.core.client.admin import Statistics, status
 from zkv.errors import ZkvError
 from zkv.gateway.access.access import Access
-from zkv.gateway.cluster_views import read_view
+from zkv.gateway.cluster_state import read_cluster_state
 from zkv.gateway.http.call import Call
 from zkv.gateway.http.messages import Response, to_json
 from zkv.gateway.http.routes import Route
@@ -92,8 +92,8 @@ class Overview:
     async def metrics_text(self) -> bytes:
         """The body of `/metrics`."""
         metrics, statuses = prometheus.Metrics(), await self._statuses.get()
-        view = await read_view(self._client, statuses)
-        await asyncio.to_thread(add_cluster, metrics, statuses, view)  # thousands of shards would delay other clients
+        state = await read_cluster_state(self._client, statuses)
+        await asyncio.to_thread(add_cluster, metrics, statuses, state)  # thousands of shards would delay other clients
         for protocol, own in sorted(METRICS.items()):
             prometheus.add_requests(metrics, protocol, own.connections, own.counts, own.latencies)
         prometheus.add_cache(metrics, self._client.cache_statistics()._asdict())

@@ -27,7 +27,7 @@ GATEWAYS_S: Final = 2.0  # the timeout of the steps of `with_gateways`
 
 
 @dataclass(frozen=True)
-class ClusterView:
+class ClusterState:
     """The shard map and the status of every process, read once."""
 
     map: ShardMap
@@ -262,7 +262,7 @@ class ClusterView:
         }
 
 
-def view_of(answers: Mapping[str, Mapping[str, object] | None], snapshot: MapSnapshot) -> ClusterView:
+def state_of(answers: Mapping[str, Mapping[str, object] | None], snapshot: MapSnapshot) -> ClusterState:
     """Combine the shard map with the status of each process. `answers`: None for a process that did not answer."""
     shard_map = ShardMap(snapshot)
     statuses = {
@@ -279,20 +279,20 @@ def view_of(answers: Mapping[str, Mapping[str, object] | None], snapshot: MapSna
     unreachable = [name for name, status in answers.items() if status is None and name in shard_map.nodes]
     unreachable += [member.name for member in members if member.status is None]
     ages_ms = heartbeat_ages(known.values(), statuses.values())
-    return ClusterView(shard_map, statuses, coordinators, sorted(unreachable), coordinator, ages_ms, members)
+    return ClusterState(shard_map, statuses, coordinators, sorted(unreachable), coordinator, ages_ms, members)
 
 
-def with_gateways(view: ClusterView) -> Steps[ClusterView]:
+def with_gateways(state: ClusterState) -> Steps[ClusterState]:
     """Add the gateways, unless their table takes no reports, does not answer, or may not be read."""
-    table = view.map.table(TABLE)
+    table = state.map.table(TABLE)
     if table is None:
-        return replace(view, gateways=[])
-    if not all(map(view.live.takes_writes, view.map.shards_of(table.table))):
-        return view
+        return replace(state, gateways=[])
+    if not all(map(state.live.takes_writes, state.map.shards_of(table.table))):
+        return state
     try:
-        return replace(view, gateways=(yield from read_gateways(view.map.cluster)))
+        return replace(state, gateways=(yield from read_gateways(state.map.cluster)))
     except ZkvError:
-        return view
+        return state
 
 
 def heartbeat_ages(coordinators: Iterable[CoordinatorStatus], nodes: Iterable[NodeStatus] = ()) -> dict[str, int]:

@@ -1,0 +1,22 @@
+"""The state of the cluster, for the metrics and the dashboard of a gateway."""
+
+from collections.abc import Mapping
+from dataclasses import replace
+
+from zkv.client.aio import AsyncClient
+from zkv.client.runners import run_async
+from zkv.core.client.admin import Statistics
+from zkv.gateway.reporter import REPORTERS
+from zkv.monitoring.cluster_state import GATEWAYS_S, ClusterState, state_of, with_gateways
+from zkv.monitoring.gateways import Gateway
+
+
+async def read_cluster_state(client: AsyncClient, statuses: Mapping[str, Statistics | None]) -> ClusterState:
+    """The state with the gateways. This gateway is among them also if their table cannot be read. Raises ZkvError."""
+    state = await run_async(client.ask, with_gateways(state_of(statuses, await client.shard_map())), GATEWAYS_S)
+    reporter = REPORTERS.get(client)
+    if reporter is None:
+        return state
+    own = Gateway(reporter.report())
+    others = [one for one in state.gateways or () if one.report.name != own.report.name]
+    return replace(state, gateways=sorted([own, *others], key=lambda one: one.report.name))

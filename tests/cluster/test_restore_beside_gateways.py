@@ -124,7 +124,7 @@ def test_cut_collection_returns_with_each_kind_of_index(cluster: Cluster, client
         unready = found.indexes[0]._replace(number=found.next_index, name="new", is_ready=False, build=found.next_index)
         client.put(CATALOGUE_LEASES + found.id + unready.build.to_bytes(2, "big"), "", table="documents", ttl_s=60)
         assert documents.run(client.ask, catalogue.change_indexes(found, [*found.indexes, unready], unready.number + 1))
-        assert (found.has_heads, command(cluster, "backup", tmp_path / "a", "-t", "documents")) == (True, 0)
+        assert (found.has_roots, command(cluster, "backup", tmp_path / "a", "-t", "documents")) == (True, 0)
         assert command(cluster, "restore", tmp_path / "a", "--collection", "maps.places", "--as", "old.places") == 0
         old = mongo.old.places
         assert (list(old.find().sort("_id")), old.index_information()) == (places, indexes)

@@ -15,7 +15,7 @@ _DOCUMENTS = {
     **dict.fromkeys(("PAGE_ROWS", "FIRST_PAGE_ROWS", "READ_ROWS", "MODIFY_PAGE_ROWS", "BUILD_PAGE_ROWS"), 3),
     "CELL_ROWS": 3,
     **dict.fromkeys(("TRIAL_ROWS", "TRIAL_RESULTS"), 2),
-    **dict.fromkeys(("RANGES_AT_ONCE", "GROUP_STATEMENTS", "CACHED_LOOKUPS"), 2),
+    **dict.fromkeys(("RANGES_AT_ONCE", "BATCHED_STATEMENTS", "CACHED_LOOKUPS"), 2),
     **dict.fromkeys(("PAGE_BYTES", "READ_BYTES", "CACHED_DOCUMENT_BYTES"), 500),
 }
 

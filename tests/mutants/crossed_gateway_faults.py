@@ -11,8 +11,8 @@ FAULTS = (
         "a transaction sees two moments of a sharded collection",
         (
             Edit(
-                "zkv/documents/store/transactions/reads.py",
-                "    if kind_of(key) == UNIQUE_ENTRY and len(group) > COLLECTION_ID_BYTES:\n",
+                "zkv/documents/store/transactions/read_checks.py",
+                "    if kind_of(key) == UNIQUE_ENTRY and len(key_group) > COLLECTION_ID_BYTES:\n",
                 "    if False:\n",
             ),
         ),

@@ -196,7 +196,7 @@ FAULTS = (
         "stream reads ahead past a later gate",
         "65",
         "the events of two collections with one name are mixed",
-        (Edit(_STORE + "change_streams/lanes.py", "gate.stamp < self.stamp", "True"),),
+        (Edit(_STORE + "change_streams/detours.py", "gate.stamp < self.stamp", "True"),),
         seeds=0,
         why="no load watches a database across renames",
         tests=("tests/documents/store/test_stream_order.py",),
@@ -205,7 +205,7 @@ FAULTS = (
         "stream begins at a time beside a write without one",
         "65",
         "a change stream has events from before its time",
-        (Edit(_STORE + "change_streams/checkpoints.py", "self._untimed.add(group)", "pass"),),
+        (Edit(_STORE + "change_streams/start_at_time.py", "self._untimed.add(key_group)", "pass"),),
         seeds=0,
         why="no load begins a stream at a time",
         tests=("tests/documents/store/test_change_events.py",),
@@ -354,14 +354,14 @@ FAULTS = (
         "transaction does not check its earlier reads",
         "41",
         "the function of a transaction sees half of another one",
-        (Edit(_STORE + "transactions/reads.py", "        if self._is_checked:\n", "        if True:\n"),),
+        (Edit(_STORE + "transactions/read_checks.py", "        if self._is_checked:\n", "        if True:\n"),),
         include=("mongo bank", "quiet"),
     ),
     Mutant(
         "retry ignores the outcome of the first attempt",
         "42",
         "a write takes effect twice",
-        (Edit(_STORE + "layout/sessions.py", "return row.outcome(self.id.number, statement)", "return None"),),
+        (Edit(_STORE + "layout/retryable_writes.py", "return row.outcome(self.id.number, statement)", "return None"),),
         include=("mongo appends", "quiet"),
     ),
     Mutant(
@@ -466,7 +466,7 @@ FAULTS = (
         "a large read shows a part of a transaction",
         (
             Edit(
-                _STORE + "reading/moments.py",
+                _STORE + "reading/read_consistency.py",
                 "self._markers, self._answers = self._first_markers, {}",
                 "self._markers, self._answers = (yield from self._read_markers()), {}",
             ),
@@ -571,7 +571,7 @@ FAULTS = (
         "a transaction misses a new document that matches its filter",
         (
             Edit(
-                _STORE + "reading/searches.py",
+                _STORE + "reading/transaction_scans.py",
                 "for found in pages.values()) != search.found:",
                 "for found in ()):",
             ),

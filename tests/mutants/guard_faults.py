@@ -80,7 +80,9 @@ FAULTS = (
         "change judged by the present name",
         "45",
         "a rename lets a user read the earlier changes of a collection",
-        Edit(_STORE + "change_streams/names.py", "if span.start <= version < span.end)", "if version < span.end)"),
+        Edit(
+            _STORE + "change_streams/proven_names.py", "if span.start <= version < span.end)", "if version < span.end)"
+        ),
         _TEST_OPENING,
     ),
     _fault(
@@ -94,7 +96,7 @@ FAULTS = (
         "outcomes of a session have no owner",
         "47",
         "a user gets the result of another user's write, and loses its own write",
-        Edit(_STORE + "layout/sessions.py", 'if whole.get("o", owner) == owner:', "if True:"),
+        Edit(_STORE + "layout/retryable_writes.py", 'if whole.get("o", owner) == owner:', "if True:"),
         _TEST_OWNERS,
     ),
     _fault(

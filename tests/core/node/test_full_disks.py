@@ -12,7 +12,7 @@ from zkv.core.shard.atomic_batch import Append, CheckVersion, ExtendTtl, PutWith
 from zkv.core.shard.commands import Delete, Increment, Put, Reason, Rejected
 from zkv.core.shardmap.known_tables import layout_of
 from zkv.documents.store.layout import keys as document_keys
-from zkv.documents.store.layout.sessions import RetryId
+from zkv.documents.store.layout.retryable_writes import RetryId
 from zkv.errors import Overloaded
 from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.model.event_rows import EventLog

@@ -8,7 +8,7 @@ from zkv.documents.errors import DocumentError
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.layout.sessions import RetryId
+from zkv.documents.store.layout.retryable_writes import RetryId
 
 RETRY = RetryId(b"session-of-a-pal", 5)
 ORDERS = Namespace("shop", "orders")

@@ -27,7 +27,7 @@ from zkv.documents.store.layout.keys import (
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import encoded_id
 from zkv.documents.store.reading.cursors import Cursor
-from zkv.documents.store.writing.changes import entry_key
+from zkv.documents.store.writing.row_operations import entry_key
 from zkv.errors import ZkvError
 
 SIZES = ("PAGE_ROWS", "FIRST_PAGE_ROWS", "BUILD_PAGE_ROWS", "MODIFY_PAGE_ROWS", "GARBAGE_PAGE_ROWS", "DROP_REQUESTS")

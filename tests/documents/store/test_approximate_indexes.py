@@ -21,10 +21,10 @@ from tests.documents.store.stepping import (
     restore,
 )
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store.catalogue.libraries import _numbers
+from zkv.documents.store.catalogue.index_libraries import _numbers
 from zkv.documents.store.layout.collection import Index, Namespace
 from zkv.documents.store.layout.keys import GATEWAY_MARK, GATEWAY_MEMBERS, GATEWAY_ROUTERS
-from zkv.documents.store.planning.bounds import Bounds
+from zkv.documents.store.planning.min_max import Bounds
 from zkv.gateway.mongo.repeated_statements import same_options
 
 ROWS = Path(__file__).parents[2] / "released" / "collated-31edf707.json"

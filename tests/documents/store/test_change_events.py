@@ -15,7 +15,7 @@ from zkv.documents.store.changes.clock import timestamp_of
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Namespace
-from zkv.documents.store.layout.sessions import RetryId
+from zkv.documents.store.layout.retryable_writes import RetryId
 from zkv.lab.loads.mongo_mirror import apply_event
 
 IMAGES = {"changeStreamPreAndPostImages": {"enabled": True}}
@@ -60,12 +60,12 @@ def refusal(shop: Shop, **options: Any) -> int:
     return refused.value.code
 
 
-@pytest.mark.parametrize("has_head", [False, True])
-def test_each_operation_of_a_transaction_is_an_event(shop: Shop, has_head: bool) -> None:
+@pytest.mark.parametrize("has_root", [False, True])
+def test_each_operation_of_a_transaction_is_an_event(shop: Shop, has_root: bool) -> None:
     shop.run(shop.client.create_collection(USERS, IMAGES))
     stream = watch(shop, **REQUIRED)
     shop.insert({"_id": 1}, {"_id": 2})
-    if has_head:
+    if has_root:
         shop.run(shop.client.shard_collection(USERS, {"_id": 1}))
     writes: list[Write] = [("insert", {"_id": 3}), ("update", change(1)), ("update", change(1)), ("delete", 3)]
     writes += [("update", change(2)), ("update", change(1, {"a": LONG})), ("update", change(1)), ("delete", 2)]

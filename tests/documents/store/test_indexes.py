@@ -8,7 +8,7 @@ import pytest
 from tests.documents.store.conditions import PLAIN, SHORT, VALUES, random_condition
 from tests.documents.store.shop import USERS, Shop
 from zkv.documents.errors import DocumentError
-from zkv.documents.store.planning.bounds import Bounds
+from zkv.documents.store.planning.min_max import Bounds
 
 INDEXES: list[dict[str, Any]] = [
     {"key": {"a": 1}},

@@ -9,7 +9,7 @@ from tests.documents.store.shop import USERS, Shop
 from zkv.core.client.request import Request
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.layout.sessions import RetryId
+from zkv.documents.store.layout.retryable_writes import RetryId
 from zkv.errors import ZkvError
 
 SESSIONS = 6

@@ -74,7 +74,7 @@ def new_shop() -> Shop:
 @pytest.mark.parametrize("kind", [Timeout, OverflowError])
 @pytest.mark.parametrize("name", WRITES)
 def test_error_in_any_step_does_not_deny_a_write(name: str, kind: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    for limit in ("PAGE_ROWS", "MODIFY_PAGE_ROWS", "WRITE_OPERATIONS", "GROUP_STATEMENTS"):
+    for limit in ("PAGE_ROWS", "MODIFY_PAGE_ROWS", "WRITE_OPERATIONS", "BATCHED_STATEMENTS"):
         monkeypatch.setattr(limits, limit, 2)
     after_write = 0
     for steps in count():

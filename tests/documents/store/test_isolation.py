@@ -17,7 +17,7 @@ from zkv.documents.store.layout.bson_codec import decode
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.keys import transaction_key
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.layout.sessions import RetryId
+from zkv.documents.store.layout.retryable_writes import RetryId
 from zkv.documents.store.transactions.transaction import DocumentTransaction, commit_again
 from zkv.errors import Overloaded
 

@@ -14,7 +14,7 @@ from zkv.documents.methods import CollectionMethods
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.keys import CATALOGUE_GARBAGE, CATALOGUE_PIECES, TABLE
 from zkv.documents.store.layout.limits import DOCUMENT_BYTES_MAX
-from zkv.documents.store.layout.sessions import RetryId
+from zkv.documents.store.layout.retryable_writes import RetryId
 from zkv.documents.store.transactions.transaction import commit_again
 from zkv.errors import TooLarge, Unavailable
 

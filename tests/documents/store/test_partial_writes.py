@@ -33,7 +33,7 @@ def new_shop() -> Shop:
 
 @pytest.mark.parametrize("name", COMMANDS)
 def test_error_after_a_write_is_not_retryable(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    for limit in ("MODIFY_PAGE_ROWS", "WRITE_OPERATIONS", "GROUP_STATEMENTS"):
+    for limit in ("MODIFY_PAGE_ROWS", "WRITE_OPERATIONS", "BATCHED_STATEMENTS"):
         monkeypatch.setattr(limits, limit, 2)
     effects = set()
     for done in count():

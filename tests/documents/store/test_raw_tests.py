@@ -11,7 +11,7 @@ from bson import Code, DBRef, Decimal128, Int64, MaxKey, MinKey, ObjectId, Regex
 from tests.documents.store.shop import Shop
 from zkv.documents.query import compile_filter
 from zkv.documents.store.layout import limits
-from zkv.documents.store.sources.raw_tests import raw_test
+from zkv.documents.store.sources.bson_prefilters import raw_test
 
 DATE = datetime.fromisoformat("2020-01-01")
 SCALARS: list[Any] = [

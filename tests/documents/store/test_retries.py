@@ -10,7 +10,7 @@ from tests.documents.store.shop import USERS, Shop
 from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.documents.errors import Code
 from zkv.documents.store.layout import limits
-from zkv.documents.store.layout.sessions import RetryId
+from zkv.documents.store.layout.retryable_writes import RetryId
 from zkv.errors import Unavailable
 
 
@@ -21,7 +21,7 @@ def contents(shop: Shop) -> list[str]:
 
 @pytest.fixture
 def small(monkeypatch: pytest.MonkeyPatch) -> None:
-    sizes = {"WRITE_OPERATIONS": 4, "ROW_BYTES": 500, "GROUP_STATEMENTS": 3}
+    sizes = {"WRITE_OPERATIONS": 4, "ROW_BYTES": 500, "BATCHED_STATEMENTS": 3}
     for name, value in {**sizes, "CACHED_SESSIONS": 1, "SESSION_OUTCOMES": 1}.items():
         monkeypatch.setattr(limits, name, value)
 

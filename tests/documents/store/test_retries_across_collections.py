@@ -13,7 +13,7 @@ from tests.documents.store.stepping import all_of
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.keys import CATALOGUE_FORMER
-from zkv.documents.store.layout.sessions import RetryId
+from zkv.documents.store.layout.retryable_writes import RetryId
 
 
 def drop(shop: Shop, other: DocumentStore) -> None:

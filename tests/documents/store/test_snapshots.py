@@ -21,7 +21,7 @@ from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.keys import TABLE
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.reading.kept_rows import KeptRows
+from zkv.documents.store.reading.snapshot_file import KeptRows
 from zkv.errors import NoSuchTable, SnapshotGone, Timeout, ZkvError
 
 pytestmark = pytest.mark.usefixtures("tiny_pages")

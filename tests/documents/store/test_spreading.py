@@ -15,8 +15,8 @@ from tests.documents.store.shop import USERS, Shop
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Namespace
-from zkv.documents.store.layout.keys import COPIES, HAS_HEAD, PIECE, TABLE, kind_of
-from zkv.documents.store.layout.sessions import RetryId
+from zkv.documents.store.layout.keys import COPIES, HAS_ROOT, PIECE, TABLE, kind_of
+from zkv.documents.store.layout.retryable_writes import RetryId
 from zkv.documents.store.operations.restores import SavedRow, is_restored_last, restore_catalogue
 
 BY_MAIL = [{"key": {"mail": 1}, "name": "by_mail", "unique": True}]
@@ -141,11 +141,11 @@ def test_a_unique_index_spans_all_buckets_also_after_out(shop: Shop) -> None:
     assert len(shop.run(shop.client.distribution(target))) == 2
 
 
-def test_a_restored_collection_has_its_head_at_all_versions(shop: Shop) -> None:
+def test_a_restored_collection_has_its_root_at_all_versions(shop: Shop) -> None:
     spread(shop)
     pay(shop, 1)
     saved = [SavedRow(key, value) for key, (_, value) in shop.memory.rows.items() if is_restored_last(TABLE, key)]
-    assert {COPIES, HAS_HEAD} <= {kind_of(row.key) for row in saved}
+    assert {COPIES, HAS_ROOT} <= {kind_of(row.key) for row in saved}
     for row in saved:
         shop.memory.store(row.key, None)
     stream = watch(shop)
@@ -182,7 +182,7 @@ def test_a_default_collation_holds_across_buckets(key: dict[str, Any] | None) ->
     shop.run(shop.client.create_collection(USERS, CASELESS, is_sharded=key is None))
     if key is not None:
         shop.run(shop.client.shard_collection(USERS, key, collation={"locale": "simple"}))
-    assert any(kind_of(row) == HAS_HEAD for row in shop.memory.keys)
+    assert any(kind_of(row) == HAS_ROOT for row in shop.memory.keys)
     shop.insert(*({"_id": name} for name in "abcd"))
     assert shop.insert(*({"_id": name} for name in "ABCD"), ordered=False)["n"] == 0
     assert shop.find({"_id": "C"}) == [{"_id": "c"}]

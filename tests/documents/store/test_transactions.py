@@ -12,7 +12,7 @@ from tests.documents.store.shop import USERS, Shop
 from zkv.core.client.request import READ, KeyRequest
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.layout import limits
-from zkv.documents.store.layout.sessions import RetryId
+from zkv.documents.store.layout.retryable_writes import RetryId
 from zkv.documents.store.transactions.transaction import DocumentTransaction, commit_again
 
 

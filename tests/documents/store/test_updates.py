@@ -7,7 +7,7 @@ import pytest
 from tests.documents.store.shop import USERS, Shop
 from zkv.core.client.request import KeyRequest, Request
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store.layout.sessions import RetryId
+from zkv.documents.store.layout.retryable_writes import RetryId
 
 SESSION = b"session-of-a-pal"
 

@@ -14,7 +14,7 @@ from zkv.client.documents import new_store
 from zkv.documents.errors import Code
 from zkv.documents.store.layout import limits as store_limits
 from zkv.documents.store.layout.collection import Namespace
-from zkv.documents.store.layout.sessions import RetryId
+from zkv.documents.store.layout.retryable_writes import RetryId
 from zkv.documents.store.transactions.transaction import commit_again
 from zkv.gateway.mongo import limits
 

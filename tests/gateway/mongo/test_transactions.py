@@ -4,7 +4,7 @@ import pytest
 
 from zkv.client.documents import new_store
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store.layout.sessions import RetryId
+from zkv.documents.store.layout.retryable_writes import RetryId
 from zkv.gateway.mongo.limits import TRANSACTION_IDLE_S
 from zkv.gateway.mongo.owners import memory_shares, owner_of
 from zkv.gateway.mongo.transactions import Transactions

@@ -19,7 +19,7 @@ from zkv.documents.meter import tick
 from zkv.documents.spilling.files import Disk
 from zkv.documents.store.layout.keys import TABLE
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.reading.kept_rows import KeptRows
+from zkv.documents.store.reading.snapshot_file import KeptRows
 from zkv.errors import NoSuchTable, SnapshotGone, ValueReplaced, ZkvError
 
 if TYPE_CHECKING:

@@ -18,15 +18,15 @@ from zkv.documents.query import is_plain
 from zkv.documents.spilling.files import Disk
 from zkv.documents.store.catalogue.authority import ALL, ALL_RIGHTS, Authority
 from zkv.documents.store.catalogue.catalogue import Catalogue
+from zkv.documents.store.catalogue.index_usage import Reads
 from zkv.documents.store.catalogue.recent_documents import LargeReads, RecentDocuments, RecentEntries
 from zkv.documents.store.catalogue.recent_plans import RecentPlans
-from zkv.documents.store.catalogue.segments import RecentSegments
-from zkv.documents.store.catalogue.snapshot_turns import SnapshotTurns
+from zkv.documents.store.catalogue.sample_segments import RecentSegments
+from zkv.documents.store.catalogue.snapshot_permits import SnapshotPermits
 from zkv.documents.store.catalogue.state import StoreState
-from zkv.documents.store.catalogue.usage import Reads
 from zkv.documents.store.catalogue.view import IsView, View
-from zkv.documents.store.change_streams.checkpoints import learn_of_streams
 from zkv.documents.store.change_streams.options import parse_options
+from zkv.documents.store.change_streams.start_at_time import learn_of_streams
 from zkv.documents.store.change_streams.stream import ChangeStream, open_stream
 from zkv.documents.store.changes.clock import Clock
 from zkv.documents.store.changes.journal import Journal
@@ -36,7 +36,7 @@ from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.parallel import RunAll, one_by_one, together
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.layout.sessions import RetryId, Sessions
+from zkv.documents.store.layout.retryable_writes import RetryId, Sessions
 from zkv.documents.store.operations import (
     administration,
     counts,
@@ -48,7 +48,7 @@ from zkv.documents.store.operations import (
 from zkv.documents.store.operations.collection_restores import CollectionRestore, SavedCollection
 from zkv.documents.store.operations.explanations import Verbosity, query_of
 from zkv.documents.store.operations.view_reads import Aggregation, CursorOrView, only_result, or_view, query_on
-from zkv.documents.store.planning.bounds import Hint
+from zkv.documents.store.planning.min_max import Hint
 from zkv.documents.store.planning.plans import single_id
 from zkv.documents.store.reading.cursors import Cursor, FindCursor
 from zkv.documents.store.reading.distinct import distinct
@@ -88,7 +88,7 @@ class DocumentStore:
             LargeReads(),
             RecentPlans(),
             {},
-            SnapshotTurns(),
+            SnapshotPermits(),
         )
 
     def restore_of(self, saved: SavedCollection, target: Namespace) -> CollectionRestore:

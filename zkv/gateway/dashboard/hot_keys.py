@@ -12,7 +12,7 @@ from zkv.core.shardmap.known_tables import is_of_gateways
 from zkv.documents.store.layout import keys
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.exact_bson import only_id
-from zkv.documents.store.layout.headers import is_header
+from zkv.documents.store.layout.piece_headers import is_header
 from zkv.gateway.dashboard.documents import named
 from zkv.gateway.dashboard.history import Answers
 from zkv.gateway.dashboard.sources import Shown

@@ -20,7 +20,7 @@ from zkv.documents.scalars.types import type_name
 from zkv.documents.spilling.files import File
 from zkv.documents.store.catalogue.authority import ALL_RIGHTS, NO_RIGHTS, Authority
 from zkv.documents.store.catalogue.catalogue import check_name
-from zkv.documents.store.catalogue.usage import IndexUses, Reads
+from zkv.documents.store.catalogue.index_usage import IndexUses, Reads
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.layout import limits as store_limits
 from zkv.documents.store.layout.bson_codec import Document, decode
@@ -28,7 +28,7 @@ from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.exact_bson import with_bytes
 from zkv.documents.store.layout.parallel import at_once
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.layout.sessions import RetryId
+from zkv.documents.store.layout.retryable_writes import RetryId
 from zkv.documents.store.reading.cursors import Cursor
 from zkv.documents.store.transactions.transaction import DocumentTransaction
 from zkv.errors import AccessDeniedError

@@ -9,7 +9,7 @@ from bson import Timestamp
 
 from zkv.budget import Charge
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store.layout.sessions import RetryId
+from zkv.documents.store.layout.retryable_writes import RetryId
 from zkv.gateway.mongo import limits
 from zkv.gateway.mongo.footprints import footprint
 from zkv.gateway.mongo.owners import Owner, Selection, Shares, keep

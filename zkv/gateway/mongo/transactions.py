@@ -10,7 +10,7 @@ from zkv.documents.errors import Code, DocumentError
 from zkv.documents.spilling.files import Disk
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.layout.sessions import RetryId
+from zkv.documents.store.layout.retryable_writes import RetryId
 from zkv.documents.store.transactions.transaction import DocumentTransaction
 from zkv.gateway.mongo import limits
 from zkv.gateway.mongo.owners import Owner, Selection, Shares, keep

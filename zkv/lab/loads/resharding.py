@@ -11,7 +11,7 @@ from zkv.core.client import admin
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.documents.store.catalogue.authority import ALL_RIGHTS
 from zkv.documents.store.catalogue.catalogue import Catalogue
-from zkv.documents.store.layout.keys import TABLE, is_in_head
+from zkv.documents.store.layout.keys import TABLE, is_in_root
 from zkv.documents.store.spreading.cuts import cut_collection
 from zkv.errors import ZkvError
 from zkv.lab.loads.driver import Unanswered
@@ -29,7 +29,7 @@ async def cut_at_rows(client: AsyncClient, table: str, rng: Random) -> None:
     for key in rng.sample(keys, min(len(keys), 2)):
         if table != TABLE:
             await client.ask(admin.cut_group(table, key))
-        elif not is_in_head(key):
+        elif not is_in_root(key):
             for listed in [one for one in await run_async(client.ask, catalogue.all_names()) if key.startswith(one.id)]:
                 await run_async(client.ask, cut_collection(catalogue, listed, [key]))
 

@@ -26,12 +26,12 @@ from zkv.documents.environment import Environment
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.catalogue.authority import ALL, Authority
 from zkv.documents.store.catalogue.forgotten_collections import outdate_forgotten
-from zkv.documents.store.catalogue.libraries import id_index
+from zkv.documents.store.catalogue.index_libraries import id_index
 from zkv.documents.store.catalogue.validation import validation_of
 from zkv.documents.store.catalogue.view import VIEW_ON, IsView, View
 from zkv.documents.store.changes import notes, succession
 from zkv.documents.store.changes.clock import Clock
-from zkv.documents.store.changes.records import describe_rename, describe_sharding
+from zkv.documents.store.changes.descriptions import describe_rename, describe_sharding
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.collection import (
     ID_INDEX,
@@ -51,7 +51,7 @@ from zkv.documents.store.layout.keys import (
     CATALOGUE_NAMES,
     COUNT,
     DESCRIPTION,
-    HAS_HEAD,
+    HAS_ROOT,
     INDEXES,
     RENAMED,
     SESSION_TTL_MS,
@@ -130,7 +130,7 @@ class Catalogue:
         self.authority.require(Right.READ, namespace)
         known = self._collections.get(namespace)
         if known is not None:
-            keys = index_row_keys(known.heads)
+            keys = index_row_keys(known.roots)
             rows = yield from read_rows(keys)
             if all(is_current(known, bucket, rows[key]) for bucket, key in enumerate(keys)):
                 return known
@@ -198,7 +198,7 @@ class Catalogue:
 
     def empty_count(self, collection: Collection) -> Steps[CheckVersion | None]:
         """The condition that the collection stays without documents; None: it has some."""
-        keys = [prefix + COUNT for prefix in collection.heads]
+        keys = [prefix + COUNT for prefix in collection.roots]
         rows = yield from read_rows(keys)
         if collection.earlier_count + sum(int(row.value) for row in rows.values() if row is not None):
             return None
@@ -207,36 +207,36 @@ class Catalogue:
     def add_buckets(self, collection: Collection, empty: CheckVersion) -> Steps[bool]:
         """Replace a collection of one bucket by one with all. `empty`: its `empty_count`. See `change_indexes`."""
         sharded, stamp = self._new_like(collection.namespace, collection), self.stamp()
-        gate = notes.Gate(sharded.heads, collection.heads, [collection.namespace], stamp, 0)
+        gate = notes.Gate(sharded.roots, collection.roots, [collection.namespace], stamp, 0)
         operations: list[AtomicOperation] = [
             PutIf(name_key(*collection.namespace), encode_name_row(sharded), collection.name_versions[-1]),
             empty,
-            Put(collection.heads[0] + DESCRIPTION, describe_sharding()),
+            Put(collection.roots[0] + DESCRIPTION, describe_sharding()),
             *_removal(collection, stamp),
-            *_head_marks(sharded),
+            *_root_marks(sharded),
             *notes.gated_notes(sharded, notes.sharding_note(sharded), gate),
             *index_rows(sharded),
         ]
         return (yield from self._change(collection, operations, losers=[collection]))
 
-    def add_heads(self, collection: Collection) -> Steps[bool]:
-        """Store the shard key, and give each bucket a head unless it has one. See `change_indexes`.
+    def add_roots(self, collection: Collection) -> Steps[bool]:
+        """Store the shard key, and give each bucket a root unless it has one. See `change_indexes`.
 
-        Clients that know no heads miss the old index rows. Sessions are found as those of a former collection.
+        Clients that know no roots miss the old index rows. Sessions are found as those of a former collection.
         """
-        new = collection.with_heads()
+        new = collection.with_roots()
         put = PutIf(name_key(*collection.namespace), encode_name_row(new), collection.name_versions[-1])
         note = self._noted(new, [notes.sharding_note(new)] if collection.declared_key is not None else [])
-        if collection.has_heads:
+        if collection.has_roots:
             return (yield from self.change_indexes(collection, collection.indexes, also=[put, *note]))
         operations: list[AtomicOperation] = [
             put,
             *_loss_of_name(collection),
-            *_head_marks(new),  # before the other changes of the buckets, which change streams must leave out
+            *_root_marks(new),  # before the other changes of the buckets, which change streams must leave out
             *note,
             *map(Delete, index_row_keys(collection.prefixes), collection.versions),
-            *index_rows(new._replace(versions=(0,) * len(new.heads))),
-            *[Put(prefix + COUNT, b"0") for prefix in new.heads],
+            *index_rows(new._replace(versions=(0,) * len(new.roots))),
+            *[Put(prefix + COUNT, b"0") for prefix in new.roots],
         ]
         return (yield from self._change(collection, operations, renames=True, losers=[collection]))
 
@@ -281,7 +281,7 @@ class Catalogue:
                 *gain,
                 # The new versions show other clients that the collection has another name.
                 *index_rows(collection),
-                Put(collection.heads[0] + DESCRIPTION, describe_rename(source._asdict(), target._asdict())),
+                Put(collection.roots[0] + DESCRIPTION, describe_rename(source._asdict(), target._asdict())),
                 *(_removal(other, stamp, collection) if other is not None else ()),
             ]
             losers = [collection] if other is None else [collection, other]
@@ -347,7 +347,7 @@ class Catalogue:
         self.forget(collection.namespace)
         put = PutIf(name_key(*collection.namespace), encode_name_row(collection), 0)
         gain = yield from succession.gain_rows(collection, collection.namespace, None, self.stamp())
-        return (yield from self.write([put, *_head_marks(collection), *gain, *index_rows(collection)]))
+        return (yield from self.write([put, *_root_marks(collection), *gain, *index_rows(collection)]))
 
     def _noted(self, collection: Collection, some: Sequence[notes.Note]) -> list[AtomicOperation]:
         return [notes.collection_notes(collection, some, self.stamp())] if some else []
@@ -398,7 +398,7 @@ class Catalogue:
     def _new(
         self, namespace: Namespace, options: Mapping[str, Any], indexes: Sequence[Index], *, is_sharded: bool
     ) -> Collection:
-        """A collection that has no rows yet. It has heads if an index spans its buckets."""
+        """A collection that has no rows yet. It has roots if an index spans its buckets."""
         uuid = random_bytes(self._environment(), 16)
         collection_id = uuid[:8].hex().encode()
         prefixes = bucket_prefixes(collection_id, is_sharded=is_sharded)
@@ -415,7 +415,7 @@ class Catalogue:
             versions=(0,) * len(prefixes),
             validation=validation_of(options),
         )
-        return new.with_heads() if is_sharded and any(index.is_unique for index in indexes) else new
+        return new.with_roots() if is_sharded and any(index.is_unique for index in indexes) else new
 
 
 def _listed(prefix: bytes) -> Steps[list[Collection]]:
@@ -450,17 +450,17 @@ def rows_with_prefix(prefix: bytes, page_rows: int = 0) -> Steps[list[ScanRow]]:
 def index_rows(collection: Collection) -> list[AtomicOperation]:
     """Write the index row of each bucket, on condition that it has the version in `collection`."""
     value = encode_indexes(collection.indexes, collection.next_index, collection.validation)
-    keys = index_row_keys(collection.heads)
+    keys = index_row_keys(collection.roots)
     return [PutIf(key, value, version) for key, version in zip(keys, collection.versions, strict=True)]
 
 
-def _head_marks(collection: Collection) -> list[AtomicOperation]:
-    return [Put(prefix + HAS_HEAD, b"") for prefix in collection.prefixes if collection.has_heads]
+def _root_marks(collection: Collection) -> list[AtomicOperation]:
+    return [Put(prefix + HAS_ROOT, b"") for prefix in collection.prefixes if collection.has_roots]
 
 
 def _removal(collection: Collection, stamp: int, successor: Collection | None = None) -> list[AtomicOperation]:
     """Make the rows of a collection garbage. Writes of clients that still know it fail."""
-    keys = index_row_keys(collection.heads)
+    keys = index_row_keys(collection.roots)
     removed = [Delete(key, version) for key, version in zip(keys, collection.versions, strict=True)]
     name = "\0".join(collection.namespace).encode()
     marks = [Put(CATALOGUE_GARBAGE + collection.id, b""), Put(CATALOGUE_DROPPED + collection.id, name)]
@@ -481,7 +481,7 @@ def name_rows(collection: Collection, *, renames: bool = False) -> list[AtomicOp
     name = "\0".join(collection.namespace).encode()
     return [
         PutWithTtl(prefix + RENAMED + version.to_bytes(8, "big"), name, EARLIER_NAME_TTL_MS)
-        for prefix, version in zip(collection.heads, collection.versions, strict=True)
+        for prefix, version in zip(collection.roots, collection.versions, strict=True)
     ]
 
 
@@ -504,8 +504,8 @@ def _read_row(key: bytes) -> Steps[Row | None]:
 
 
 def _has_index_row(collection: Collection) -> Steps[bool]:
-    """Whether the collection was not dropped. The row can move from the bucket to its head, but not back."""
-    for prefix in (collection.prefixes[0], collection.with_heads().heads[0]):
+    """Whether the collection was not dropped. The row can move from the bucket to its root, but not back."""
+    for prefix in (collection.prefixes[0], collection.with_roots().roots[0]):
         if (yield from _read_row(prefix + INDEXES)) is not None:
             return True
     return False
@@ -524,9 +524,9 @@ def _read_collection(namespace: Namespace) -> Steps[Collection | None]:
         collection = decode_name_row(namespace, name_row.value, name_row.version)
         if VIEW_ON in collection.options:
             raise IsView(View(namespace, collection.options, name_row.version))
-        rows = [row for row in (yield from read_rows(index_row_keys(collection.heads))).values() if row is not None]
+        rows = [row for row in (yield from read_rows(index_row_keys(collection.roots))).values() if row is not None]
         counts = [prefix + COUNT for prefix in collection.prefixes]
-        earlier = (yield from read_rows(counts)) if collection.has_heads else {}
+        earlier = (yield from read_rows(counts)) if collection.has_roots else {}
         again = yield from read_rows([key, former_key(*namespace)])
         before, name_row, former = name_row, again[key], again[former_key(*namespace)]
         if name_row != before:
@@ -553,7 +553,7 @@ def is_current(collection: Collection, bucket: int, row: Row | None) -> bool:
 
 def check(collection: Collection, bucket: int) -> CheckVersion:
     """The condition of each write: the collection has these indexes."""
-    return CheckVersion(collection.heads[bucket] + INDEXES, collection.versions[bucket])
+    return CheckVersion(collection.roots[bucket] + INDEXES, collection.versions[bucket])
 
 
 def is_temporary(namespace: Namespace) -> bool:

@@ -13,7 +13,7 @@ from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.collection import Collection, forgotten_prefixes
 from zkv.documents.store.layout.keys import SESSION, sessions_of_name
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.layout.sessions import numbers_in, outdating
+from zkv.documents.store.layout.retryable_writes import numbers_in, outdating
 
 
 def outdate_forgotten(collection: Collection) -> Steps[None]:

@@ -14,7 +14,7 @@ from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.keys import (
     CATALOGUE_DROPPED,
     CATALOGUE_GARBAGE,
-    HAS_HEAD,
+    HAS_ROOT,
     KEEP_CHANGES_S,
     RENAMED,
     SLASH,
@@ -63,7 +63,7 @@ def _delete_rows(prefix: bytes, requests_max: int) -> Steps[int]:
             return count
         result = yield request
         if request.kind == SCAN:
-            for marker in [row[0] for row in result.rows if kind_of(row[0]) == HAS_HEAD]:
+            for marker in [row[0] for row in result.rows if kind_of(row[0]) == HAS_ROOT]:
                 yield ops.expire(marker, EARLIER_NAME_TTL_MS / 1_000, table=TABLE)
             result = result._replace(rows=tuple([row for row in result.rows if not _expires(row[0])]))
         progress.add_result(result)
@@ -72,4 +72,4 @@ def _delete_rows(prefix: bytes, requests_max: int) -> Steps[int]:
 
 def _expires(key: bytes) -> bool:
     """Whether the row is left to its TTL. Repetitions of writes need those of sessions, change streams the others."""
-    return is_of_session(key) or kind_of(key) in (RENAMED, HAS_HEAD)
+    return is_of_session(key) or kind_of(key) in (RENAMED, HAS_ROOT)

@@ -8,16 +8,16 @@ from zkv.documents.environment import Environment
 from zkv.documents.errors import WriteConflict
 from zkv.documents.spilling.files import Disk
 from zkv.documents.store.catalogue.catalogue import Catalogue
+from zkv.documents.store.catalogue.index_usage import Reads
 from zkv.documents.store.catalogue.recent_documents import LargeReads, RecentDocuments, RecentEntries
 from zkv.documents.store.catalogue.recent_plans import RecentPlans
-from zkv.documents.store.catalogue.segments import RecentSegments
-from zkv.documents.store.catalogue.snapshot_turns import SnapshotTurns
-from zkv.documents.store.catalogue.usage import Reads
+from zkv.documents.store.catalogue.sample_segments import RecentSegments
+from zkv.documents.store.catalogue.snapshot_permits import SnapshotPermits
 from zkv.documents.store.changes.journal import Journal
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.parallel import RunAll
-from zkv.documents.store.layout.sessions import Sessions
+from zkv.documents.store.layout.retryable_writes import Sessions
 
 
 class StoreState(NamedTuple):
@@ -37,7 +37,7 @@ class StoreState(NamedTuple):
     large_reads: LargeReads
     plans: RecentPlans
     queues: dict[tuple[Namespace, bytes], list[Any]]  # the jobs of each document that is being changed
-    snapshot_turns: SnapshotTurns
+    snapshot_permits: SnapshotPermits
     validates: bool = True
     collation: Collation | None = None
     is_in_transaction: bool = False

@@ -14,7 +14,7 @@ from zkv.core.shard.changefeed.records import position_of
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken
 from zkv.documents.store.change_streams.row_events import Event
 from zkv.documents.store.changes.feed import moved
-from zkv.documents.store.layout.keys import SLASH, group_of
+from zkv.documents.store.layout.keys import SLASH, key_group_of
 
 
 class Progress:
@@ -90,13 +90,13 @@ class Progress:
         if ahead := ahead or self._returned:
             returned = encode_cursor(self._table, _furthest(ahead, decode_cursor(returned)[1]))
             if self._held:
-                held = {group_of(key) + SLASH: position_of(version) for key, version in self._held.items()}
+                held = {key_group_of(key) + SLASH: position_of(version) for key, version in self._held.items()}
                 returned = encode_cursor(self._table, moved(returned, held, min))
         return self.token._replace(cursor=cursor, returned=returned if returned != cursor else "")
 
     def _with(self, change: Change) -> Sequence[RangePosition]:
         """The positions after the change, in its bucket alone."""
-        position = {group_of(change.key) + SLASH: position_of(change.version + 1)}
+        position = {key_group_of(change.key) + SLASH: position_of(change.version + 1)}
         return moved(encode_cursor(self._table, self._returned), position, max)
 
 

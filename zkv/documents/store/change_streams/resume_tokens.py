@@ -9,7 +9,7 @@ from zkv.core.client.changefeeds.cursor import decode_cursor, encode_cursor
 from zkv.core.shard.key_layout import VERSION_BYTES
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store.changes.steps import can_be_step
+from zkv.documents.store.changes.transaction_steps import can_be_step
 from zkv.documents.store.layout.bson_codec import decode, encode
 from zkv.documents.store.layout.keys import SLASH
 from zkv.errors import InvalidRequest

@@ -4,9 +4,9 @@ from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
 from zkv.documents.store.changes.copies import copies_in
+from zkv.documents.store.changes.descriptions import DELETE, DROP, DROP_DATABASE, INSERT, RENAME, SHARD, descriptions
 from zkv.documents.store.changes.journal import undone
 from zkv.documents.store.changes.notes import GATE
-from zkv.documents.store.changes.records import DELETE, DROP, DROP_DATABASE, INSERT, RENAME, SHARD, descriptions
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.exact_bson import exact_form
 from zkv.documents.store.layout.keys import (
@@ -16,9 +16,9 @@ from zkv.documents.store.layout.keys import (
     COPIES,
     DESCRIPTION,
     DOCUMENT,
-    HEAD,
     INDEXES,
     NOTES,
+    ROOT,
     SLASH,
     bucket_prefix_of,
 )
@@ -85,21 +85,23 @@ class RowEvents:
         )
 
     def _events(self, key: bytes, value: bytes | None, *, is_new: bool) -> list[Event]:
-        group, _, rest = key.partition(SLASH)
+        key_group, _, rest = key.partition(SLASH)
         kind = rest[:1]
-        if len(group) < COLLECTION_ID_BYTES:
+        if len(key_group) < COLLECTION_ID_BYTES:
             return self._notes(b"", value or b"") if key == CATALOGUE_NOTES else []
         if kind == COPIES:
             copies = copies_in(key, value or b"")
-            return [event for copy in copies for event in self._document_changed(group[:COLLECTION_ID_BYTES], *copy)]
+            return [
+                event for copy in copies for event in self._document_changed(key_group[:COLLECTION_ID_BYTES], *copy)
+            ]
         if kind == DOCUMENT:
-            return self._document_changed(group[:COLLECTION_ID_BYTES], key, value)
+            return self._document_changed(key_group[:COLLECTION_ID_BYTES], key, value)
         if kind == DESCRIPTION and value is not None:
-            return self._describe(group, value, is_new=is_new)
+            return self._describe(key_group, value, is_new=is_new)
         if kind == NOTES:
-            return self._notes(group[:COLLECTION_ID_BYTES], value or b"")
+            return self._notes(key_group[:COLLECTION_ID_BYTES], value or b"")
         if kind == INDEXES and value is None:
-            return self._bucket_dropped(group, is_new=is_new)
+            return self._bucket_dropped(key_group, is_new=is_new)
         return []
 
     def _notes(self, collection: bytes, value: bytes) -> list[Event]:
@@ -111,30 +113,30 @@ class RowEvents:
                 events.append(Event(note["type"], collection, note, is_note=True))
         return events
 
-    def _describe(self, group: bytes, value: bytes, *, is_new: bool) -> list[Event]:
+    def _describe(self, key_group: bytes, value: bytes, *, is_new: bool) -> list[Event]:
         events: list[Event] = []
-        collection = group[:COLLECTION_ID_BYTES]
+        collection = key_group[:COLLECTION_ID_BYTES]
         shared: Document = {}
         for one, content in descriptions(value):
             shared = shared or {name: one[name] for name in _OF_COMMIT if name in one}
             if one["type"] == RENAME:
                 events.append(Event(RENAME, collection, self._noted.pop(collection, {}) | one))
             elif one["type"] == DROP_DATABASE:
-                events += self._database_dropped(group, one, is_new=is_new)
+                events += self._database_dropped(key_group, one, is_new=is_new)
             elif one["type"] == SHARD:
                 self._moved.add(collection)
             else:
-                key = bucket_prefix_of(group + SLASH) + DOCUMENT + encoded_id(one["_id"])
+                key = bucket_prefix_of(key_group + SLASH) + DOCUMENT + encoded_id(one["_id"])
                 self._described.setdefault(key, []).append(exact_form(one, content) | shared)
         return events
 
-    def _database_dropped(self, group: bytes, description: Document, *, is_new: bool) -> list[Event]:
+    def _database_dropped(self, key_group: bytes, description: Document, *, is_new: bool) -> list[Event]:
         """The database is dropped when all of its collections are, which can be in different shards."""
-        name, collection = repr(description), group[:COLLECTION_ID_BYTES]  # the rows of several drops can be mixed
+        name, collection = repr(description), key_group[:COLLECTION_ID_BYTES]  # the rows of several drops can be mixed
         seen = self._databases.setdefault(name, set())
         seen.add(collection)
         if is_new:
-            self.unreturned[name] = group + SLASH + DESCRIPTION
+            self.unreturned[name] = key_group + SLASH + DESCRIPTION
         if len(seen) < len(description["collections"]):
             return []
         del self._databases[name]
@@ -153,17 +155,17 @@ class RowEvents:
             return events  # without a description, a deleted row is one of a dropped collection
         return [*events, Event(INSERT, collection, {}, key, value)]
 
-    def _bucket_dropped(self, group: bytes, *, is_new: bool) -> list[Event]:
+    def _bucket_dropped(self, key_group: bytes, *, is_new: bool) -> list[Event]:
         """The rows of the indexes are deleted last. A sharded collection has one in each bucket."""
-        collection = group[:COLLECTION_ID_BYTES]
+        collection = key_group[:COLLECTION_ID_BYTES]
         if collection in self._moved:
             self._moved.discard(collection)
             return [Event(SHARD, collection, self._noted.pop(collection, {}))]
         if is_new:
-            self.unreturned[collection] = group + SLASH + INDEXES
-        if group.removesuffix(HEAD) != collection:
+            self.unreturned[collection] = key_group + SLASH + INDEXES
+        if key_group.removesuffix(ROOT) != collection:
             buckets = self._dropped.setdefault(collection, set())
-            buckets.add(group)
+            buckets.add(key_group)
             if len(buckets) < BUCKETS:
                 return []
             del self._dropped[collection]

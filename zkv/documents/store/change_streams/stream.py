@@ -16,33 +16,33 @@ from zkv.documents.meter import tick
 from zkv.documents.store.catalogue.authority import ALL_DOCUMENTS
 from zkv.documents.store.catalogue.catalogue import read_rows
 from zkv.documents.store.catalogue.state import StoreState
-from zkv.documents.store.change_streams.checkpoints import present_cursor, start_at, store_checkpoint
-from zkv.documents.store.change_streams.commits import CommitDetour, Commits
-from zkv.documents.store.change_streams.contents import (
+from zkv.documents.store.change_streams.detours import NO_LIMIT, ChangeQueue, Detour, detours_at
+from zkv.documents.store.change_streams.event_fields import (
     collection_fields,
     document_fields,
     name_fields,
     transaction_fields,
 )
-from zkv.documents.store.change_streams.lanes import NO_LIMIT, Detour, Lane, detours_at
-from zkv.documents.store.change_streams.names import ProvenNames, earlier_name
 from zkv.documents.store.change_streams.options import FINAL, Scope, StreamOptions, history_lost
 from zkv.documents.store.change_streams.progress import Progress
+from zkv.documents.store.change_streams.proven_names import ProvenNames, earlier_name
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken, other_collection
 from zkv.documents.store.change_streams.row_events import Event, RowEvents
+from zkv.documents.store.change_streams.start_at_time import present_cursor, start_at, store_checkpoint
+from zkv.documents.store.change_streams.transaction_order import CommitDetour, Commits
 from zkv.documents.store.changes.clock import reading_time, timestamp_of, wall_ms
+from zkv.documents.store.changes.descriptions import DROP, DROP_DATABASE, RENAME, SHARD
 from zkv.documents.store.changes.feed import RowFeed
 from zkv.documents.store.changes.notes import gate_in
-from zkv.documents.store.changes.records import DROP, DROP_DATABASE, RENAME, SHARD
-from zkv.documents.store.changes.steps import Step, step_in
 from zkv.documents.store.changes.succession import successor_of
+from zkv.documents.store.changes.transaction_steps import Step, step_in
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.bson_codec import Document, encode_result
 from zkv.documents.store.layout.collection import Collection, Namespace
-from zkv.documents.store.layout.headers import as_bytes
-from zkv.documents.store.layout.keys import CATALOGUE_UUIDS, COLLECTION_ID_BYTES, HEAD, RENAMED, SLASH, group_of
+from zkv.documents.store.layout.keys import CATALOGUE_UUIDS, COLLECTION_ID_BYTES, RENAMED, ROOT, SLASH, key_group_of
+from zkv.documents.store.layout.piece_headers import as_bytes
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.operations.foreign import Foreign
+from zkv.documents.store.operations.foreign_collections import Foreign
 from zkv.documents.store.reading.cursors import BATCH_BYTES_MAX
 from zkv.errors import AccessDeniedError, HistoryGone
 
@@ -58,14 +58,16 @@ class ChangeStream:
         self._options = options
         self._prefix = start.prefix
         self._progress = Progress(start)
-        self._feed, self._main = RowFeed(start.prefix, start.cursor), Lane(RowEvents())
+        self._feed, self._main = RowFeed(start.prefix, start.cursor), ChangeQueue(RowEvents())
         self._commits = Commits(self._main, self._progress, is_own=bool(start.prefix))
         self._behind = ""  # the cursor behind its changes
         self._detours: list[Detour | CommitDetour] = []  # the last one is read first
         self._detours += [CommitDetour(self._commits, *commit, NO_LIMIT) for commit in start.commits]
         if start.part and start.key.startswith(start.prefix) and start.key.find(SLASH) >= COLLECTION_ID_BYTES:
             self._detours.append(
-                Detour(self._main, [group_of(start.key) + SLASH], self._progress.begin_detour(), NO_LIMIT, start.key)
+                Detour(
+                    self._main, [key_group_of(start.key) + SLASH], self._progress.begin_detour(), NO_LIMIT, start.key
+                )
             )
         self._gates: set[tuple[bytes, int]] = set()  # the collections and stamps of those that have had their detours
         self._last_names = {start.prefix: Namespace(*options.scope)} if start.prefix else {}  # by collection
@@ -113,68 +115,68 @@ class ChangeStream:
 
     def _read(self, timeout_s: float) -> Steps[None]:
         """Add the events of some changes. If there are none, wait for the next ones."""
-        lane = self._lane
-        if not lane.changes:
-            if not isinstance(lane, Detour | CommitDetour):
+        queue = self._queue
+        if not queue.changes:
+            if not isinstance(queue, Detour | CommitDetour):
                 batch = yield from self._feed.next_batch(timeout_s)
-                lane.changes.extend(batch.changes)
+                queue.changes.extend(batch.changes)
                 self._behind = batch.cursor
-            elif not (yield from lane.read()):
+            elif not (yield from queue.read()):
                 self._detours.pop()
             self._readable.clear()
             self._proven.begin_batch()
-        for _ in range(min(limits.CHANGES_AT_ONCE, len(lane.changes))):
-            if lane is not self._lane or self._is_ended or not lane.changes:
+        for _ in range(min(limits.CHANGES_AT_ONCE, len(queue.changes))):
+            if queue is not self._queue or self._is_ended or not queue.changes:
                 break
-            if lane.events or self._begin_change(lane):
-                yield from self._add_next(lane)
-        if lane.changes or lane is not self._main:
+            if queue.events or self._begin_change(queue):
+                yield from self._add_next(queue)
+        if queue.changes or queue is not self._main:
             tick()
             return
-        self._progress.end_batch(self._behind, is_settled=lane.rows.is_settled)
+        self._progress.end_batch(self._behind, is_settled=queue.rows.is_settled)
         self._commits.end_batch(self._behind)
         if not self._ready and not self._is_ended:
             self.resume_token = self._shown(self._progress.token)
 
     @property
-    def _lane(self) -> Lane:
+    def _queue(self) -> ChangeQueue:
         return self._detours[-1] if self._detours else self._main
 
-    def _begin_change(self, lane: Lane) -> bool:
+    def _begin_change(self, queue: ChangeQueue) -> bool:
         """Make the events of the first change. False: detours come first, or this detour does not have the change."""
-        change, progress = lane.changes[0], self._progress
+        change, progress = queue.changes[0], self._progress
         gate, is_new = gate_in(change.key, change.stored), progress.is_new(change)
-        if isinstance(lane, Detour | CommitDetour) and not lane.takes(change, gate):
+        if isinstance(queue, Detour | CommitDetour) and not queue.takes(change, gate):
             return False
-        if is_new and (step := step_in(change.key, change.stored)) is not None and self._waits_at(lane, step):
+        if is_new and (step := step_in(change.key, change.stored)) is not None and self._waits_at(queue, step):
             return False
         is_shown = gate is not None and is_new and any(map(self._options.scope.has, gate.names))
         if gate is not None and is_shown and (gate.collection, gate.stamp) not in self._gates:
             self._gates.add((gate.collection, gate.stamp))
             self._detours += reversed(detours_at(self._main, gate, self._prefix, progress.begin_detour()))
             return False
-        events = lane.rows.add(change.key, None if change.stored is None else as_bytes(change.stored), is_new=is_new)
-        progress.hold(change, lane.rows.unreturned.values())
-        lane.events.extend(progress.new_events(change, events))
-        lane.event_count = len(events)
-        if isinstance(lane, Detour) and is_new and change.key == lane.row:
-            lane.end()
-        group, _, rest = change.key.partition(SLASH)
-        if rest.startswith(RENAMED) and len(group) >= COLLECTION_ID_BYTES:
-            self._forget_name(group)
+        events = queue.rows.add(change.key, None if change.stored is None else as_bytes(change.stored), is_new=is_new)
+        progress.hold(change, queue.rows.unreturned.values())
+        queue.events.extend(progress.new_events(change, events))
+        queue.event_count = len(events)
+        if isinstance(queue, Detour) and is_new and change.key == queue.row:
+            queue.end()
+        key_group, _, rest = change.key.partition(SLASH)
+        if rest.startswith(RENAMED) and len(key_group) >= COLLECTION_ID_BYTES:
+            self._forget_name(key_group)
         return True
 
-    def _waits_at(self, lane: Lane, step: Step) -> bool:
-        """Whether the lane must not pass its first change now, which begins this step."""
+    def _waits_at(self, queue: ChangeQueue, step: Step) -> bool:
+        """Whether the queue must not pass its first change now, which begins this step."""
         if not any(commit == step.commit for commit, _ in self._running_commits):
-            detour = self._commits.detour_at(lane.changes[0], step, lane)
+            detour = self._commits.detour_at(queue.changes[0], step, queue)
             self._detours += [detour] if detour is not None else []
             return detour is not None
-        if isinstance(lane, Detour):  # the transaction waits at the gate, so it is later
-            lane.end_bucket()
+        if isinstance(queue, Detour):  # the transaction waits at the gate, so it is later
+            queue.end_bucket()
             return True
-        if isinstance(lane, CommitDetour) and lane.commit != step.commit:  # its own step was before the cursor
-            lane.end()
+        if isinstance(queue, CommitDetour) and queue.commit != step.commit:  # its own step was before the cursor
+            queue.end()
             return True
         return False
 
@@ -182,29 +184,29 @@ class ChangeStream:
     def _running_commits(self) -> tuple[tuple[int, bytes], ...]:
         return tuple([(one.commit, one.first) for one in self._detours if isinstance(one, CommitDetour)])
 
-    def _add_next(self, lane: Lane) -> Steps[None]:
+    def _add_next(self, queue: ChangeQueue) -> Steps[None]:
         """Add the next event of the first change. One row of a transaction can make thousands."""
-        change, progress, is_settled = lane.changes[0], self._progress, lane.rows.is_settled
-        if lane.events:
-            event, left = self._as_shown(lane.events[0]), len(lane.events) - 1
+        change, progress, is_settled = queue.changes[0], self._progress, queue.rows.is_settled
+        if queue.events:
+            event, left = self._as_shown(queue.events[0]), len(queue.events) - 1
             namespace = yield from self._name(event, change)
             if self._concerns(event, namespace) and (yield from self._permits(event, change, namespace)):
                 if left:
-                    token = progress.within(change, lane.event_count - left)
+                    token = progress.within(change, queue.event_count - left)
                 else:
                     token = (
                         progress.after(change, is_settled=is_settled)
-                        if lane is self._main
+                        if queue is self._main
                         else progress.after_detour(change)
                     )
                 yield from self._add(event, change, namespace, self._shown(token))
-            lane.events.popleft()
-        if not lane.events and lane is self._main:
-            progress.advance(lane.changes.popleft(), is_settled=is_settled)
-        elif not lane.events:
-            progress.advance_detour(lane.changes.popleft())
-            if isinstance(lane, CommitDetour):
-                lane.advance(change)
+            queue.events.popleft()
+        if not queue.events and queue is self._main:
+            progress.advance(queue.changes.popleft(), is_settled=is_settled)
+        elif not queue.events:
+            progress.advance_detour(queue.changes.popleft())
+            if isinstance(queue, CommitDetour):
+                queue.advance(change)
 
     def _as_shown(self, event: Event) -> Event:
         """A stream of a collection that a rename replaces does not read the source. Its drop stands for the rename."""
@@ -293,26 +295,26 @@ class ChangeStream:
 
     def _name(self, event: Event, change: Change) -> Steps[Namespace]:
         """The name that the collection had at the event; for a rename, its source."""
-        group = group_of(change.key)
+        key_group = key_group_of(change.key)
         if event.type == RENAME:
-            self._names[group] = Namespace(**event.record["to"])
+            self._names[key_group] = Namespace(**event.record["to"])
         elif event.is_note and event.collection:
-            self._names[group] = Namespace(**event.record["ns"])
+            self._names[key_group] = Namespace(**event.record["ns"])
         if "ns" in event.record:
             return Namespace(**event.record["ns"])
-        if group not in self._names:
+        if key_group not in self._names:
             # In this order, a rename between the two reads has left the earlier name.
             last = yield from self._last_name(event.collection)
-            self._names[group] = (yield from earlier_name(group + SLASH, change.version)) or last
-        return self._names[group]
+            self._names[key_group] = (yield from earlier_name(key_group + SLASH, change.version)) or last
+        return self._names[key_group]
 
-    def _forget_name(self, group: bytes) -> None:
+    def _forget_name(self, key_group: bytes) -> None:
         """The collection can have got another name. Only its first bucket has the event of the rename."""
-        collection = group[:COLLECTION_ID_BYTES]
+        collection = key_group[:COLLECTION_ID_BYTES]
         if not self._prefix:
             self._last_names.pop(collection, None)
-        if group.replace(HEAD, b"") not in (collection, collection + b"0"):
-            self._names.pop(group, None)
+        if key_group.replace(ROOT, b"") not in (collection, collection + b"0"):
+            self._names.pop(key_group, None)
 
     def _last_name(self, collection: bytes) -> Steps[Namespace]:
         if collection not in self._last_names:

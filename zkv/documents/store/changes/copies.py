@@ -1,6 +1,6 @@
 """Rows with copies of the documents that a write has stored or deleted.
 
-The shards of a bucket have no common order of changes, but its head has. So change streams take the documents from
+The shards of a bucket have no common order of changes, but its root has. So change streams take the documents from
 there. Each write ends with the same row, so it waits until a large transaction has applied all of its copies.
 
 In any bucket, `journal` also writes copies: of the states that the same commit replaces.
@@ -19,9 +19,9 @@ from zkv.documents.store.layout.keys import (
     INDEXES,
     SLASH,
     bucket_prefix_of,
-    head_of,
-    is_in_head,
+    is_in_root,
     kind_of,
+    root_of,
 )
 from zkv.limits import VALUE_BYTES_MAX
 
@@ -30,11 +30,11 @@ FURTHER_ROWS_MS: Final = 1_000  # only the changefeed needs them
 
 
 def copy_rows(operations: Sequence[AtomicOperation]) -> list[AtomicOperation]:
-    """The operations that must follow these. A bucket has a head if they require an index row there.
+    """The operations that must follow these. A bucket has a root if they require an index row there.
 
-    If they have copies in a head already, those are complete.
+    If they have copies in a root already, those are complete.
     """
-    keys = [one.key for one in operations if not isinstance(one, CheckRange) and is_in_head(one.key)]
+    keys = [one.key for one in operations if not isinstance(one, CheckRange) and is_in_root(one.key)]
     rows = {bucket_prefix_of(key) + DOCUMENT: [bytearray()] for key in keys if kind_of(key) == INDEXES}
     for key in keys:
         if kind_of(key) == COPIES:
@@ -49,7 +49,7 @@ def copy_rows(operations: Sequence[AtomicOperation]) -> list[AtomicOperation]:
             rows[prefix][-1] += copy
     puts: list[AtomicOperation] = []
     for prefix, (*further, last) in rows.items():
-        key = head_of(prefix) + COPIES
+        key = root_of(prefix) + COPIES
         puts += [PutWithTtl(b"%b%d" % (key, n), bytes(row), FURTHER_ROWS_MS) for n, row in enumerate(further)]
         puts += [Put(key, bytes(last))] if last else []
     return puts

@@ -1,7 +1,7 @@
-"""The changed rows that change streams need, in order, also across the moment at which a bucket gets a head.
+"""The changed rows that change streams need, in order, also across the moment at which a bucket gets a root.
 
-The version of the row HAS_HEAD is that moment. Later changes of the bucket are left out: its head has their copies.
-Earlier ones precede all changes of the head. They were made in one shard, but a cut has divided them. So a stream that
+The version of the row HAS_ROOT is that moment. Later changes of the bucket are left out: its root has their copies.
+Earlier ones precede all changes of the root. They were made in one shard, but a cut has divided them. So a stream that
 has not read them yet merges them by their versions.
 """
 
@@ -28,19 +28,19 @@ from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.keys import (
     COLLECTION_ID_BYTES,
     DESCRIPTION,
-    HAS_HEAD,
+    HAS_ROOT,
     INDEXES,
     KEEP_CHANGES_S,
     SLASH,
     TABLE,
     bucket_prefix_of,
-    is_in_head,
+    is_in_root,
     kind_of,
 )
 from zkv.documents.store.layout.requests import Steps
 from zkv.errors import ZkvError
 
-RESTORED: Final = b"restored"  # the value of HAS_HEAD after a restore: the bucket has had its head at all versions
+RESTORED: Final = b"restored"  # the value of HAS_ROOT after a restore: the bucket has had its root at all versions
 
 
 class RowFeed:
@@ -49,7 +49,7 @@ class RowFeed:
     def __init__(self, prefix: bytes, cursor: str) -> None:
         self._cursor = cursor
         self._feed = _feed_after(prefix, cursor)
-        self._heads_from: dict[bytes, int | None] = {}  # the version, by bucket; None: it has no head
+        self._roots_from: dict[bytes, int | None] = {}  # the version, by bucket; None: it has no root
         self._ended: list[FeedRange] = []  # for `batch_before`: the ranges without further changes
         self._lagging: list[bytes] = []  # buckets with unread changes from before that version
 
@@ -82,9 +82,9 @@ class RowFeed:
         """The needed changes of this batch of the feed, or those that must come before it."""
         if batch is not None:
             try:
-                buckets = yield from self._buckets_with_heads(batch.changes, self._feed.ranges)
+                buckets = yield from self._buckets_with_roots(batch.changes, self._feed.ranges)
             except ZkvError:
-                self._feed, self._heads_from = _feed_after(self._feed.prefix, self._cursor), {}  # to read it again
+                self._feed, self._roots_from = _feed_after(self._feed.prefix, self._cursor), {}  # to read it again
                 raise
             self._lagging = [bucket for bucket in buckets if self._unread(bucket, _ranges(self._cursor, bucket))]
             if not self._lagging:
@@ -96,40 +96,40 @@ class RowFeed:
             self._lagging.pop()
         return batch
 
-    def _buckets_with_heads(self, changes: Sequence[Change], ranges: Sequence[FeedRange]) -> Steps[list[bytes]]:
-        """Those of the changed buckets. In a bucket that is not cut, the feed itself shows when one gets its head."""
+    def _buckets_with_roots(self, changes: Sequence[Change], ranges: Sequence[FeedRange]) -> Steps[list[bytes]]:
+        """Those of the changed buckets. In a bucket that is not cut, the feed itself shows when one gets its root."""
         doubts: dict[bytes, bool] = {}
         for key in [one.key for one in changes if one.key.find(SLASH) >= COLLECTION_ID_BYTES]:
             bucket = bucket_prefix_of(key)
-            is_news = self._heads_from.get(bucket) is None if is_in_head(key) else kind_of(key) in (INDEXES, HAS_HEAD)
-            doubts[bucket] = doubts.get(bucket) or is_news or bucket not in self._heads_from
+            is_news = self._roots_from.get(bucket) is None if is_in_root(key) else kind_of(key) in (INDEXES, HAS_ROOT)
+            doubts[bucket] = doubts.get(bucket) or is_news or bucket not in self._roots_from
         for bucket in doubts:
-            if self._heads_from.get(bucket) is None and any(one.start.startswith(bucket) for one in ranges):
+            if self._roots_from.get(bucket) is None and any(one.start.startswith(bucket) for one in ranges):
                 doubts[bucket] = True
         wanted = [bucket for bucket, is_doubtful in doubts.items() if is_doubtful]
-        # In this order: a bucket that gets its head between the two reads has it in the second one.
+        # In this order: a bucket that gets its root between the two reads has it in the second one.
         indexes = yield from requests.read_many_rows([bucket + INDEXES for bucket in wanted], limits.READ_ROWS)
-        self._heads_from |= dict.fromkeys(bucket for bucket in wanted if indexes[bucket + INDEXES] is not None)
+        self._roots_from |= dict.fromkeys(bucket for bucket in wanted if indexes[bucket + INDEXES] is not None)
         wanted = [bucket for bucket in wanted if indexes[bucket + INDEXES] is None]
-        marks = yield from requests.read_many_rows([bucket + HAS_HEAD for bucket in wanted], limits.READ_ROWS)
+        marks = yield from requests.read_many_rows([bucket + HAS_ROOT for bucket in wanted], limits.READ_ROWS)
         for bucket in wanted:
-            row = marks[bucket + HAS_HEAD]
-            self._heads_from[bucket] = None if row is None else 0 if row.value == RESTORED else row.version
-        return [one for one in doubts if self._heads_from[one] is not None and one.startswith(self._feed.prefix)]
+            row = marks[bucket + HAS_ROOT]
+            self._roots_from[bucket] = None if row is None else 0 if row.value == RESTORED else row.version
+        return [one for one in doubts if self._roots_from[one] is not None and one.startswith(self._feed.prefix)]
 
     def _is_needed(self, change: Change) -> bool:
-        """A drop of the database that began before a bucket got its head describes itself in the bucket."""
-        group, _, rest = change.key.partition(SLASH)
-        return self._heads_from.get(group + SLASH) is None or rest == DESCRIPTION
+        """A drop of the database that began before a bucket got its root describes itself in the bucket."""
+        key_group, _, rest = change.key.partition(SLASH)
+        return self._roots_from.get(key_group + SLASH) is None or rest == DESCRIPTION
 
     def _unread(self, bucket: bytes, ranges: Sequence[FeedRange]) -> list[FeedRange]:
-        end = position_of(self._heads_from[bucket] or 0)
+        end = position_of(self._roots_from[bucket] or 0)
         return [one for one in ranges if one.start.startswith(bucket) and one.position < end]
 
     def _earlier_changes(self, bucket: bytes) -> Steps[ChangeBatch]:
         """Read a page of each shard of the bucket, and return the changes up to the end of the shortest one."""
         table, ranges = decode_cursor(self._cursor)[0], _ranges(self._cursor, bucket)
-        end = position_of(self._heads_from[bucket] or 0)
+        end = position_of(self._roots_from[bucket] or 0)
         pages: list[ChangePage] = []
         while unread := [one for one in self._unread(bucket, ranges) if one.page is None]:
             one = unread[0]

@@ -18,12 +18,12 @@ from zkv.core.shard.atomic_batch import AtomicOperation, PutWithTtl
 from zkv.core.shard.commands import Put
 from zkv.documents.meter import each
 from zkv.documents.store.changes.copies import FURTHER_ROWS_MS, copy_of
-from zkv.documents.store.changes.records import INSERT, describe, with_fields
-from zkv.documents.store.changes.steps import step_fields
+from zkv.documents.store.changes.descriptions import INSERT, describe, with_fields
+from zkv.documents.store.changes.transaction_steps import step_fields
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.bson_codec import element
 from zkv.documents.store.layout.exact_bson import exact_document
-from zkv.documents.store.layout.keys import COPIES, DESCRIPTION, group_of, is_in_head
+from zkv.documents.store.layout.keys import COPIES, DESCRIPTION, is_in_root, key_group_of
 from zkv.limits import VALUE_BYTES_MAX
 
 _ROW_BYTES_MAX: Final = VALUE_BYTES_MAX - 64 * 1024  # a single description or copy can be larger
@@ -38,7 +38,7 @@ _STEP_BYTES: Final = 300  # of the keys and fields of a step's rows, apart from 
 class _Run:
     """Changes of one document. `descriptions`: b"" for an insert. `states_bytes`: of the states that they undo."""
 
-    head: bytes
+    root: bytes
     key: bytes
     descriptions: list[bytes]
     state: bytes | None
@@ -70,7 +70,7 @@ class Journal:
         self.has_writer = False
         self._commit = commit
         self._runs: list[_Run] = []
-        self._last: dict[bytes, _Run] = {}  # by head
+        self._last: dict[bytes, _Run] = {}  # by root
         self._runs_by_key: dict[bytes, _Run] = {}  # the last one of each document
 
     def __contains__(self, key: bytes) -> bool:
@@ -81,13 +81,13 @@ class Journal:
         """The bytes that it needs beside the last state of each document."""
         return self.size + _RUN_OVERHEAD_BYTES * len(self._runs)
 
-    def add(self, head: bytes, key: bytes, description: bytes, state: bytes | None) -> None:
+    def add(self, root: bytes, key: bytes, description: bytes, state: bytes | None) -> None:
         """Add an operation on the document with this key. `description` b"": an insert. `state` None: a deletion.
 
-        `head`: the prefix of the bucket's descriptions. `key` b"": the operation concerns the collection.
+        `root`: the prefix of the bucket's descriptions. `key` b"": the operation concerns the collection.
         """
         self.size += len(description)
-        is_step = self._commit and self._runs and self._runs[-1].head != head
+        is_step = self._commit and self._runs and self._runs[-1].root != root
         if is_step:
             self.size += _STEP_BYTES + 2 * len(key)
             self.count += _ROWS_OF_COPY
@@ -95,45 +95,45 @@ class Journal:
         if run is not None:
             if run.state is not None and not run.descriptions[0]:
                 run.descriptions[0] = _describe_insert(run.state)
-            if not is_step and run is self._last.get(head) and self._extend(run, description, state):
+            if not is_step and run is self._last.get(root) and self._extend(run, description, state):
                 return
             self.size += len(key) + len(run.state or b"")
             self.count += _ROWS_OF_COPY
-        run = self._last[head] = self._runs_by_key[key] = _Run(head, key, [description], state)
+        run = self._last[root] = self._runs_by_key[key] = _Run(root, key, [description], state)
         self._runs.append(run)
 
     def rows(self, writes: Mapping[bytes, AtomicOperation], shared: bytes) -> list[AtomicOperation]:
         """The writes of the documents, by their keys, among the rows of this journal. `shared`: see `commit_fields`."""
         own = {run for key, run in self._runs_by_key.items() if key in writes}
         has_steps = self._commit and len(self._last) > 1
-        copied = {run.head for run in self._runs if run.key and (has_steps or run not in own) and is_in_head(run.head)}
+        copied = {run.root for run in self._runs if run.key and (has_steps or run not in own) and is_in_root(run.root)}
         starts: list[int] = []  # of the steps in `rows`
-        head = b""
+        root = b""
         rows: list[_Row | AtomicOperation] = []
-        buckets = {head: _Bucket(head, rows, shared) for head in self._last}
+        buckets = {root: _Bucket(root, rows, shared) for root in self._last}
         for run in each(self._runs):
-            bucket = buckets[run.head]
-            is_step, head = bool(has_steps) and run.head != head, run.head
+            bucket = buckets[run.root]
+            is_step, root = bool(has_steps) and run.root != root, run.root
             if is_step:
                 starts.append(len(rows))
             bucket.describe(run, is_step=is_step)
             if run in own:
                 rows.append(writes[run.key])
-            if run.key and (run not in own or run.head in copied):
+            if run.key and (run not in own or run.root in copied):
                 bucket.copy(run)
             else:
                 bucket.copies = None
         steps = [rows[start:end] for start, end in pairwise([*starts, len(rows)])]
-        for head in copied:
-            buckets[head].end_copies()
+        for root in copied:
+            buckets[root].end_copies()
         if steps:
             self._mark(steps)
         return [one.operation() if isinstance(one, _Row) else one for one in each(rows)]
 
     def _mark(self, steps: Sequence[Sequence[Any]]) -> None:
-        """`steps`: the rows of each. Streams do not read the documents of a bucket that has a head."""
+        """`steps`: the rows of each. Streams do not read the documents of a bucket that has a root."""
         spans = [
-            (rows[0].key, next(one.key for one in reversed(rows) if group_of(one.key) == group_of(rows[0].key)))
+            (rows[0].key, next(one.key for one in reversed(rows) if key_group_of(one.key) == key_group_of(rows[0].key)))
             for rows in each(steps)
         ]
         for (row, *_), step in zip(each(steps), step_fields(self._commit, spans), strict=True):
@@ -156,9 +156,9 @@ class Journal:
 class _Bucket:
     """Adds the rows of one bucket to `rows`. `copies`: the row that the next copy can join."""
 
-    def __init__(self, head: bytes, rows: list[_Row | AtomicOperation], shared: bytes) -> None:
+    def __init__(self, root: bytes, rows: list[_Row | AtomicOperation], shared: bytes) -> None:
         self.copies: _Row | None = None
-        self._head, self._rows, self._shared = head, rows, shared
+        self._root, self._rows, self._shared = root, rows, shared
         self._descriptions: _Row | None = None
         self._keys: set[bytes] = set()  # of the documents since that row
         self._count = 0
@@ -185,13 +185,13 @@ class _Bucket:
         self.copies.value += copy
 
     def end_copies(self) -> None:
-        """In a head, each write ends with the same row: see `copies`."""
+        """In a root, each write ends with the same row: see `copies`."""
         row = self.copies or self._new_row(COPIES, is_further=True)
-        row.key, row.is_further = self._head + COPIES, False
+        row.key, row.is_further = self._root + COPIES, False
 
     def _new_row(self, kind: bytes, *, is_further: bool) -> _Row:
         self._count += 1
-        row = _Row(self._head + kind + (b"%d" % self._count if is_further else b""), is_further)
+        row = _Row(self._root + kind + (b"%d" % self._count if is_further else b""), is_further)
         self._rows.append(row)
         return row
 

@@ -14,7 +14,7 @@ from bson import Int64
 
 from zkv.core.shard.atomic_batch import AtomicOperation, PutWithTtl
 from zkv.documents.store.changes.copies import FURTHER_ROWS_MS
-from zkv.documents.store.changes.records import DROP, RENAME, descriptions
+from zkv.documents.store.changes.descriptions import DROP, RENAME, descriptions
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.bson_codec import Document, encode
 from zkv.documents.store.layout.collection import Collection, Index, Namespace
@@ -26,6 +26,7 @@ CREATE_INDEXES: Final = "createIndexes"
 DROP_INDEXES: Final = "dropIndexes"
 SHARD_COLLECTION: Final = "shardCollection"
 GATE: Final = "gate"
+_GATE_FIELDS: Final = ("heads", "after", "names", "stamp", "lost")  # the stored names of the fields of a Gate
 
 
 class Note(NamedTuple):
@@ -36,12 +37,12 @@ class Note(NamedTuple):
 
 
 class Gate(NamedTuple):
-    """The collection with these heads gets the last of `names`.
+    """The collection with these roots gets the last of `names`.
 
-    `after`: the heads of the one that had it before. `lost`: the stamp of its rename; 0: it was dropped.
+    `after`: the roots of the one that had it before. `lost`: the stamp of its rename; 0: it was dropped.
     """
 
-    heads: Sequence[bytes]
+    roots: Sequence[bytes]
     after: Sequence[bytes]
     names: Sequence[Namespace]
     stamp: int
@@ -50,7 +51,7 @@ class Gate(NamedTuple):
     @property
     def collection(self) -> bytes:
         """The id of the collection."""
-        return self.heads[0][:COLLECTION_ID_BYTES]
+        return self.roots[0][:COLLECTION_ID_BYTES]
 
 
 def described(kind: str, description: Mapping[str, Any], **further: Any) -> Note:
@@ -103,10 +104,10 @@ def drop_note(successor: Collection | None) -> Note:
 def gated_notes(collection: Collection, note: Note, gate: Gate) -> list[AtomicOperation]:
     """The rows with the note of a collection that gets a name."""
     first = collection_notes(collection, [note], gate.stamp)
-    if not gate.after and len(gate.heads) == 1:
+    if not gate.after and len(gate.roots) == 1:
         return [first]
-    value = encode({"type": GATE, **gate._asdict()})
-    others = [PutWithTtl(head + NOTES, value, FURTHER_ROWS_MS) for head in gate.heads[1:]]
+    value = encode({"type": GATE, **dict(zip(_GATE_FIELDS, gate, strict=True))})
+    others = [PutWithTtl(root + NOTES, value, FURTHER_ROWS_MS) for root in gate.roots[1:]]
     return [PutWithTtl(first.key, value + first.value, FURTHER_ROWS_MS), *others]
 
 
@@ -134,7 +135,7 @@ def _first_note(key: bytes, value: object) -> Document:
 def collection_notes(collection: Collection, notes: Iterable[Note], stamp: int) -> PutWithTtl:
     """The row with notes of a collection, as it is after the command."""
     common = {"ns": collection.namespace._asdict(), "at": Int64(stamp), "uuid": collection.uuid}
-    return PutWithTtl(collection.heads[0] + NOTES, _encoded(notes, common), FURTHER_ROWS_MS)
+    return PutWithTtl(collection.roots[0] + NOTES, _encoded(notes, common), FURTHER_ROWS_MS)
 
 
 def view_note(namespace: Namespace, note: Note, stamp: int) -> PutWithTtl:
@@ -145,6 +146,6 @@ def view_note(namespace: Namespace, note: Note, stamp: int) -> PutWithTtl:
 
 def _encoded(notes: Iterable[Note], common: Document) -> bytes:
     """Large definitions are left out, so that the notes fit into one row wherever the definitions do."""
-    heads = [({"type": note.type, **common}, note.fields) for note in notes]
-    value = b"".join(encode({**head, "fields": fields}) for head, fields in heads)
-    return value if len(value) <= limits.EVENT_BEFORE_BYTES_MAX else b"".join(encode(head) for head, _ in heads)
+    parts = [({"type": note.type, **common}, note.fields) for note in notes]
+    value = b"".join(encode({**basic, "fields": fields}) for basic, fields in parts)
+    return value if len(value) <= limits.EVENT_BEFORE_BYTES_MAX else b"".join(encode(basic) for basic, _ in parts)

@@ -27,7 +27,7 @@ _TTL_MS: Final = round(KEEP_CHANGES_S * 1_000)
 
 def loss_row(collection: Collection, stamp: int, *, is_rename: bool = False) -> PutWithTtl:
     """The row for the commit in which the collection loses its name."""
-    value = encode({"heads": list(collection.heads), "at": Int64(stamp), "renamed": stamp if is_rename else 0})
+    value = encode({"heads": list(collection.roots), "at": Int64(stamp), "renamed": stamp if is_rename else 0})
     return PutWithTtl(_loss_key(collection.namespace), value, _TTL_MS)
 
 
@@ -44,7 +44,7 @@ def gain_rows(
     value = loss_row(replaced, stamp).value if replaced is not None else (yield from _read(_loss_key(name)))
     loss = decode(value) if value else {"heads": []}
     note = notes.creation_note(collection) if name == collection.namespace else notes.rename_note(name, replaced)
-    gate = notes.Gate(collection.heads, loss["heads"], [collection.namespace, name], stamp, loss.get("renamed", 0))
+    gate = notes.Gate(collection.roots, loss["heads"], [collection.namespace, name], stamp, loss.get("renamed", 0))
     rows = notes.gated_notes(collection, note, gate)
     if gate.after:
         former, now_ms = gate.after[0][:COLLECTION_ID_BYTES], wall_ms(stamp)

@@ -20,7 +20,7 @@ from zkv.documents.meter import each
 from zkv.documents.store.catalogue.catalogue import check, incomplete, index_rows, name_rows
 from zkv.documents.store.catalogue.leases import Lease
 from zkv.documents.store.catalogue.state import StoreState
-from zkv.documents.store.indexes.entries import entries_of, plain_entry, sorted_entries
+from zkv.documents.store.indexes.entries import entries_of, scalar_entry, sorted_entries
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Collection, Index
@@ -30,7 +30,7 @@ from zkv.documents.store.layout.stored_documents import Stored, document_key
 from zkv.documents.store.sources.large_documents import complete_some, read_documents
 from zkv.documents.store.sources.open_collection import ChangedCollection, OpenCollection
 from zkv.documents.store.sources.sources import BucketSource, KeyRange, read_stored
-from zkv.documents.store.writing.changes import duplicate, put_entry
+from zkv.documents.store.writing.row_operations import duplicate, put_entry
 
 _CHECK_BYTES: Final = 100  # of the condition on a document, beside its encoded `_id`
 
@@ -104,13 +104,13 @@ class Backfill:
 
     def _quiet_marker(self) -> Steps[CheckVersion | None]:
         """The condition that no document changes from now on; None: one has changed since the page before."""
-        key = self.collection.heads[self._bucket] + DESCRIPTION
+        key = self.collection.roots[self._bucket] + DESCRIPTION
         row = (yield requests.read_rows([key]))[key]
         before, self._marker = self._marker, CheckVersion(key, row.version if row is not None else 0)
         return self._marker if self._marker == before else None
 
     def _is_counted(self) -> Steps[bool]:
-        key = self.collection.heads[self._bucket] + COUNT
+        key = self.collection.roots[self._bucket] + COUNT
         return self._state.is_in_transaction or (yield requests.read_rows([key]))[key] is not None
 
     def _end(self) -> Steps[bytes]:
@@ -191,8 +191,8 @@ class Backfill:
             encoded = stored.encoded_id
             document = stored.document
             stored.forget_document()
-            if (plain := plain_entry(index, document)) is not None:
-                some = [put_entry(prefix, index, plain, encoded)]
+            if (scalar := scalar_entry(index, document)) is not None:
+                some = [put_entry(prefix, index, scalar, encoded)]
             else:
                 some = [put_entry(prefix, index, one, encoded) for one in (yield from self._values(document))]
             count += len(some) + checks

@@ -16,8 +16,8 @@ from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import tick
 from zkv.documents.store.catalogue.catalogue import read_rows
 from zkv.documents.store.catalogue.garbage import delete_some
+from zkv.documents.store.catalogue.index_libraries import OtherLibrary, for_older_gateways, is_readable, needs_table
 from zkv.documents.store.catalogue.leases import Lease
-from zkv.documents.store.catalogue.libraries import OtherLibrary, for_older_gateways, is_readable, needs_table
 from zkv.documents.store.catalogue.older_gateways import has_older_gateway
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.index_builds.backfill import Backfill, CannotBuild, progress_key
@@ -25,9 +25,9 @@ from zkv.documents.store.indexes.specs import is_related, new_indexes
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.bson_codec import Document, decode, encode
 from zkv.documents.store.layout.collection import ID_INDEX, Collection, Index, Namespace
-from zkv.documents.store.layout.gate import allows_new_forms, require_new_forms
 from zkv.documents.store.layout.keys import CATALOGUE_FAILURES, CATALOGUE_GARBAGE, index_number_bytes
 from zkv.documents.store.layout.requests import Steps, unfinished
+from zkv.documents.store.layout.upgrade_gate import allows_new_forms, require_new_forms
 from zkv.documents.store.sources.open_collection import ChangedCollection
 from zkv.errors import NoSuchTable, Timeout, Unavailable
 
@@ -56,9 +56,9 @@ def create_indexes(state: StoreState, namespace: Namespace, specs: Sequence[Mapp
         if collection.is_sharded and len(added) > limits.SHARDED_INDEXES_MAX:  # their rollback is one transaction
             what = f"one command creates at most {limits.SHARDED_INDEXES_MAX} indexes of a sharded collection"
             raise DocumentError(what, Code.CannotCreateIndex)
-        if collection.is_sharded and not collection.has_heads and any(index.is_unique for index in added):
+        if collection.is_sharded and not collection.has_roots and any(index.is_unique for index in added):
             yield from require_new_forms("a unique index of a sharded collection")
-            yield from state.catalogue.add_heads(collection)  # each write will span buckets
+            yield from state.catalogue.add_roots(collection)  # each write will span buckets
             continue
         if any(map(needs_table, added)) and (yield from has_older_gateway(state)):
             added = list(map(for_older_gateways, added))

@@ -7,7 +7,7 @@ tries again, or this one after a `collMod`.
 """
 
 from zkv.documents.errors import DocumentError
-from zkv.documents.store.catalogue.libraries import failure_of, is_outdated, own_library
+from zkv.documents.store.catalogue.index_libraries import failure_of, is_outdated, own_library
 from zkv.documents.store.catalogue.older_gateways import has_older_gateway
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.index_builds.builds import begin_build

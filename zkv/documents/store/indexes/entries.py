@@ -12,7 +12,7 @@ from zkv.documents.collation.scopes import filter_in
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import each, ordered, tick
 from zkv.documents.query import Filter, compile_filter
-from zkv.documents.store.catalogue.libraries import require_readable
+from zkv.documents.store.catalogue.index_libraries import require_readable
 from zkv.documents.store.indexes.kinds import KINDS
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.bson_codec import Document, decode, encode
@@ -83,8 +83,8 @@ def _entries(index: Index, document: Document, replaced: Document | None) -> Ent
         document
     ):
         return NO_ENTRIES
-    if (plain := plain_entry(index, document)) is not None:
-        return Entries(frozenset((plain,)), False)
+    if (scalar := scalar_entry(index, document)) is not None:
+        return Entries(frozenset((scalar,)), False)
     found = _values_of_kind(index, document, replaced) if index.kind else _ordinary_values(index, document)
     if len(found) > limits.INDEX_ENTRIES_MAX:
         what = f"the document has {len(found)} entries in the index {index.name}"
@@ -102,7 +102,7 @@ def _entries(index: Index, document: Document, replaced: Document | None) -> Ent
     return Entries(frozenset(map(shortened, joined)), len(found) > 1 or is_long, array_places)
 
 
-def plain_entry(index: Index, document: Document) -> bytes | None:
+def scalar_entry(index: Index, document: Document) -> bytes | None:
     """The only entry of the document in the usual case, for speed. None: `entries_of` must find the entries."""
     if index.kind or not _CHANGING_OPTIONS.isdisjoint(index.options):
         return None

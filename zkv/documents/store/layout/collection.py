@@ -9,7 +9,7 @@ from zkv.documents.collation import Collation
 from zkv.documents.collation.options import approximate_collation, stored_collation
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.bson_codec import Document, decode, encode
-from zkv.documents.store.layout.keys import HEAD, INDEXES, bucket_of, bucket_prefixes, index_prefix
+from zkv.documents.store.layout.keys import INDEXES, ROOT, bucket_of, bucket_prefixes, index_prefix
 from zkv.documents.values.order import OBJECT, STRING
 
 ID_INDEX = "_id_"
@@ -114,14 +114,14 @@ class Index(NamedTuple):
 
 
 class Collection(NamedTuple):
-    """A collection as of the versions of its index rows: one row for each of `heads`.
+    """A collection as of the versions of its index rows: one row for each of `roots`.
 
     A write requires these versions, so it keeps exactly the indexes that the collection has. `next_index` is the number
     of the next new index. `validation`: see `validation_of`. `name_versions`: the versions that its row of the
     catalogue had before changes of the options, then the present one. `former`: the collections that had its name
     lately, for `former_prefixes`; None: no attempt of a retryable write can have ended elsewhere.
 
-    `head_prefixes`: none, unless its buckets can be cut. `earlier_count`: its documents when it got heads.
+    `root_prefixes`: none, unless its buckets can be cut. `earlier_count`: its documents when it got roots.
     `declared_key`: the one that `shardCollection` was given.
     """
 
@@ -136,24 +136,24 @@ class Collection(NamedTuple):
     validation: bytes = b""
     name_versions: tuple[int, ...] = ()
     former: bytes | None = None
-    head_prefixes: tuple[bytes, ...] = ()
+    root_prefixes: tuple[bytes, ...] = ()
     earlier_count: int = 0
     declared_key: Mapping[str, Any] | None = None
     is_shard_key_unique: bool = False
 
     @property
-    def heads(self) -> tuple[bytes, ...]:
+    def roots(self) -> tuple[bytes, ...]:
         """For each bucket, the prefix of its index row, count, descriptions and sessions."""
-        return self.head_prefixes or self.prefixes
+        return self.root_prefixes or self.prefixes
 
     @property
-    def has_heads(self) -> bool:
+    def has_roots(self) -> bool:
         """Whether the rows of a bucket can be in several shards, so that their versions do not compare."""
-        return bool(self.head_prefixes)
+        return bool(self.root_prefixes)
 
-    def with_heads(self) -> "Collection":
-        """The same collection with a head for each bucket."""
-        return self._replace(head_prefixes=bucket_prefixes(self.id + HEAD, is_sharded=self.is_sharded))
+    def with_roots(self) -> "Collection":
+        """The same collection with a root for each bucket."""
+        return self._replace(root_prefixes=bucket_prefixes(self.id + ROOT, is_sharded=self.is_sharded))
 
     @property
     def shard_key(self) -> Mapping[str, Any] | None:
@@ -212,7 +212,7 @@ class Collection(NamedTuple):
 def encode_name_row(collection: Collection) -> bytes:
     """The value of a collection's row in the catalogue."""
     row: Document = {"id": collection.id, "uuid": collection.uuid, "sharded": collection.is_sharded}
-    if collection.has_heads:
+    if collection.has_roots:
         row["heads"] = True
     if collection.declared_key is not None:
         row |= {"key": dict(collection.declared_key), "unique": collection.is_shard_key_unique}
@@ -226,7 +226,7 @@ def decode_name_row(namespace: Namespace, value: bytes, version: int) -> Collect
     versions = (*map(int, row.get("earlier", ())), version)
     found = Collection(namespace, row["id"], bytes(row["uuid"]), row["options"], prefixes, name_versions=versions)
     found = found._replace(declared_key=row.get("key"), is_shard_key_unique=row.get("unique", False))
-    return found.with_heads() if row.get("heads") else found
+    return found.with_roots() if row.get("heads") else found
 
 
 def encode_former(collection: Collection) -> bytes:
@@ -235,17 +235,17 @@ def encode_former(collection: Collection) -> bytes:
 
 
 def forgotten_prefixes(collection: Collection) -> list[bytes]:
-    """The `heads` of the former collections that `encode_former` leaves out."""
+    """The `roots` of the former collections that `encode_former` leaves out."""
     return former_prefixes(b" ".join(_all_former(collection)[limits.FORMER_COLLECTIONS_MAX :]))
 
 
 def _all_former(collection: Collection) -> list[bytes]:
-    own = collection.id + (HEAD if collection.has_heads else b"") + (b"*" if collection.is_sharded else b"")
+    own = collection.id + (ROOT if collection.has_roots else b"") + (b"*" if collection.is_sharded else b"")
     return [own, *(former for former in (collection.former or b"").split() if former != own)]
 
 
 def former_prefixes(former: bytes) -> list[bytes]:
-    """The `heads` of the former collections."""
+    """The `roots` of the former collections."""
     return [one for old in former.split() for one in bucket_prefixes(old.rstrip(b"*"), is_sharded=old.endswith(b"*"))]
 
 

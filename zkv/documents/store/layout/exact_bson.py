@@ -29,7 +29,7 @@ from zkv.documents.store.layout.bson_pieces import value_end
 from zkv.documents.values.order import Verbatim
 
 T = TypeVar("T")
-_ITEM_HEADS: Final = [b"%c%d\0" % (OBJECT_TYPE, place) for place in range(100)]
+_ITEM_PREFIXES: Final = [b"%c%d\0" % (OBJECT_TYPE, place) for place in range(100)]
 TOGETHER_BYTES: Final = 64 * 1024  # of documents that are decoded in one call
 _FILTERS: Final = ("$match", "restrictSearchWithMatch")
 
@@ -59,13 +59,13 @@ def exact_document(content: bytes) -> Document:
 
 def exact_documents(contents: Sequence[bytes]) -> Iterator[Document]:
     """Yield `exact_document` of each. Small ones are decoded and checked together, which is several times quicker."""
-    for start in range(0, len(contents), len(_ITEM_HEADS)):
-        some = contents[start : start + len(_ITEM_HEADS)]
+    for start in range(0, len(contents), len(_ITEM_PREFIXES)):
+        some = contents[start : start + len(_ITEM_PREFIXES)]
         if sum(map(len, some)) > TOGETHER_BYTES:
             yield from map(exact_document, each(some))
             continue
         tick()
-        together = enclosed(b"".join(chain.from_iterable(zip(_ITEM_HEADS, some, strict=False))))
+        together = enclosed(b"".join(chain.from_iterable(zip(_ITEM_PREFIXES, some, strict=False))))
         decoded = decode(together)
         is_exact = encode(decoded) == together and set(map(type, decoded.values())) == {dict}  # no DBRef
         yield from decoded.values() if is_exact else map(exact_document, some)

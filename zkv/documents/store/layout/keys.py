@@ -20,7 +20,7 @@ are in one shard, and an atomic batch on them costs one log entry:
     ID [BUCKET] / s SESSION / PLACE        earlier answers to the same write, if it has many
     ID [BUCKET] / u INDEX VALUES           an entry of a unique index; the value is the encoded `_id`
     ID [BUCKET] / z BUILD                  how far the build of new indexes has come; a restore writes it last
-    ID [BUCKET] / h                        marks the version from which the bucket has a head
+    ID [BUCKET] / h                        marks the version from which the bucket has a root
     ID ! [BUCKET] / f [NUMBER]             copies of the last written documents, for change streams
     HASH transactions/ SESSION             the outcome of a session's last transaction
     HASH transactions/ SESSION / [USER]    the user of that row, and the outcomes of other users with the same id
@@ -42,8 +42,8 @@ are in one shard, and an atomic batch on them costs one log entry:
     catalogue/ x NONCE DATABASE            the collections that a drop of the database must still drop
     gateways/ KIND / NAME                  the addresses of a running MongoDB gateway; it expires
 
-Before a bucket is cut into several shards, it gets a head: the group `ID ! [BUCKET] /`, which is never cut. The rows
-c, e, j, n, r and s are then written there. `!` sorts before all buckets, so the shard of a head commits, without
+Before a bucket is cut into several shards, it gets a root: the group `ID ! [BUCKET] /`, which is never cut. The rows
+c, e, j, n, r and s are then written there. `!` sorts before all buckets, so the shard of a root commits, without
 locks.
 """
 
@@ -78,7 +78,7 @@ INDEXES: Final = b"c"
 DOCUMENT: Final = b"d"
 DESCRIPTION: Final = b"e"
 COPIES: Final = b"f"
-HAS_HEAD: Final = b"h"
+HAS_ROOT: Final = b"h"
 ENTRY: Final = b"i"
 NOTES: Final = b"j"
 TOTALS: Final = b"k"
@@ -95,7 +95,7 @@ MARKERS: Final = (INDEXES, DESCRIPTION, COUNT)  # each write of documents or cha
 COLLECTION_ID_BYTES: Final = 16  # longer than the first part of all other keys
 INDEX_NUMBER_BYTES: Final = 2
 SLASH: Final = b"/"
-HEAD: Final = b"!"
+ROOT: Final = b"!"
 
 
 SESSION_TTL_MS: Final = 1_800_000  # drivers end a session that was not used for this time
@@ -135,22 +135,22 @@ def bucket_prefixes(collection_id: bytes, *, is_sharded: bool) -> tuple[bytes, .
 
 def is_in_bucket(key: bytes) -> bool:
     """Whether the key is one of a collection."""
-    return len(group_of(key)) >= COLLECTION_ID_BYTES
+    return len(key_group_of(key)) >= COLLECTION_ID_BYTES
 
 
-def is_in_head(key: bytes) -> bool:
-    """Whether this key of a collection is in a head."""
-    return key[COLLECTION_ID_BYTES : COLLECTION_ID_BYTES + 1] == HEAD
+def is_in_root(key: bytes) -> bool:
+    """Whether this key of a collection is in a root."""
+    return key[COLLECTION_ID_BYTES : COLLECTION_ID_BYTES + 1] == ROOT
 
 
-def head_of(key: bytes) -> bytes:
-    """The prefix of the head that the bucket of this key has, or would get."""
-    return key[:COLLECTION_ID_BYTES] + HEAD + bucket_prefix_of(key)[COLLECTION_ID_BYTES:]
+def root_of(key: bytes) -> bytes:
+    """The prefix of the root that the bucket of this key has, or would get."""
+    return key[:COLLECTION_ID_BYTES] + ROOT + bucket_prefix_of(key)[COLLECTION_ID_BYTES:]
 
 
 def bucket_prefix_of(key: bytes) -> bytes:
-    """The prefix of the bucket with this key, which can be in its head."""
-    return group_of(key).replace(HEAD, b"") + SLASH
+    """The prefix of the bucket with this key, which can be in its root."""
+    return key_group_of(key).replace(ROOT, b"") + SLASH
 
 
 def bucket_of(content: bytes, buckets: int) -> int:
@@ -158,7 +158,7 @@ def bucket_of(content: bytes, buckets: int) -> int:
     return crc32(content) % buckets if buckets > 1 else 0
 
 
-def group_of(key: bytes) -> bytes:
+def key_group_of(key: bytes) -> bytes:
     """The part of the key that no split cuts."""
     return key[: key.index(SLASH)]
 

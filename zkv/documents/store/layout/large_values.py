@@ -15,8 +15,8 @@ from zkv.core.client.steps import Steps
 from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.core.shard.large_values.messages import decode_header
 from zkv.documents.store.layout import limits, requests
-from zkv.documents.store.layout.headers import HEADER_BYTES, NAME_BYTES, header_of, name_of, size_of
-from zkv.documents.store.layout.keys import PIECE, SESSION, SESSION_TTL_MS, SLASH, TABLE, group_of
+from zkv.documents.store.layout.keys import PIECE, SESSION, SESSION_TTL_MS, SLASH, TABLE, key_group_of
+from zkv.documents.store.layout.piece_headers import HEADER_BYTES, NAME_BYTES, header_of, name_of, size_of
 from zkv.errors import ValueReplaced
 
 WRITE_MS: Final = 600_000  # a write that takes longer begins again
@@ -26,7 +26,7 @@ _OF_SESSION: Final = b"\xff\xff\xff"  # begins the names of the pieces of a sess
 def piece_keys(key: bytes, header: bytes) -> list[bytes]:
     """The keys of the pieces of the row with this key and header. A large value of zkv has none."""
     count = -(-size_of(header) // limits.ROW_BYTES) if len(header) == HEADER_BYTES else 0
-    return [group_of(key) + SLASH + PIECE + name_of(header) + place.to_bytes(1, "big") for place in range(count)]
+    return [key_group_of(key) + SLASH + PIECE + name_of(header) + place.to_bytes(1, "big") for place in range(count)]
 
 
 def is_of_session(key: bytes) -> bool:

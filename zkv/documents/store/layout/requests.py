@@ -30,8 +30,8 @@ from zkv.core.shard.key_layout import Row, unpack_row
 from zkv.core.shard.large_values.rows import has_header, value_of
 from zkv.documents.errors import LIMITS_OF_PYTHON, DocumentError, after_writes
 from zkv.documents.meter import each
-from zkv.documents.store.layout.headers import as_bytes
-from zkv.documents.store.layout.keys import DELIMITER, SLASH, SPLITS, TABLE, group_of
+from zkv.documents.store.layout.keys import DELIMITER, SLASH, SPLITS, TABLE, key_group_of
+from zkv.documents.store.layout.piece_headers import as_bytes
 from zkv.errors import NoSuchTable, TooLarge, ZkvError
 
 T = TypeVar("T")
@@ -85,8 +85,8 @@ def write(operations: Sequence[AtomicOperation]) -> Request[Outcome]:
     if size > limits.VALUE_BYTES_MAX and any(map(pieces_bytes, operations)):  # only documents and sessions can be large
         raise TooLarge(f"the write has a row of more than {limits.VALUE_BYTES_MAX} bytes")
     keys = [operation.key for operation in cast(Sequence[PutIf], operations)]
-    group = group_of(keys[0]) + SLASH
-    if all(key.startswith(group) for key in keys):
+    key_group = key_group_of(keys[0]) + SLASH
+    if all(key.startswith(key_group) for key in keys):
         return atomic_class(operations)(WRITE, TABLE, MAJORITY, tuple(operations), _outcome, size, single=False)
     return CommitRequest(tuple([(TABLE, operation) for operation in operations]), _outcome, size)
 
@@ -106,7 +106,7 @@ def is_one_entry(operations: Sequence[AtomicOperation]) -> bool:
     return (
         len(operations) <= limits.PART_OPERATIONS_MAX
         and sum(map(operation_bytes, operations)) <= limits.BATCH_BYTES_MAX
-        and len({group_of(operation.key) for operation in cast(Sequence[PutIf], operations)}) == 1
+        and len({key_group_of(operation.key) for operation in cast(Sequence[PutIf], operations)}) == 1
     )
 
 

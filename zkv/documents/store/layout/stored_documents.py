@@ -12,8 +12,8 @@ from zkv.documents.scalars.depth import check_depth
 from zkv.documents.store.layout.bson_codec import Document, decode, encode, require_size
 from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.exact_bson import exact_form, with_id, with_id_first
-from zkv.documents.store.layout.headers import is_header
 from zkv.documents.store.layout.keys import DOCUMENT
+from zkv.documents.store.layout.piece_headers import is_header
 from zkv.documents.values import encode_key, is_exact
 
 _SHORT_BYTES: Final = 1_024  # decoding more needs a tick

@@ -12,11 +12,11 @@ from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.catalogue.validation import IMAGES, OPTIONS, check_options
 from zkv.documents.store.catalogue.view import View
 from zkv.documents.store.changes.notes import modification_note
-from zkv.documents.store.indexes.options import modified_indexes
+from zkv.documents.store.indexes.option_changes import modified_indexes
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Collection, Namespace
-from zkv.documents.store.layout.gate import require_new_forms
 from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.layout.upgrade_gate import require_new_forms
 from zkv.documents.store.views import definitions as views
 
 _UNSUPPORTED: Final = ("timeseries", "clusteredIndex", "encryptedFields")

@@ -16,11 +16,11 @@ from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.operations.counts import collection_stats, count
 from zkv.documents.store.operations.explanations import Verbosity, explain_pipeline
-from zkv.documents.store.operations.foreign import Foreign
+from zkv.documents.store.operations.foreign_collections import Foreign
 from zkv.documents.store.operations.index_statistics import index_stats
-from zkv.documents.store.operations.outputs import merge, replace_collection
+from zkv.documents.store.operations.out_and_merge import merge, replace_collection
 from zkv.documents.store.operations.statistics_stages import scaled, stage_scale
-from zkv.documents.store.planning.bounds import Hint
+from zkv.documents.store.planning.min_max import Hint
 from zkv.documents.store.reading.cursors import Cursor, ResultCursor
 from zkv.documents.store.reading.matches import Matches, Query
 from zkv.documents.store.reading.pipeline_cursor import PipelineCursor, PipelineRun, all_results

@@ -25,7 +25,7 @@ from zkv.errors import InvalidRequest
 # The new collection has its own index rows and marks, and no history. Only ready indexes keep their entries.
 _LEFT_OUT: Final = (
     k.INDEXES,
-    k.HAS_HEAD,
+    k.HAS_ROOT,
     k.DESCRIPTION,
     k.COPIES,
     k.NOTES,
@@ -98,8 +98,8 @@ class CollectionRestore:
 
     def begin(self) -> Steps[None]:
         """Create the temporary collection."""
-        new = self._new._replace(versions=(0,) * len(self._new.heads))
-        marks = [Put(prefix + k.HAS_HEAD, b"") for prefix in new.prefixes if new.has_heads]
+        new = self._new._replace(versions=(0,) * len(self._new.roots))
+        marks = [Put(prefix + k.HAS_ROOT, b"") for prefix in new.prefixes if new.has_roots]
         name = PutIf(k.name_key(*new.namespace), encode_name_row(new), 0)
         lease = PutWithTtl(k.CATALOGUE_LEASES + new.namespace.collection.encode(), b"", limits.LEASE_MS)
         yield from self._state.catalogue.write([name, lease, *marks, *index_rows(new)])  # can create the table

@@ -9,14 +9,14 @@ from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Collection, Namespace
-from zkv.documents.store.layout.headers import size_of
 from zkv.documents.store.layout.keys import COUNT, DOCUMENT, INDEXES
+from zkv.documents.store.layout.piece_headers import size_of
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.operations.index_statistics import index_sizes
 from zkv.documents.store.planning.plan import Plan
 from zkv.documents.store.planning.plans import is_id_hint
 from zkv.documents.store.reading.matches import Matches, Query
-from zkv.documents.store.reading.moments import at_one_moment
+from zkv.documents.store.reading.read_consistency import at_one_moment
 from zkv.documents.store.sources.open_collection import ChangedCollection, OpenCollection, read_checked
 
 
@@ -113,14 +113,14 @@ def _total(state: StoreState, namespace: Namespace) -> Steps[int]:
 
 def _sum_of_counts(state: StoreState, opened: OpenCollection) -> Steps[int]:
     collection = opened.collection
-    counts = yield from state.run_all([_count_of(opened, bucket) for bucket in range(len(collection.heads))])
-    if opened.collection.heads != collection.heads:
+    counts = yield from state.run_all([_count_of(opened, bucket) for bucket in range(len(collection.roots))])
+    if opened.collection.roots != collection.roots:
         raise ChangedCollection
     return collection.earlier_count + sum(counts)
 
 
 def _count_of(opened: OpenCollection, bucket: int) -> Steps[int]:
-    prefix = opened.collection.heads[bucket]
+    prefix = opened.collection.roots[bucket]
     rows = yield requests.read_rows([prefix + INDEXES, prefix + COUNT])
     yield from opened.confirm(bucket, rows[prefix + INDEXES])
     row = rows[prefix + COUNT]

@@ -12,7 +12,7 @@ from zkv.core.shard.commands import Delete, Put
 from zkv.documents.store.catalogue.catalogue import random_bytes, read_rows, rows_with_prefix
 from zkv.documents.store.catalogue.garbage import delete_some
 from zkv.documents.store.catalogue.state import StoreState
-from zkv.documents.store.changes.records import describe_database_drop
+from zkv.documents.store.changes.descriptions import describe_database_drop
 from zkv.documents.store.layout import requests
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.keys import (
@@ -32,7 +32,7 @@ _NONCE_BYTES: Final = 8
 
 def drop_database(state: StoreState, database: str) -> Steps[Document]:
     """Drop all collections of a database."""
-    prefixes = [collection.heads[0] for collection in (yield from state.catalogue.all_names(database))]
+    prefixes = [collection.roots[0] for collection in (yield from state.catalogue.all_names(database))]
     has_views = yield from drop_views(state.catalogue, database)
     if not prefixes:
         return {"dropped": database} if has_views else {}

@@ -14,7 +14,7 @@ from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.operations.counts import count, is_total
-from zkv.documents.store.planning.bounds import hint_of
+from zkv.documents.store.planning.min_max import hint_of
 from zkv.documents.store.planning.plan import Plan
 from zkv.documents.store.reading.matches import Matches, Query
 from zkv.documents.store.reading.pipeline_cursor import PipelineRun

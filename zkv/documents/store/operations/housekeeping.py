@@ -16,7 +16,7 @@ from zkv.documents.store.layout.parallel import each
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.operations import expiry
 from zkv.documents.store.operations.database_drops import finish_database_drops
-from zkv.documents.store.operations.outputs import drop_abandoned_outputs
+from zkv.documents.store.operations.out_and_merge import drop_abandoned_outputs
 from zkv.documents.store.writing.pending_pieces import discard_abandoned_pieces
 from zkv.errors import ZkvError
 
@@ -64,7 +64,7 @@ def _in_collections(
 
 def _with_work(names: Sequence[Collection], has_work: Callable[[Collection], bool]) -> Steps[list[Collection]]:
     """The collections that may have work, by one read. If a shard is unavailable, these are all."""
-    keys = index_row_keys([collection.heads[0] for collection in names])
+    keys = index_row_keys([collection.roots[0] for collection in names])
     try:
         rows = yield from read_rows(keys)
     except ZkvError:

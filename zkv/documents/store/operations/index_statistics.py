@@ -4,8 +4,8 @@ from datetime import UTC, datetime
 
 from bson import Int64
 
+from zkv.documents.store.catalogue.index_usage import IndexKey
 from zkv.documents.store.catalogue.state import StoreState
-from zkv.documents.store.catalogue.usage import IndexKey
 from zkv.documents.store.indexes.entries import entries_of
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.bson_codec import Document
@@ -14,7 +14,7 @@ from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import document_key
 from zkv.documents.store.operations.administration import list_indexes
 from zkv.documents.store.reading.matches import Matches, Query
-from zkv.documents.store.writing.changes import put_entry
+from zkv.documents.store.writing.row_operations import put_entry
 
 
 def index_sizes(state: StoreState, collection: Collection, documents: int) -> Steps[dict[str, int]]:

@@ -14,7 +14,6 @@ from zkv.documents.store.catalogue.authority import ALL_RIGHTS
 from zkv.documents.store.catalogue.catalogue import Catalogue
 from zkv.documents.store.changes.feed import RESTORED
 from zkv.documents.store.layout.collection import Namespace
-from zkv.documents.store.layout.headers import is_header
 from zkv.documents.store.layout.keys import (
     CATALOGUE_CHECKPOINTS,
     CATALOGUE_NAMES,
@@ -23,16 +22,17 @@ from zkv.documents.store.layout.keys import (
     COLLECTION_ID_BYTES,
     COPIES,
     DOCUMENT,
-    HAS_HEAD,
+    HAS_ROOT,
     NOTES,
     SLASH,
     TABLE,
-    group_of,
+    key_group_of,
 )
+from zkv.documents.store.layout.piece_headers import is_header
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.views.definitions import drop_name
 
-_CATALOGUE: Final = group_of(CATALOGUE_NAMES) + SLASH
+_CATALOGUE: Final = key_group_of(CATALOGUE_NAMES) + SLASH
 _OF_STREAMS: Final = (CATALOGUE_NOTES, CATALOGUE_CHECKPOINTS, CATALOGUE_SUCCESSION)
 
 
@@ -46,7 +46,7 @@ class SavedRow(NamedTuple):
 
 def is_restored_last(table: str, key: bytes) -> bool:
     """Whether the row is for `restore_catalogue`."""
-    return table == TABLE and (key.startswith(_CATALOGUE) or _kind(key) in (COPIES, HAS_HEAD, NOTES))
+    return table == TABLE and (key.startswith(_CATALOGUE) or _kind(key) in (COPIES, HAS_ROOT, NOTES))
 
 
 def follows_pieces(table: str, key: bytes, value: bytes) -> bool:
@@ -62,11 +62,11 @@ def restore_catalogue(rows: Iterable[SavedRow], environment: Callable[[], Enviro
             while not (yield from catalogue.write([PutIf(key, value, 0)])):
                 yield from drop_name(catalogue, Namespace(*key.removeprefix(CATALOGUE_NAMES).decode().split("\0")))
         elif _kind(key) not in (COPIES, NOTES) and not key.startswith(_OF_STREAMS):  # they concern the old changefeed
-            stored = RESTORED if _kind(key) == HAS_HEAD else value
+            stored = RESTORED if _kind(key) == HAS_ROOT else value
             yield from catalogue.write([PutWithTtl(key, stored, ttl_ms) if ttl_ms else Put(key, stored)])
 
 
 def _kind(key: bytes) -> bytes:
     """The kind of a row of a collection; b"" for all other rows."""
-    group, _, rest = key.partition(SLASH)
-    return rest[:1] if len(group) >= COLLECTION_ID_BYTES else b""
+    key_group, _, rest = key.partition(SLASH)
+    return rest[:1] if len(key_group) >= COLLECTION_ID_BYTES else b""

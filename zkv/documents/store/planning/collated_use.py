@@ -7,8 +7,8 @@ from zkv.documents.collation import Collation, fold, fold_filter, without_string
 from zkv.documents.collation.folding import has_string
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.layout.collection import Index
-from zkv.documents.store.planning.bounds import Bounds
 from zkv.documents.store.planning.index_ranges import IndexUse, Ranges, use_index
+from zkv.documents.store.planning.min_max import Bounds
 
 
 def collated_use(
@@ -16,7 +16,7 @@ def collated_use(
     spec: Mapping[str, Any],
     sort: Mapping[str, Any],
     collation: Collation | None,
-    plain: Ranges | None = None,
+    without_arrays: Ranges | None = None,
     **options: bool,
 ) -> IndexUse | None:
     """See `use_index`. In another collation, the strings of the index are of no use."""
@@ -24,7 +24,7 @@ def collated_use(
         found = use_index(index, without_strings(spec), {}, None, **options)
         return found._replace(is_exact=False) if found is not None else None
     if collation is None:
-        return use_index(index, spec, sort, plain, **options)
+        return use_index(index, spec, sort, without_arrays, **options)
     folded, is_weaker = fold_filter(spec, collation)
     seen = index
     if index.partial_filter is not None:

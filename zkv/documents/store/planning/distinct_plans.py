@@ -5,12 +5,12 @@ from typing import NamedTuple
 
 from zkv.documents.collation import Collation
 from zkv.documents.query.index_ranges import names_place
-from zkv.documents.store.catalogue.libraries import is_readable
+from zkv.documents.store.catalogue.index_libraries import is_readable
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Collection, Index
 from zkv.documents.store.layout.parallel import RunAll
-from zkv.documents.store.planning.kinds import Spec
 from zkv.documents.store.planning.plan import Plan
+from zkv.documents.store.planning.special_indexes import Spec
 from zkv.documents.store.sources.combined_source import CombinedSource
 from zkv.documents.store.sources.distinct_source import DistinctSource
 from zkv.documents.store.sources.large_documents import CompleteSource

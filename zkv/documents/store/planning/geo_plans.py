@@ -15,8 +15,8 @@ from zkv.documents.query import intervals
 from zkv.documents.store.indexes.entries import VALUES_BYTES_MAX
 from zkv.documents.store.indexes.geo import FLAT, SPHERE, grid_of, location_paths
 from zkv.documents.store.layout.collection import Collection, Index
-from zkv.documents.store.planning.bounds import Bounds, Hint
 from zkv.documents.store.planning.index_ranges import IndexUse, has_all
+from zkv.documents.store.planning.min_max import Bounds, Hint
 from zkv.documents.store.planning.plan import Plan
 from zkv.documents.store.sources.nearest import NearReader, range_of
 from zkv.documents.store.sources.sources import KeyRange
@@ -94,8 +94,8 @@ def _measures(index: Index, path: str, near: Near) -> bool:
 
 def _has_all(index: Index, spec: Spec, collation: Collation | None) -> bool:
     """Each document with a location has entries, so `sparse` makes no difference."""
-    plain = index._replace(options={**index.options, "sparse": False})
-    return has_all(plain, _comparable(index, spec, collation))
+    dense = index._replace(options={**index.options, "sparse": False})
+    return has_all(dense, _comparable(index, spec, collation))
 
 
 def _comparable(index: Index, spec: Spec, collation: Collation | None) -> Spec:

@@ -14,7 +14,7 @@ from zkv.documents.query.intervals import ALL_VALUES, has_value
 from zkv.documents.store.indexes.entries import HASH_BYTES, KEPT_BYTES
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Index
-from zkv.documents.store.sources.entry_tests import EntryTest, FieldTest
+from zkv.documents.store.sources.entry_prefilters import EntryTest, FieldTest
 from zkv.documents.store.sources.sources import KeyRange, Scan
 from zkv.documents.values import encode_key, sort_key
 from zkv.documents.values.order import is_string
@@ -22,7 +22,7 @@ from zkv.documents.values.order import is_string
 Ranges = Mapping[str, Sequence[Interval]]
 
 _AFTER: Final = b"\xff"  # more than the first byte of an encoded value
-_PLAIN_LENGTH_MAX: Final = KEPT_BYTES // 4
+_WHOLE_LENGTH_MAX: Final = KEPT_BYTES // 4
 _COMPARISONS: Final = frozenset(("$eq", "$gt", "$gte", "$lt", "$lte", "$in"))
 
 _LOST_TYPES = ("undefined", 6, "dbPointer", 12, "symbol", 14)
@@ -59,15 +59,15 @@ def use_index(
     index: Index,
     spec: Mapping[str, Any],
     sort: Mapping[str, Any],
-    plain: Ranges | None = None,
+    without_arrays: Ranges | None = None,
     *,
     is_hinted: bool = False,
 ) -> IndexUse | None:
     """How the index serves the query; None if it lacks documents that can match. `is_hinted`: the client wants that.
 
-    `plain`: the intervals of the filter without arrays, if the caller has them.
+    `without_arrays`: the intervals of the filter without arrays, if the caller has them.
     """
-    ranges = _ranges_in(index, spec, intervals(spec, has_arrays=False) if plain is None else plain)
+    ranges = _ranges_in(index, spec, intervals(spec, has_arrays=False) if without_arrays is None else without_arrays)
     if not is_hinted and not _has_all(index, spec, ranges):
         return None
     points: list[Sequence[Interval]] = []
@@ -137,12 +137,16 @@ def order_of(index: Index, sort: Mapping[str, Any], single: set[str]) -> int:
     return directions.pop() if len(directions) == 1 and directions <= {1, -1} else 0
 
 
-def _ranges_in(index: Index, spec: Mapping[str, Any], plain: Ranges) -> Ranges:
+def _ranges_in(index: Index, spec: Mapping[str, Any], without_arrays: Ranges) -> Ranges:
     """The intervals for the fields of the index. Several conditions narrow a field only if it has no arrays."""
-    ranges, first = plain, index.fields[0][0]
+    ranges, first = without_arrays, index.fields[0][0]
     if index.is_multikey:
-        single = [path for place, (path, _) in enumerate(index.fields) if path in plain and not index.has_array(place)]
-        ranges = {**intervals(spec), **{path: plain[path] for path in single}}
+        single = [
+            path
+            for place, (path, _) in enumerate(index.fields)
+            if path in without_arrays and not index.has_array(place)
+        ]
+        ranges = {**intervals(spec), **{path: without_arrays[path] for path in single}}
     if first not in ranges and index.is_sparse and _requires(spec, first):
         return {**ranges, first: [ALL_VALUES]}
     return ranges
@@ -204,7 +208,7 @@ def _merge(
         skipped = sum(len(encode_key(one.low)) for one in chosen)
         ranges, _ = _key_ranges(index, [*[[one] for one in chosen], *points[count:]], last)
         scans.append(Scan(index, ranges, skipped, test))
-    return Merge(tuple(scans), order) if all(scan.skipped < _PLAIN_LENGTH_MAX for scan in scans) else None
+    return Merge(tuple(scans), order) if all(scan.skipped < _WHOLE_LENGTH_MAX for scan in scans) else None
 
 
 def _has_all(index: Index, spec: Mapping[str, Any], ranges: Ranges) -> bool:
@@ -280,7 +284,10 @@ def _is_exact_otherwise(index: Index, path: str, condition: Any) -> bool:
     if not isinstance(condition, Mapping) or not condition:
         return False
     if list(condition) == ["$all"]:
-        return all(map(_is_plain, each(condition["$all"]))) and len(set(map(sort_key, each(condition["$all"])))) == 1
+        return (
+            all(map(_is_stored_whole, each(condition["$all"])))
+            and len(set(map(sort_key, each(condition["$all"])))) == 1
+        )
     if index.is_multikey:
         return False
     if condition == {"$exists": True}:
@@ -297,17 +304,17 @@ def _is_exact_otherwise(index: Index, path: str, condition: Any) -> bool:
 def _is_comparison(condition: Any) -> bool:
     """Whether the condition compares with plain values of which null is none."""
     if not isinstance(condition, Mapping):
-        return _is_plain(condition)
+        return _is_stored_whole(condition)
     if not _COMPARISONS.issuperset(condition):
         return False
     operands = [one for name, value in condition.items() for one in (value if name == "$in" else [value])]
-    return bool(condition) and all(map(_is_plain, each(operands)))
+    return bool(condition) and all(map(_is_stored_whole, each(operands)))
 
 
-def _is_plain(value: Any) -> bool:
+def _is_stored_whole(value: Any) -> bool:
     """Whether an entry has the whole value, and equal entries are equal values."""
     if is_string(value) or isinstance(value, bytes):
-        return len(value) < _PLAIN_LENGTH_MAX
+        return len(value) < _WHOLE_LENGTH_MAX
     return isinstance(value, int | float | ObjectId | datetime)
 
 

@@ -18,7 +18,7 @@ from zkv.documents.store.layout.collection import Index
 from zkv.documents.store.layout.parallel import RunAll
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored
-from zkv.documents.store.planning.bounds import Bounds, Hint
+from zkv.documents.store.planning.min_max import Bounds, Hint
 from zkv.documents.store.planning.plan import Plan
 from zkv.documents.store.sources.chained_source import ChainedSource
 from zkv.documents.store.sources.large_documents import CompleteSource
@@ -100,6 +100,6 @@ class _ByWrites:
     def _require_order(self, documents: int) -> None:
         """With 16 buckets, the order holds within each, as it does within each shard of MongoDB."""
         collection = self._opened.collection
-        if documents > 1 and collection.has_heads and not collection.is_sharded:
+        if documents > 1 and collection.has_roots and not collection.is_sharded:
             what = f"string, object and binary _ids have no $natural order in the cut collection {collection.namespace}"
             raise DocumentError(f"{what}; sort by a field", Code.IllegalOperation)

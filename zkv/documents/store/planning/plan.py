@@ -8,13 +8,13 @@ from zkv.documents.store.catalogue.recent_documents import RecentEntries
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Index
 from zkv.documents.store.layout.parallel import RunAll
+from zkv.documents.store.sources.bson_prefilters import RawTest
 from zkv.documents.store.sources.chained_source import ChainedSource
 from zkv.documents.store.sources.combined_source import CombinedSource, SortKey
 from zkv.documents.store.sources.large_documents import CompleteSource
 from zkv.documents.store.sources.merged_entries import MergedEntries
 from zkv.documents.store.sources.open_collection import OpenCollection
 from zkv.documents.store.sources.ordered_source import OrderedSource
-from zkv.documents.store.sources.raw_tests import RawTest
 from zkv.documents.store.sources.sorted_entries import SortedEntries
 from zkv.documents.store.sources.sources import (
     BucketSource,

@@ -11,18 +11,18 @@ from zkv.documents.errors import DocumentError
 from zkv.documents.meter import each
 from zkv.documents.query import Interval, intervals
 from zkv.documents.store.capped.options import cap_of
-from zkv.documents.store.catalogue.libraries import is_readable
+from zkv.documents.store.catalogue.index_libraries import is_readable
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import ID_INDEX, Collection, Index
-from zkv.documents.store.planning.bounds import Bounds, Hint, key_range
 from zkv.documents.store.planning.collated_use import collated_bounds, collated_use
 from zkv.documents.store.planning.index_ranges import IndexUse, Merge, Ranges, conjuncts, joined, order_of
-from zkv.documents.store.planning.kinds import OFFERS, OWN_PLANS, Spec
+from zkv.documents.store.planning.min_max import Bounds, Hint, key_range
 from zkv.documents.store.planning.natural_order import NATURAL, NaturalOrder, natural_direction
 from zkv.documents.store.planning.plan import Plan
+from zkv.documents.store.planning.special_indexes import OFFERS, OWN_PLANS, Spec
+from zkv.documents.store.sources.bson_prefilters import raw_test
 from zkv.documents.store.sources.capped_source import InsertionOrder
-from zkv.documents.store.sources.entry_tests import EntryTest
-from zkv.documents.store.sources.raw_tests import raw_test
+from zkv.documents.store.sources.entry_prefilters import EntryTest
 from zkv.documents.store.sources.sources import KeyRange, Scan
 from zkv.documents.text.search import search_of
 from zkv.documents.values import encode_key, is_exact, sort_key
@@ -85,10 +85,10 @@ def _with_sorted_entries(plan: Plan, sort: Spec, collation: Collation | None) ->
     [scan] = plan.scans
     paths = [path for path, _ in scan.by.fields]
     count = paths.index(first) if (first := next(iter(sort))) in paths else len(paths)
-    is_plain = (
+    is_sortable = (
         not (scan.by.kind or scan.by.is_multikey or sort.keys() & paths[:count]) and scan.by.collation == collation
     )
-    if not is_plain or not count or not (order := order_of(scan.by, sort, set(paths[:count]))):
+    if not is_sortable or not count or not (order := order_of(scan.by, sort, set(paths[:count]))):
         return plan
     return plan._replace(scans=(scan._replace(skipped_fields=count),), reverse=order < 0, is_sorted=True)
 
@@ -266,16 +266,16 @@ def _uses(
     spec: Spec,
     sort: Spec,
     collation: Collation | None,
-    plain: Ranges | None = None,
+    without_arrays: Ranges | None = None,
     *,
     is_hinted: bool = False,
 ) -> Sequence[IndexUse]:
-    """The ways in which the index serves the query, the best by its form first. `plain`: see `use_index`."""
+    """The ways in which the index serves the query, the best by its form first. `without_arrays`: see `use_index`."""
     if not is_readable(index):
         return ()
     if index.kind:
         return OFFERS[index.kind](index, spec, collation) if index.kind in OFFERS else ()
-    use = collated_use(index, spec, sort, collation, plain, is_hinted=is_hinted)
+    use = collated_use(index, spec, sort, collation, without_arrays, is_hinted=is_hinted)
     if use is None or use.is_exact or not index.is_multikey:
         return () if use is None else (use,)
     others = [collated_use(index, one, sort, collation) for one in _by_each_element(index, spec)]

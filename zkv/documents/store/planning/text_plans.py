@@ -8,12 +8,12 @@ from zkv.core.shard.key_layout import Row
 from zkv.documents.collation import Collation, without_strings
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.query import intervals
-from zkv.documents.store.catalogue.libraries import is_readable
+from zkv.documents.store.catalogue.index_libraries import is_readable
 from zkv.documents.store.indexes.text import TERM, TEXT
 from zkv.documents.store.layout.collection import Collection, Index
 from zkv.documents.store.layout.stored_documents import Stored
-from zkv.documents.store.planning.bounds import Hint
 from zkv.documents.store.planning.index_ranges import use_index
+from zkv.documents.store.planning.min_max import Hint
 from zkv.documents.store.planning.plan import Plan
 from zkv.documents.store.sources.sources import Scan
 from zkv.documents.text.fields import TextFields
@@ -23,7 +23,7 @@ from zkv.documents.text.search import TextSearch, is_required, search_of
 Spec = Mapping[str, Any]
 
 _NO_PLAN: Final = 291
-_SCORE_HEAD: Final = b"\x01%b\0" % SCORE_FIELD.encode()  # of BSON: the type double, and the name
+_SCORE_PREFIX: Final = b"\x01%b\0" % SCORE_FIELD.encode()  # of BSON: the type double, and the name
 
 
 def text_plan(collection: Collection, spec: Spec, sort: Spec, hint: Hint, collation: Collation | None) -> Plan | None:
@@ -64,7 +64,7 @@ def with_scores(page: Sequence[Stored], search: TextSearch) -> list[Stored]:
     """The documents with SCORE_FIELD at their end."""
     found = []
     for stored in page:
-        fields = stored.row.value[4:-1] + _SCORE_HEAD + struct.pack("<d", search.score(stored.document))
+        fields = stored.row.value[4:-1] + _SCORE_PREFIX + struct.pack("<d", search.score(stored.document))
         content = struct.pack("<i", len(fields) + 5) + fields + b"\0"
         found.append(Stored(stored.bucket, stored.encoded_id, Row(stored.row.version, content), stored.header))
     return found

@@ -8,8 +8,8 @@ from zkv.documents.store.catalogue.catalogue import is_current
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout import requests
 from zkv.documents.store.layout.collection import Collection, Namespace
-from zkv.documents.store.layout.headers import is_header
 from zkv.documents.store.layout.keys import INDEXES
+from zkv.documents.store.layout.piece_headers import is_header
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored, document_key
 from zkv.documents.store.reading.cursors import BATCH_BYTES_MAX, FindCursor
@@ -77,12 +77,12 @@ class IdRead:
         self._state = state
         self._collection = collection
         self.bucket = bucket = collection.bucket(encoded_id)
-        self.key, self.index_key = document_key(collection, bucket, encoded_id), collection.heads[bucket] + INDEXES
+        self.key, self.index_key = document_key(collection, bucket, encoded_id), collection.roots[bucket] + INDEXES
         self.request = requests.read_rows([self.index_key, self.key])
 
     def checked_batch(self, rows: Mapping[bytes, Row | None]) -> list[bytes] | None:
         """As `whole_batch`, but also None if the collection may have changed."""
-        if self._collection.has_heads and rows[self.key] is None:
+        if self._collection.has_roots and rows[self.key] is None:
             return None
         return self.whole_batch(rows) if is_current(self._collection, self.bucket, rows[self.index_key]) else None
 

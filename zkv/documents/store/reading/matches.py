@@ -18,7 +18,7 @@ from zkv.documents.query.expression_ranges import without_variables
 from zkv.documents.query.projection import Project, compile_projection
 from zkv.documents.query.used_paths import filter_paths, sort_paths
 from zkv.documents.query.variables import NO_VARIABLES
-from zkv.documents.store.catalogue.libraries import require_readable
+from zkv.documents.store.catalogue.index_libraries import require_readable
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Collection, Namespace
@@ -27,18 +27,18 @@ from zkv.documents.store.layout.page_decoding import matching
 from zkv.documents.store.layout.pages import as_page
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored
-from zkv.documents.store.planning.bounds import Hint
 from zkv.documents.store.planning.contest import Contest, Goal
 from zkv.documents.store.planning.distinct_plans import distinct_plan
+from zkv.documents.store.planning.min_max import Hint
 from zkv.documents.store.planning.plan import Plan
 from zkv.documents.store.planning.plans import is_id_hint, make_plans, single_id
 from zkv.documents.store.planning.text_plans import no_text_index, with_scores
-from zkv.documents.store.reading.aside import Probing, with_requests, without_probing
-from zkv.documents.store.reading.moments import at_one_moment
-from zkv.documents.store.reading.progress import Progress
+from zkv.documents.store.reading.plan_switches import Progress
+from zkv.documents.store.reading.read_consistency import at_one_moment
 from zkv.documents.store.reading.sampling import Sampler
-from zkv.documents.store.reading.searches import searching
 from zkv.documents.store.reading.sorting import SortedDocuments
+from zkv.documents.store.reading.transaction_scans import searching
+from zkv.documents.store.reading.unchecked_requests import Probing, with_requests, without_probing
 from zkv.documents.store.sources.open_collection import ChangedCollection, OpenCollection, read_checked, read_on
 from zkv.documents.store.sources.sources import Source
 from zkv.documents.text.scores import scored_projection, scored_sort, uses_score
@@ -149,10 +149,16 @@ class Matches:
 
     def _projection(self, spec: Mapping[str, Any]) -> Project:
         query = self._query
-        compile_plain = partial(compile_projection, filter=self.filter, variables=query.variables)
+        compile_unscored = partial(compile_projection, filter=self.filter, variables=query.variables)
         if is_ambient():  # the positional operator needs the filter in this collation
-            compile_plain = partial(compile_plain, filter=compile_filter(with_near(query.filter)[0], query.variables))
-        return scored_projection(spec, self._query.filter, compile_plain) if uses_score(spec) else compile_plain(spec)
+            compile_unscored = partial(
+                compile_unscored, filter=compile_filter(with_near(query.filter)[0], query.variables)
+            )
+        return (
+            scored_projection(spec, self._query.filter, compile_unscored)
+            if uses_score(spec)
+            else compile_unscored(spec)
+        )
 
     def plans_for(self, collection: Collection) -> Sequence[Plan]:
         """The ways to read the documents. They need a valid filter, as the constructor checks. Raises DocumentError."""

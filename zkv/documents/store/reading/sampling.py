@@ -13,7 +13,7 @@ from zkv.core.client.scan import ScanPage, ScanRow
 from zkv.core.shard.key_layout import Row
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.meter import tick
-from zkv.documents.store.catalogue.segments import Segments
+from zkv.documents.store.catalogue.sample_segments import Segments
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.bson_codec import Document
@@ -83,7 +83,7 @@ class _Draws:
     def _map(self) -> Steps[Segments | None]:
         """A map with its last segments as they are at present; None: to read all documents is cheaper."""
         collection, run_all = self._opened.collection, self._state.run_all
-        counts = yield requests.read_rows([head + COUNT for head in collection.heads])
+        counts = yield requests.read_rows([root + COUNT for root in collection.roots])
         documents = collection.earlier_count + sum(int(row.value) for row in counts.values() if row is not None)
         if documents < limits.SAMPLED_ROWS_MIN + limits.SAMPLED_FACTOR * self._size:
             return None

@@ -16,8 +16,8 @@ from zkv.core.shardmap.messages import Partitioner
 from zkv.documents.store.catalogue.catalogue import is_current
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Collection, index_row_keys
-from zkv.documents.store.layout.headers import as_bytes
-from zkv.documents.store.layout.keys import DOCUMENT, INDEXES, SLASH, TABLE, group_of, kind_of
+from zkv.documents.store.layout.keys import DOCUMENT, INDEXES, SLASH, TABLE, key_group_of, kind_of
+from zkv.documents.store.layout.piece_headers import as_bytes
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.sources.open_collection import ChangedCollection
 
@@ -81,8 +81,8 @@ class SnapshotRows:
         self._shards = [_Shard(TableReader(snapshot, TABLE, place, headers=True)) for place in range(len(pins))]
         self._starts = [pin.info.start for pin in pins]
         self._collection = collection
-        self._buckets = {key: bucket for bucket, key in enumerate(index_row_keys(collection.heads))}
-        prefixes = (*collection.head_prefixes, *collection.prefixes)
+        self._buckets = {key: bucket for bucket, key in enumerate(index_row_keys(collection.roots))}
+        prefixes = (*collection.root_prefixes, *collection.prefixes)
         self._kept = tuple(prefix + kind for prefix in prefixes for kind in (INDEXES, *kinds))
         self._cost_left = cost_max
         self._bytes = 0
@@ -104,7 +104,7 @@ class SnapshotRows:
         low, high = bounds(window, Partitioner.RANGE)
         shard = self._shards[shard_of(window, self._starts)]
         if window.position is not None and not window.reverse and kind_of(window.start) == DOCUMENT:
-            self._forget(shard, shard.places(group_of(window.start) + SLASH + DOCUMENT, low))
+            self._forget(shard, shard.places(key_group_of(window.start) + SLASH + DOCUMENT, low))
         while not shard.has_reached(high) and (window.reverse or not shard.places(low, high)):
             yield from self._load(shard)
         inside = shard.places(low, high)

@@ -101,6 +101,6 @@ class DistinctSource:
         """Whether the document still has the entry. It is written before its entries, so an older one does."""
         if stored is None:
             return False
-        if stored.row.version <= entry.version and not self._opened.collection.has_heads:
+        if stored.row.version <= entry.version and not self._opened.collection.has_roots:
             return True
         return stored.is_complete and entry.values in entries_of(self._index, stored.document).values

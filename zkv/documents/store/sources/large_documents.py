@@ -5,9 +5,9 @@ from collections.abc import Sequence
 from zkv.documents.store.catalogue.catalogue import incomplete
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.collection import Collection
-from zkv.documents.store.layout.headers import has_header, is_header, size_of
 from zkv.documents.store.layout.large_values import read_pieces
 from zkv.documents.store.layout.pages import as_page
+from zkv.documents.store.layout.piece_headers import has_header, is_header, size_of
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored, document_key
 from zkv.documents.store.sources.open_collection import OpenCollection

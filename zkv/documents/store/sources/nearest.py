@@ -23,7 +23,7 @@ from zkv.documents.store.indexes.geo import SPHERE, grid_of, location_paths
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Index
-from zkv.documents.store.layout.keys import SLASH, group_of
+from zkv.documents.store.layout.keys import SLASH, key_group_of
 from zkv.documents.store.layout.parallel import RunAll
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored
@@ -136,7 +136,7 @@ class _NearEntries:
 
     def _add_entry(self, area: _Area, key: bytes, value: bytes) -> None:
         index = self._reader.by
-        start = len(group_of(key) + SLASH + index.prefix)
+        start = len(key_group_of(key) + SLASH + index.prefix)
         end = len(key) if index.is_unique else start + int.from_bytes(value, "big")
         encoded = value if index.is_unique else key[end:]
         if area.cell is None and not (self._is_last_column and end - start < VALUES_BYTES_MAX):

@@ -72,7 +72,7 @@ class OpenCollection:
 
     def check(self, buckets: Sequence[int] = (0,)) -> Steps[None]:
         """Read index rows, and see `confirm`."""
-        keys = index_row_keys([self.collection.heads[bucket] for bucket in buckets])
+        keys = index_row_keys([self.collection.roots[bucket] for bucket in buckets])
         rows = yield requests.read_rows(keys)
         for bucket, key in zip(buckets, keys, strict=True):
             yield from self.confirm(bucket, rows[key])
@@ -100,13 +100,13 @@ class OpenCollection:
         return result
 
     def confirm_absence(self, buckets: Sequence[int]) -> Steps[None]:
-        """A document is missing. The shard of its head may have replied first, before a drop that has deleted it."""
-        if self.collection.has_heads:
+        """A document is missing. The shard of its root may have replied first, before a drop that has deleted it."""
+        if self.collection.has_roots:
             yield from self.check(buckets)
 
     def documents(self) -> Steps[int]:
         """About how many documents the collection has."""
-        rows = yield requests.read_rows([prefix + COUNT for prefix in self.collection.heads])
+        rows = yield requests.read_rows([prefix + COUNT for prefix in self.collection.roots])
         return self.collection.earlier_count + sum(int(row.value) for row in rows.values() if row is not None)
 
     def gone(self) -> DocumentError:

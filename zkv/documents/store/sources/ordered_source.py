@@ -76,8 +76,8 @@ class OrderedSource:
     def _sorted(self, ready: Sequence[tuple[Place, Stored]]) -> list[Stored]:
         sort_key = self._sort_key
         found: list[Stored] = []
-        for beginning, group in groupby(ready, lambda one: self._beginning(one[0])):
-            some = [stored for _, stored in group]
+        for beginning, alike in groupby(ready, lambda one: self._beginning(one[0])):
+            some = [stored for _, stored in alike]
             found += (
                 some if beginning is None or sort_key is None else ordered(some, lambda one: sort_key(one.document))
             )

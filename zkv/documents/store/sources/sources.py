@@ -14,15 +14,15 @@ from zkv.documents.meter import tick
 from zkv.documents.store.catalogue.recent_documents import RecentEntries
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.collection import Index, index_row_keys
-from zkv.documents.store.layout.headers import has_header, is_header
 from zkv.documents.store.layout.keys import BUCKETS, DOCUMENT, INDEXES
 from zkv.documents.store.layout.pages import Page
 from zkv.documents.store.layout.parallel import RunAll
+from zkv.documents.store.layout.piece_headers import has_header, is_header
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored, document_key
-from zkv.documents.store.sources.entry_tests import EntryTest
+from zkv.documents.store.sources.bson_prefilters import RawTest
+from zkv.documents.store.sources.entry_prefilters import EntryTest
 from zkv.documents.store.sources.open_collection import OpenCollection
-from zkv.documents.store.sources.raw_tests import RawTest
 from zkv.documents.values.keys import encoded_size
 
 _new_tuple: Final = tuple.__new__  # takes half the time of the constructor of a NamedTuple
@@ -109,7 +109,7 @@ class BucketSource:
     def next_page(self, limit: int) -> Steps[Sequence[Stored]]:
         """See Source. The index row lies directly before the documents, so a scan of all reads it at no cost."""
         has_index_row = self._position is None and not self._reverse and self._start == self._prefix + DOCUMENT
-        has_index_row = has_index_row and not self._opened.collection.has_heads
+        has_index_row = has_index_row and not self._opened.collection.has_roots
         start = self._prefix + INDEXES if has_index_row else self._start
         rows_max = min(limit, limits.PAGE_ROWS) + has_index_row
         page: ScanPage = yield requests.scan_page(
@@ -235,7 +235,7 @@ class IndexSource:
         """The encoded values and the version of the entry by which a document was found; 0: it does not compare."""
         assert self._entries is not None
         values, version = self._entries.pop(encoded_id)
-        return values, 0 if self._opened.collection.has_heads else version
+        return values, 0 if self._opened.collection.has_roots else version
 
     def _read_range(self, scan: Scan, one: KeyRange, position: bytes | None, limit: int) -> Steps[ScanPage]:
         prefix = self._prefix + scan.by.prefix
@@ -307,7 +307,7 @@ def read_stored(opened: OpenCollection, wanted: Sequence[tuple[int, bytes]]) -> 
     collection = opened.collection
     buckets = sorted({bucket for bucket, _ in wanted})
     keys = {place: document_key(collection, *place) for place in wanted}
-    index_keys = index_row_keys([collection.heads[one] for one in buckets])
+    index_keys = index_row_keys([collection.roots[one] for one in buckets])
     rows = yield requests.read_rows([*index_keys, *keys.values()])
     for bucket, key in zip(buckets, index_keys, strict=True):
         yield from opened.confirm(bucket, rows[key])

@@ -12,10 +12,10 @@ from zkv.documents.store.catalogue.catalogue import Catalogue
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.collection import Collection
-from zkv.documents.store.layout.gate import allows_new_forms
-from zkv.documents.store.layout.keys import BUCKETS, COLLECTION_ID_BYTES, DOCUMENT, SLASH, TABLE, is_in_head
+from zkv.documents.store.layout.keys import BUCKETS, COLLECTION_ID_BYTES, DOCUMENT, SLASH, TABLE, is_in_root
 from zkv.documents.store.layout.parallel import each
 from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.layout.upgrade_gate import allows_new_forms
 from zkv.errors import ZkvError
 
 _SAMPLE_MIN: Final = 256  # keys, of a bucket that has more
@@ -24,9 +24,9 @@ _SAMPLE_MIN: Final = 256  # keys, of a bucket that has more
 def cut_oversized(state: StoreState) -> Steps[None]:
     """Order the first cut of each bucket that is too large for a shard. The coordinator plans all further ones.
 
-    A restore can put a collection without heads where cuts exist already. It gets them here.
+    A restore can put a collection without roots where cuts exist already. It gets them here.
     """
-    keys = [key for key in (yield from keys_to_cut_at(TABLE, SLASH)) if not is_in_head(key)]
+    keys = [key for key in (yield from keys_to_cut_at(TABLE, SLASH)) if not is_in_root(key)]
     starts = [info.start for info in shards_of((yield admin.shard_map()), TABLE)]
     borders = [start for start in starts if group_start(start, SLASH) != start]
     ids = {key[:COLLECTION_ID_BYTES] for key in (*keys, *borders)}
@@ -37,7 +37,7 @@ def cut_oversized(state: StoreState) -> Steps[None]:
 
 
 def can_be_cut(collection: Collection) -> bool:
-    """Whether it can get heads. A capped collection needs the order of one shard."""
+    """Whether it can get roots. A capped collection needs the order of one shard."""
     return not collection.options.get("capped")
 
 
@@ -55,14 +55,14 @@ def spread_at_once(collection: Collection) -> Steps[None]:
 
 
 def cut_collection(catalogue: Catalogue, listed: Collection, keys: list[bytes]) -> Steps[None]:
-    """Give the collection its heads, and cut it at these keys of its buckets."""
-    if not can_be_cut(listed) or not (listed.has_heads or (yield from allows_new_forms())):
+    """Give the collection its roots, and cut it at these keys of its buckets."""
+    if not can_be_cut(listed) or not (listed.has_roots or (yield from allows_new_forms())):
         return
-    for _ in attempts() if not listed.has_heads else ():
+    for _ in attempts() if not listed.has_roots else ():
         collection = yield from catalogue.without_view(listed.namespace)
         if collection is None or collection.id != listed.id:
             return
-        if collection.has_heads or (yield from catalogue.add_heads(collection)):
+        if collection.has_roots or (yield from catalogue.add_roots(collection)):
             break
     for key in keys:
         yield admin.cut_group(TABLE, key)

@@ -10,8 +10,8 @@ from zkv.documents.meter import tick
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.collection import Collection, Namespace
-from zkv.documents.store.layout.headers import size_of
 from zkv.documents.store.layout.keys import DOCUMENT, TABLE
+from zkv.documents.store.layout.piece_headers import size_of
 from zkv.documents.store.layout.requests import Steps
 
 Key = bytes  # a field of ShardPart has that name
@@ -34,7 +34,7 @@ def distribution(state: StoreState, namespace: Namespace) -> Steps[list[ShardPar
     collection = yield from state.catalogue.current(namespace)
     if collection is None:
         return []
-    low, high = collection.heads[0], after_prefix(collection.prefixes[-1])
+    low, high = collection.roots[0], after_prefix(collection.prefixes[-1])
     parts: list[ShardPart] = []
     for info in shards_of((yield admin.shard_map()), TABLE):
         if info.start < high and (not info.end or low < info.end):

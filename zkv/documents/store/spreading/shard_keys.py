@@ -8,8 +8,8 @@ from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.index_builds.builds import create_indexes
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import HASHED_ID, ID_INDEX, Collection, Index, Namespace
-from zkv.documents.store.layout.gate import require_new_forms
 from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.layout.upgrade_gate import require_new_forms
 from zkv.documents.store.spreading.cuts import can_be_cut, spread_at_once
 
 _HASHED: Final = "hashed"
@@ -51,7 +51,7 @@ def shard_collection(state: StoreState, namespace: Namespace, key: ShardKey) -> 
 
 
 def _shard(state: StoreState, collection: Collection, key: ShardKey) -> Steps[None]:
-    """One attempt. An empty collection gets 16 buckets. Documents do not move, so another one gets a head."""
+    """One attempt. An empty collection gets 16 buckets. Documents do not move, so another one gets a root."""
     _check_collection(collection, key)
     empty = yield from state.catalogue.empty_count(collection)
     if empty is None and not _has_index(collection, key):
@@ -60,7 +60,7 @@ def _shard(state: StoreState, collection: Collection, key: ShardKey) -> Steps[No
     if empty is None or key.pattern != HASHED_ID or any(index.is_unique for index in collection.indexes):
         yield from require_new_forms("a sharded collection with documents, unique indexes or such a key")
     keyed = collection._replace(declared_key=dict(key.pattern), is_shard_key_unique=key.is_unique)
-    yield from state.catalogue.add_heads(keyed) if empty is None else state.catalogue.add_buckets(keyed, empty)
+    yield from state.catalogue.add_roots(keyed) if empty is None else state.catalogue.add_buckets(keyed, empty)
 
 
 def _check_key(key: ShardKey) -> None:

@@ -11,7 +11,7 @@ from zkv.core.shard.key_layout import Row
 from zkv.documents.store.layout import requests
 from zkv.documents.store.layout.keys import OUTCOME_TTL_MS, PLACEHOLDER_TTL_MS, SLASH, transaction_key
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.layout.sessions import OutdatedNumber, RetryId
+from zkv.documents.store.layout.retryable_writes import OutdatedNumber, RetryId
 
 COMMITTED: Final = b"committed"
 ABORTED: Final = b"aborted"

@@ -25,7 +25,7 @@ from zkv.documents.errors import Code, DocumentError, DocumentTooLarge
 from zkv.documents.meter import each, ordered
 from zkv.documents.store.changes.copies import copy_rows
 from zkv.documents.store.changes.journal import Journal
-from zkv.documents.store.layout.keys import DESCRIPTION, DOCUMENT, INDEXES, NOTES, SLASH, group_of, kind_of
+from zkv.documents.store.layout.keys import DESCRIPTION, DOCUMENT, INDEXES, NOTES, SLASH, key_group_of, kind_of
 from zkv.errors import TooLarge
 
 _OWN_VERSIONS: Final = 2**62  # the versions of rows that only this transaction sees
@@ -142,7 +142,7 @@ class Overlay:
             self._increments[key] = self._increments.get(key, 0) + by
         for one in step.records:
             if isinstance(one, Put):
-                self._journal.add(group_of(one.key) + SLASH, b"", one.value, None)
+                self._journal.add(key_group_of(one.key) + SLASH, b"", one.value, None)
             else:
                 earlier = self._notes[one.key].value if one.key in self._notes else b""
                 self._notes[one.key] = PutWithTtl(one.key, earlier + one.value, one.ttl_ms)

@@ -73,7 +73,7 @@ class RepeatedAttempt:
         self._has_committed = False
         self._snapshot: DocumentSnapshot | None = None
         may_read_snapshot = not (history.has_written or history.has_snapshot_failed)
-        if may_read_snapshot and state.snapshot_turns.take(self, self._now_ms(), is_needed=history.has_outlasted):
+        if may_read_snapshot and state.snapshot_permits.take(self, self._now_ms(), is_needed=history.has_outlasted):
             self._snapshot = snapshot_of(float("inf") if history.has_outlasted else limits.REPEATED_SNAPSHOT_ROWS)
 
     @property
@@ -107,7 +107,7 @@ class RepeatedAttempt:
         counts and descriptions that they share, and lose its turn. After a commit that has failed, it needs a new turn.
         """
         if self._snapshot is not None:
-            self._state.snapshot_turns.wasted(self._now_ms())
+            self._state.snapshot_permits.wasted(self._now_ms())
             request.gives_way = True
             return
         if self._has_committed:
@@ -119,7 +119,7 @@ class RepeatedAttempt:
 
     def release(self) -> Steps[None]:
         """End the reservation or the snapshot."""
-        self._state.snapshot_turns.end(self)
+        self._state.snapshot_permits.end(self)
         if self._reservation is not None:
             yield from self._reservation.release()
         if self._snapshot is not None:
@@ -130,13 +130,13 @@ class RepeatedAttempt:
         try:
             return (yield from snapshot.within(result_of(request)))
         except (TooCostly, ZkvError) as error:
-            self._state.snapshot_turns.wasted(self._now_ms())
+            self._state.snapshot_permits.wasted(self._now_ms())
             if self._has_read and isinstance(error, TooCostly | DocumentError):
                 raise Conflict("the snapshot cannot answer a further read") from error
             if self._has_read:
                 raise
         self._snapshot = None
-        self._state.snapshot_turns.end(self)
+        self._state.snapshot_permits.end(self)
         yield from snapshot.close()
         return None
 

@@ -19,17 +19,17 @@ from zkv.documents.errors import Changed, Code, DocumentError, DocumentTooLarge,
 from zkv.documents.meter import each
 from zkv.documents.query import Filter
 from zkv.documents.store.catalogue.state import StoreState, attempts
-from zkv.documents.store.changes.records import commit_fields
+from zkv.documents.store.changes.descriptions import commit_fields
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.keys import DOCUMENT, is_in_bucket, kind_of
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.layout.sessions import RetryId, Sessions
+from zkv.documents.store.layout.retryable_writes import RetryId, Sessions
 from zkv.documents.store.layout.stored_documents import document_name
-from zkv.documents.store.reading.aside import Probing
-from zkv.documents.store.reading.searches import Searching, range_check, search_of
+from zkv.documents.store.reading.transaction_scans import Searching, range_check, search_of
+from zkv.documents.store.reading.unchecked_requests import Probing
 from zkv.documents.store.transactions.outcomes import ABORTED, COMMITTED, read_outcome
 from zkv.documents.store.transactions.overlay import Overlay
-from zkv.documents.store.transactions.reads import Reads
+from zkv.documents.store.transactions.read_checks import Reads
 from zkv.documents.store.transactions.repetitions import History, RepeatedAttempt
 from zkv.errors import Conflict, NoSuchTable, Unavailable, ValueReplaced, ZkvError
 from zkv.limits import BATCH_OPERATIONS_MAX

@@ -13,12 +13,12 @@ from zkv.documents.store.catalogue.catalogue import Catalogue, check_name, check
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.catalogue.view import VIEW_ON, IsView, View
 from zkv.documents.store.changes import notes
-from zkv.documents.store.changes.records import DROP
+from zkv.documents.store.changes.descriptions import DROP
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Collection, Namespace, encode_name_row
-from zkv.documents.store.layout.gate import require_new_forms
 from zkv.documents.store.layout.keys import SESSION_TTL_MS, bucket_prefixes, former_key, name_key
 from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.layout.upgrade_gate import require_new_forms
 from zkv.documents.store.views.resolution import collation_of, find_view, require_collation, require_depth
 
 DEFINITION: Final = (VIEW_ON, "pipeline")

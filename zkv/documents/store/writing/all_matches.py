@@ -16,9 +16,9 @@ from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored
 from zkv.documents.store.reading.matches import Matches, Query
 from zkv.documents.store.sources.large_documents import read_documents
-from zkv.documents.store.writing.changes import Change, change_of
 from zkv.documents.store.writing.commits import Interfered, Refused, commit_changes, confirm, until_done
 from zkv.documents.store.writing.effects import Effect, Updating, updated
+from zkv.documents.store.writing.row_operations import Change, change_of
 from zkv.errors import TooLarge
 
 

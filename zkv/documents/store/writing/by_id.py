@@ -21,10 +21,9 @@ from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.keys import DOCUMENT, INDEXES, kind_of
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.layout.sessions import Answer, Outcome, OutdatedNumber, RetryableWrite
+from zkv.documents.store.layout.retryable_writes import Answer, Outcome, OutdatedNumber, RetryableWrite
 from zkv.documents.store.layout.stored_documents import Stored, document_key
 from zkv.documents.store.sources.large_documents import read_documents
-from zkv.documents.store.writing.changes import Change, NewMultikey, change_of, duplicate
 from zkv.documents.store.writing.commits import (
     Interfered,
     Recorded,
@@ -35,6 +34,7 @@ from zkv.documents.store.writing.commits import (
     without_match,
 )
 from zkv.documents.store.writing.effects import Effect, Modification, effect_of
+from zkv.documents.store.writing.row_operations import Change, NewMultikey, change_of, duplicate
 from zkv.errors import NoSuchTable, TooLarge, Unavailable, ZkvError
 
 Documents = dict[bytes, Stored | None]  # by encoded `_id`; None: there is none
@@ -125,7 +125,7 @@ def modify_by_id(state: StoreState, namespace: Namespace, job: Job) -> Steps[Ans
     return job.answer()
 
 
-class JobGroup:
+class JobBatch:
     """Consecutive jobs of one command. If they are ordered, none is done after an error."""
 
     def __init__(self, state: StoreState, namespace: Namespace, jobs: list[Job], *, ordered: bool) -> None:
@@ -192,7 +192,7 @@ class _Runner:
             first.outcome = _NEEDS_QUERY
             return
         bucket = collection.bucket(first.encoded_id)
-        prefix = collection.heads[bucket]
+        prefix = collection.roots[bucket]
         first.outcome = first.stored_outcome(prefix)
         if first.outcome is not None:
             return
@@ -220,7 +220,7 @@ class _Runner:
 
     def _write(self, collection: Collection, bucket: int, jobs: Sequence[Job]) -> Steps[list[Outcome]]:
         """Do the first jobs. The result has their outcomes. Raises Interfered."""
-        state, prefix = self._state, collection.heads[bucket]
+        state, prefix = self._state, collection.roots[bucket]
         cached = self._from_cache(collection, bucket, jobs)
         try:
             outcomes, changes = cached or self._compute(
@@ -334,7 +334,7 @@ def _wait(state: StoreState, namespace: Namespace, job: Job, *, pauses: bool) ->
         collection = yield from state.catalogue.find(namespace)
         if collection is not None:
             with suppress(NoSuchTable):
-                yield requests.read_rows([collection.heads[collection.bucket(job.encoded_id)] + INDEXES])
+                yield requests.read_rows([collection.roots[collection.bucket(job.encoded_id)] + INDEXES])
     except ZkvError as error:
         after_writes(error, job.is_taken)
         if job.outcome is None:

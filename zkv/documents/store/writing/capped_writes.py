@@ -15,8 +15,8 @@ from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.collection import Collection
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.sources.large_documents import read_documents
-from zkv.documents.store.writing.changes import Change, change_of
 from zkv.documents.store.writing.effects import Effect
+from zkv.documents.store.writing.row_operations import Change, change_of
 
 
 class CappedWrite(NamedTuple):

@@ -17,20 +17,33 @@ from zkv.documents.store.capped.options import Cap, cap_of, refuse_in_transactio
 from zkv.documents.store.catalogue.catalogue import check, is_current
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.changes.copies import copy_rows
-from zkv.documents.store.changes.records import commit_fields
+from zkv.documents.store.changes.descriptions import commit_fields
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.collection import Collection, Namespace
-from zkv.documents.store.layout.keys import DOCUMENT, INDEXES, PIECE, SESSION, SLASH, group_of, kind_of
+from zkv.documents.store.layout.keys import DOCUMENT, INDEXES, PIECE, SESSION, SLASH, key_group_of, kind_of
 from zkv.documents.store.layout.large_values import piece_keys, write_pieces
 from zkv.documents.store.layout.requests import LOCKED, Steps
-from zkv.documents.store.layout.sessions import Answer, Outcome, RetryableWrite, read_sessions, store_placeholders
+from zkv.documents.store.layout.retryable_writes import (
+    Answer,
+    Outcome,
+    RetryableWrite,
+    read_sessions,
+    store_placeholders,
+)
 from zkv.documents.store.layout.stored_documents import Stored
 from zkv.documents.store.sources.open_collection import ChangedCollection
 from zkv.documents.store.writing.capped_writes import capped_write, in_queue
-from zkv.documents.store.writing.changes import Change, NewMultikey, duplicate, operations_of, record, shared_entries
 from zkv.documents.store.writing.contention import Contention
 from zkv.documents.store.writing.former_collections import read_former, without_collection
 from zkv.documents.store.writing.pending_pieces import discard_pieces, keep_pieces
+from zkv.documents.store.writing.row_operations import (
+    Change,
+    NewMultikey,
+    duplicate,
+    operations_of,
+    record,
+    shared_entries,
+)
 from zkv.errors import NoSuchTable, TooLarge, Unavailable
 
 T = TypeVar("T")
@@ -188,7 +201,7 @@ def _commit_all(
     *,
     in_parts: bool,
 ) -> Steps[None]:
-    buckets = sorted({change.bucket for change in changes}) or [collection.heads.index(_prefix(recorded[0].key))]
+    buckets = sorted({change.bucket for change in changes}) or [collection.roots.index(_prefix(recorded[0].key))]
     shared = shared_entries(collection, changes)
     owners = yield from requests.read_many_rows(shared, limits.READ_ROWS)
     journal = state.journal
@@ -240,7 +253,7 @@ def without_match(
 
 def confirm(collection: Collection) -> Steps[None]:
     """Raise ChangedCollection unless the collection still has the indexes and the validator that refuse a write."""
-    key = collection.heads[0] + INDEXES
+    key = collection.roots[0] + INDEXES
     if not is_current(collection, 0, (yield requests.read_rows([key]))[key]):
         raise ChangedCollection
 
@@ -258,7 +271,7 @@ def commit(
     """Write to these buckets. The result: None, or a key that had to be new and is not, AGAIN, or CONTENDED.
 
     `in_parts`: it may exceed one log entry. Several changes may not: smaller commits need no locks.
-    `is_cut`: a bucket is in several shards, although `collection` has no heads.
+    `is_cut`: a bucket is in several shards, although `collection` has no roots.
     """
     without_row = [(one.write, one.key) for one in recorded if not one.write.has_row(one.key)]
     if without_row and not (yield from store_placeholders(without_row, only_deletes=_only_deletes(operations))):
@@ -275,7 +288,7 @@ def commit(
         if any(one.write.must_end or not one.write.is_newest for one in recorded):
             yield from discard_pieces(state, marks)
             return AGAIN
-        copies = copy_rows(batch) if collection.has_heads and not state.is_in_transaction else ()
+        copies = copy_rows(batch) if collection.has_roots and not state.is_in_transaction else ()
         outcome = yield from requests.written([*batch, *copies] if copies else batch, in_parts=in_parts)
     except SeveralShards as error:
         if is_cut or error.effect != "none":
@@ -304,7 +317,7 @@ def commit(
     elif kind == SESSION:
         yield from read_sessions([(one.write, one.key) for one in recorded])
     elif isinstance(failed, PutIf) and not failed.version and kind != PIECE:
-        earlier = (yield from _first_failed(batch[: outcome.failed])) if collection.has_heads else None
+        earlier = (yield from _first_failed(batch[: outcome.failed])) if collection.has_roots else None
         if earlier is not None and kind_of(earlier.key) == INDEXES:
             state.catalogue.forget(collection.namespace)
         return failed.key if earlier is None else AGAIN if earlier.version else earlier.key
@@ -338,7 +351,7 @@ def mark_multikey(state: StoreState, collection: Collection, found: NewMultikey)
 
 
 def _prefix(key: bytes) -> bytes:
-    return group_of(key) + SLASH
+    return key_group_of(key) + SLASH
 
 
 def _in_pieces(

@@ -6,11 +6,11 @@ from typing import Any, NamedTuple, Protocol
 from zkv.documents.environment import Environment
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.query import Filter, equalities
-from zkv.documents.store.changes.differences import differences
-from zkv.documents.store.changes.records import REPLACE, describe, describe_update
+from zkv.documents.store.changes.descriptions import REPLACE, describe, describe_update
+from zkv.documents.store.changes.updated_fields import differences
 from zkv.documents.store.layout.bson_codec import Document, encode, require_size
 from zkv.documents.store.layout.exact_bson import decode_exactly, exact_result
-from zkv.documents.store.layout.sessions import Answer
+from zkv.documents.store.layout.retryable_writes import Answer
 from zkv.documents.store.layout.stored_documents import NewDocument, Stored, changed_document, new_document
 from zkv.documents.store.reading.matches import Query
 from zkv.documents.updates.modifiers import Rewritten

@@ -8,11 +8,10 @@ from zkv.documents.errors import DocumentError
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.layout.sessions import Answer, Outcome, RetryableWrite
+from zkv.documents.store.layout.retryable_writes import Answer, Outcome, RetryableWrite
 from zkv.documents.store.layout.stored_documents import Stored
 from zkv.documents.store.reading.matches import Matches
 from zkv.documents.store.writing.by_id import Job, modify_by_id
-from zkv.documents.store.writing.changes import change_of
 from zkv.documents.store.writing.commits import (
     Interfered,
     Recorded,
@@ -23,6 +22,7 @@ from zkv.documents.store.writing.commits import (
     without_match,
 )
 from zkv.documents.store.writing.effects import Effect, Modification, effect_of
+from zkv.documents.store.writing.row_operations import change_of
 
 _UPSERTS_MAX: Final = 3  # after so many duplicates without a matching document, the duplicate is the answer
 
@@ -56,7 +56,7 @@ def _search_and_modify(
         key = b""
         if retry is not None:
             # A repetition must find the session's row, even if another document matches by then.
-            key = retry.key(collection.heads[collection.bucket(retry.id.session)])
+            key = retry.key(collection.roots[collection.bucket(retry.id.session)])
             if (known := retry.outcome(key, statement)) is not None:
                 return known
         try:

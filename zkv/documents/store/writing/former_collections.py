@@ -15,7 +15,7 @@ from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Collection, Namespace, former_prefixes
 from zkv.documents.store.layout.keys import SESSION_TTL_MS, former_key, name_key, sessions_of_name
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.layout.sessions import Answer, Outcome, RetryableWrite, SessionRow, session_row
+from zkv.documents.store.layout.retryable_writes import Answer, Outcome, RetryableWrite, SessionRow, session_row
 
 
 def read_former(state: StoreState, collection: Collection, retry: RetryableWrite) -> Steps[None]:

@@ -19,9 +19,8 @@ from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.bson_codec import decode, encode_exactly
 from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.layout.sessions import Answer, Outcome, RetryableWrite, RetryId
+from zkv.documents.store.layout.retryable_writes import Answer, Outcome, RetryableWrite, RetryId
 from zkv.documents.store.layout.stored_documents import NewDocument, encoded_id, new_document
-from zkv.documents.store.writing.changes import Change, change_of, duplicate
 from zkv.documents.store.writing.commits import (
     Interfered,
     Recorded,
@@ -33,6 +32,7 @@ from zkv.documents.store.writing.commits import (
 )
 from zkv.documents.store.writing.effects import Effect
 from zkv.documents.store.writing.former_collections import require_first_attempt
+from zkv.documents.store.writing.row_operations import Change, change_of, duplicate
 from zkv.documents.updates.update import with_timestamps
 
 Errors = dict[int, DocumentError]  # by the place of the document
@@ -126,13 +126,13 @@ def _batches(collection: Collection, documents: Iterable[NewDocument], *, ordere
         by_bucket: dict[int, list[NewDocument]] = {}
         for document in documents:
             by_bucket.setdefault(collection.bucket(document.encoded_id), []).append(document)
-        groups: Iterable[Iterable[NewDocument]] = by_bucket.values()
+        parts: Iterable[Iterable[NewDocument]] = by_bucket.values()
     else:
-        groups = (documents,)
-    for group in groups:
+        parts = (documents,)
+    for part in parts:
         batch: list[NewDocument] = []
         size = 0
-        for document in group:
+        for document in part:
             size += len(document.content)
             if batch and (size > limits.WRITE_BYTES or len(batch) >= limits.WRITE_OPERATIONS):
                 yield batch
@@ -171,7 +171,7 @@ class _Entry:
         self._operations += 1 + len(change.entries)
         self._size += len(change.key) + len(document.content) + OPERATION_BYTES
         self._size += sum(map(operation_bytes, change.entries))
-        self._size += len(document.content) + len(change.key) if collection.has_heads else 0  # its copy
+        self._size += len(document.content) + len(change.key) if collection.has_roots else 0  # its copy
         if self.done and (self._operations > limits.WRITE_OPERATIONS or self._size > limits.WRITE_BYTES):
             return None
         keys = change.new_keys
@@ -212,7 +212,7 @@ class _Batch:
         state, retry = self._state, self._retry
         if retry is not None and collection.is_sharded != self._is_sharded:
             raise _OtherBuckets
-        key = retry.key(collection.heads[collection.bucket(self._first)]) if retry is not None else b""
+        key = retry.key(collection.roots[collection.bucket(self._first)]) if retry is not None else b""
         entry = self._decide(collection, key)
         recorded = [Recorded(retry, key, entry.new)] if retry is not None and entry.new else []
         conditions = [CheckVersion(one, ANY_VERSION) for one in entry.duplicates]

@@ -17,10 +17,10 @@ from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.exact_bson import Inexact, decode_exactly, without_bytes
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.layout.sessions import Answer, OutdatedNumber, RetryableWrite, RetryId
+from zkv.documents.store.layout.retryable_writes import Answer, OutdatedNumber, RetryableWrite, RetryId
 from zkv.documents.store.reading.matches import Matches, Query
 from zkv.documents.store.writing.all_matches import modify_all
-from zkv.documents.store.writing.by_id import Job, JobGroup
+from zkv.documents.store.writing.by_id import Job, JobBatch
 from zkv.documents.store.writing.effects import ComparingUpdate, Effect, InexactUpdate, Modification, Updating
 from zkv.documents.store.writing.first_match import modify
 from zkv.documents.store.writing.former_collections import require_first_attempt
@@ -59,15 +59,15 @@ def run_statements(
     retry = RetryableWrite(state.sessions, retry_id) if retry_id is not None else None
     answers: list[tuple[int, Answer]] = []
     errors: Errors = {}
-    group: JobGroup | None = None
+    batch: JobBatch | None = None
     for place, given in enumerate(statements):
         try:
-            if group is None or not group.left:
-                jobs = _group(state, parse, statements, place, retry) if place < len(statements) - 1 else []
-                group = JobGroup(state, namespace, jobs, ordered=ordered) if len(jobs) > 1 else None
-            if group is not None and state.reads is not None:
+            if batch is None or not batch.left:
+                jobs = _jobs_by_id(state, parse, statements, place, retry) if place < len(statements) - 1 else []
+                batch = JobBatch(state, namespace, jobs, ordered=ordered) if len(jobs) > 1 else None
+            if batch is not None and state.reads is not None:
                 state.reads.add_id(namespace)
-            answer = (yield from group.next_answer()) if group is not None else None
+            answer = (yield from batch.next_answer()) if batch is not None else None
             if answer is None:
                 answer = yield from _run(state, namespace, parse(given), retry, place)
             answers.append((place, answer))
@@ -168,12 +168,12 @@ def _run(
     return (yield from modify(state, namespace, modification, None, place))
 
 
-def _group(
+def _jobs_by_id(
     state: StoreState, parse: Parse, statements: Sequence[Mapping[str, Any]], start: int, retry: RetryableWrite | None
 ) -> list[Job]:
     """The statements from `start` on that name a single document by its `_id`."""
     jobs: list[Job] = []
-    for place in range(start, min(len(statements), start + limits.GROUP_STATEMENTS)):
+    for place in range(start, min(len(statements), start + limits.BATCHED_STATEMENTS)):
         tick()
         try:
             modification, is_multi = parse(statements[place])

@@ -9,8 +9,8 @@ from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.change_streams.stream import ChangeStream
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.layout.sessions import RetryId
-from zkv.documents.store.planning.bounds import hint_of
+from zkv.documents.store.layout.retryable_writes import RetryId
+from zkv.documents.store.planning.min_max import hint_of
 from zkv.documents.store.reading.cursors import Cursor
 from zkv.documents.store.reading.matches import Query
 from zkv.documents.store.reading.tailing import TailCursor

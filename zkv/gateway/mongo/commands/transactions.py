@@ -5,7 +5,7 @@ from typing import Final
 
 from zkv.core.access.rules import Right
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store.layout.sessions import RetryId
+from zkv.documents.store.layout.retryable_writes import RetryId
 from zkv.documents.store.transactions.transaction import commit_again
 from zkv.gateway.mongo.call import Call, Reply
 from zkv.gateway.mongo.declarations import Needs, command

@@ -3,7 +3,7 @@
 from typing import Final
 
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store.layout.sessions import RetryId
+from zkv.documents.store.layout.retryable_writes import RetryId
 from zkv.gateway.mongo import limits
 from zkv.gateway.mongo.call import Call, Reply
 from zkv.gateway.mongo.declarations import Needs, command

@@ -68,7 +68,7 @@ _SOMETIMES: Final[dict[str, tuple[int, ...]]] = {
     _STORE + "READ_ROWS": (2, 5),
     _STORE + "MODIFY_PAGE_ROWS": (2, 3),
     _STORE + "WRITE_OPERATIONS": (20, 40),
-    _STORE + "GROUP_STATEMENTS": (1, 2),
+    _STORE + "BATCHED_STATEMENTS": (1, 2),
     _STORE + "QUEUE_JOBS": (2,),
     _STORE + "BUILD_PAGE_ROWS": (1, 3),
     _STORE + "CELL_ROWS": (1, 3),

@@ -17,8 +17,8 @@ from zkv.core.shardmap.messages import Partitioner
 from zkv.documents.meter import Hold
 from zkv.documents.spilling.files import Disk, Place, SpillFile
 from zkv.documents.store.layout import limits
-from zkv.documents.store.layout.headers import as_bytes
 from zkv.documents.store.layout.keys import TABLE
+from zkv.documents.store.layout.piece_headers import as_bytes
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.reading.snapshot_rows import TooCostly, border_after, cost_of, position_after, shard_of
 from zkv.limits import SCAN_PAGE_BYTES_MAX

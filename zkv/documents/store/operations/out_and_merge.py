@@ -29,7 +29,7 @@ from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.exact_bson import as_decoded
 from zkv.documents.store.layout.parallel import each
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.layout.sessions import Answer
+from zkv.documents.store.layout.retryable_writes import Answer
 from zkv.documents.store.reading.matches import Query
 from zkv.documents.store.spreading.cuts import spread_at_once
 from zkv.documents.store.writing.effects import Effect, Modification

@@ -13,8 +13,8 @@ from typing import Final, NamedTuple
 
 from zkv.core.client.changefeeds.changefeed import Change
 from zkv.documents.store.catalogue.catalogue import is_temporary, name_in, read_rows, rows_with_prefix
+from zkv.documents.store.changes.descriptions import RENAME, descriptions
 from zkv.documents.store.changes.feed import RowFeed
-from zkv.documents.store.changes.records import RENAME, descriptions
 from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.keys import (
     CATALOGUE_DROPPED,
@@ -24,7 +24,7 @@ from zkv.documents.store.layout.keys import (
     RENAMED,
     SLASH,
     bucket_prefix_of,
-    group_of,
+    key_group_of,
 )
 from zkv.documents.store.layout.requests import Steps
 
@@ -56,10 +56,10 @@ class ProvenNames:
 
         `present`: the collection as it was read after the change had arrived; None: it was not found.
         """
-        bucket = group_of(change.key) + SLASH
+        bucket = key_group_of(change.key) + SLASH
         spans = []
-        if present is not None and bucket in present.heads:
-            spans.append(NameSpan(present.versions[present.heads.index(bucket)], _NO_END, present.namespace))
+        if present is not None and bucket in present.roots:
+            spans.append(NameSpan(present.versions[present.roots.index(bucket)], _NO_END, present.namespace))
         if bucket in self._searched:
             spans.append(self._searched[bucket])
         found = _span_at(spans, change.version)

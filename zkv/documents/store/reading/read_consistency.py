@@ -30,7 +30,7 @@ from zkv.documents.store.layout.keys import (
     SLASH,
     TABLE,
     TOTALS,
-    group_of,
+    key_group_of,
     kind_of,
 )
 from zkv.documents.store.layout.requests import Steps
@@ -240,7 +240,7 @@ class _Record:
         return [wanted for wanted in self._answers if not (is_atomic and wanted == last)]
 
     def _read_markers(self) -> Steps[object]:
-        keys = [prefix + kind for prefix in self._opened.collection.heads for kind in MARKERS]
+        keys = [prefix + kind for prefix in self._opened.collection.roots for kind in MARKERS]
         return _versions_in((yield requests.read_rows(keys)))
 
     def _add(self, wanted: Wanted, answer: Any) -> None:
@@ -258,12 +258,12 @@ class _Record:
     def _is_as_of_first(self) -> bool:
         """Whether a page came first, and then only rows of its bucket that are older than one of the page's."""
         first, *others = self._answers
-        if self._opened.collection.has_heads:
+        if self._opened.collection.has_roots:
             return False
         if not self._is_first or not isinstance(first, ScanWindow) or self._alone[0] is None:
             return False
         rows: Sequence[ScanRow] = self._answers[first].rows
-        newest, prefix = max([row[1] for row in rows], default=0), group_of(first.start) + SLASH
+        newest, prefix = max([row[1] for row in rows], default=0), key_group_of(first.start) + SLASH
         return not any(isinstance(one, ScanWindow) for one in others) and all(
             key == prefix + INDEXES or (key.startswith(prefix) and row is not None and row.version <= newest)
             for one in others
@@ -291,8 +291,8 @@ def _wanted(request: Request[Any]) -> Wanted | None:
 
 
 def _is_of_one_shard(wanted: Wanted) -> bool:
-    """Whether one shard answers, apart from an index row in a head. A bucket with its own index row is not cut."""
-    return isinstance(wanted, ScanWindow) or len(wanted) <= 2 or len(set(map(group_of, wanted))) == 1
+    """Whether one shard answers, apart from an index row in a root. A bucket with its own index row is not cut."""
+    return isinstance(wanted, ScanWindow) or len(wanted) <= 2 or len(set(map(key_group_of, wanted))) == 1
 
 
 def _ask(wanted: Wanted) -> Steps[Any]:

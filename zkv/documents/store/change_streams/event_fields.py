@@ -12,14 +12,23 @@ from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import each
 from zkv.documents.store.change_streams.options import FINAL, REQUIRED, StreamOptions
 from zkv.documents.store.change_streams.row_events import Event
+from zkv.documents.store.changes.descriptions import (
+    DELETE,
+    DROP,
+    DROP_DATABASE,
+    INSERT,
+    RENAME,
+    REPLACE,
+    UPDATE,
+    dotted,
+)
 from zkv.documents.store.changes.kept_pieces import kept_content
-from zkv.documents.store.changes.records import DELETE, DROP, DROP_DATABASE, INSERT, RENAME, REPLACE, UPDATE, dotted
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.exact_bson import exact_document
-from zkv.documents.store.layout.headers import is_header
-from zkv.documents.store.layout.keys import is_in_head
+from zkv.documents.store.layout.keys import is_in_root
 from zkv.documents.store.layout.large_values import read_pieces
+from zkv.documents.store.layout.piece_headers import is_header
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.sources.large_documents import complete_content
 
@@ -86,7 +95,7 @@ def _state(event: Event, change: Change) -> Steps[Document | None]:
     key, value = event.key, event.value
     if value is None or not is_header(value):
         return _decoded(value)
-    version = None if is_in_head(change.key) else change.version
+    version = None if is_in_root(change.key) else change.version
     return _decoded((yield from read_pieces(key, value)) or (yield from kept_content(key, value, version)))
 
 

@@ -21,10 +21,10 @@ from typing import Any, Final
 from bson import Int64
 
 from zkv.documents.meter import each
-from zkv.documents.store.changes.differences import Differences, Place
+from zkv.documents.store.changes.updated_fields import Differences, Place
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.bson_codec import OBJECT_TYPE, Document, decode, element, enclosed, encode
-from zkv.documents.store.layout.sessions import RetryId
+from zkv.documents.store.layout.retryable_writes import RetryId
 
 INSERT: Final = "insert"
 UPDATE: Final = "update"

@@ -23,9 +23,9 @@ from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.bson_codec import Document, encode
 from zkv.documents.store.layout.collection import Collection
 from zkv.documents.store.layout.exact_bson import exact_document
-from zkv.documents.store.layout.headers import is_header
 from zkv.documents.store.layout.keys import PLACEHOLDER_TTL_MS, SESSION, SESSION_TTL_MS
 from zkv.documents.store.layout.large_values import read_pieces
+from zkv.documents.store.layout.piece_headers import is_header
 from zkv.documents.store.layout.requests import Steps
 
 Answer = Mapping[str, Any]

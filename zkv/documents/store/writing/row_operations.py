@@ -7,10 +7,10 @@ from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion
 from zkv.core.shard.commands import Delete, Increment, Put, PutIf
 from zkv.core.shard.key_layout import Row
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store.catalogue.libraries import OtherLibrary
+from zkv.documents.store.catalogue.index_libraries import OtherLibrary
 from zkv.documents.store.catalogue.validation import keeps_before, require_valid
+from zkv.documents.store.changes.descriptions import DELETE, describe, with_image
 from zkv.documents.store.changes.journal import Journal
-from zkv.documents.store.changes.records import DELETE, describe, with_image
 from zkv.documents.store.indexes.entries import NO_ENTRIES, entries_of, has_same_entries, key_value, sorted_entries
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.bson_codec import Document
@@ -133,14 +133,14 @@ def operations_of(
         operations += _merged_entries(changes, owners)
     else:
         operations += [entry for change in changes for entry in change.entries]
-    return operations + [Increment(collection.heads[bucket] + COUNT, by) for bucket, by in counts.items()]
+    return operations + [Increment(collection.roots[bucket] + COUNT, by) for bucket, by in counts.items()]
 
 
 def record(journal: Journal, collection: Collection, changes: Sequence[Change]) -> None:
     """Add the changes to the journal of their commit."""
-    heads = collection.heads
+    roots = collection.roots
     for bucket, _, key, _, after, description, _ in changes:
-        journal.add(heads[bucket], key, description, after.content if after is not None else None)
+        journal.add(roots[bucket], key, description, after.content if after is not None else None)
 
 
 def entry_key(collection: Collection, bucket: int, index: Index, values: bytes, encoded: bytes) -> bytes:
@@ -190,7 +190,7 @@ def _with_descriptions(
     if not needs_journal and len({change.bucket for change in changes}) == 1:
         value = b"".join([change.description for change in changes])
         if len(value) <= VALUE_BYTES_MAX:
-            return [Put(collection.heads[changes[0].bucket] + DESCRIPTION, value), *writes.values()]
+            return [Put(collection.roots[changes[0].bucket] + DESCRIPTION, value), *writes.values()]
     journal = Journal()
     record(journal, collection, changes)
     return journal.rows(writes, shared)

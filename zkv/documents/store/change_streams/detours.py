@@ -19,17 +19,17 @@ from zkv.documents.store.catalogue.catalogue import read_rows
 from zkv.documents.store.change_streams.row_events import Event, RowEvents
 from zkv.documents.store.changes.feed import RowFeed, present_position
 from zkv.documents.store.changes.notes import Gate, stamp_in
-from zkv.documents.store.changes.steps import step_in
+from zkv.documents.store.changes.transaction_steps import step_in
 from zkv.documents.store.layout.keys import COLLECTION_ID_BYTES, INDEXES, bucket_prefix_of, kind_of
 from zkv.documents.store.layout.requests import Steps
 
 NO_LIMIT = 2**64
 
 
-class Lane:
+class ChangeQueue:
     """The changes that have arrived. `events`: those left of the first one, which has made `event_count`.
 
-    `stamp`: the lane passes no gate with this one or a later one.
+    `stamp`: the queue passes no gate with this one or a later one.
     """
 
     def __init__(self, rows: RowEvents, stamp: int = NO_LIMIT) -> None:
@@ -40,30 +40,30 @@ class Lane:
         self.event_count = 0
 
 
-class Detour(Lane):
-    """Reads the buckets with these heads from a cursor on: up to a gate with `stamp` or later, a drop, or the present.
+class Detour(ChangeQueue):
+    """Reads the buckets with these roots from a cursor on: up to a gate with `stamp` or later, a drop, or the present.
 
     `row`: it also ends as soon as the stream has reached the row with this key. `renamed`: the stamp of a change of
     the name. The detour takes no step behind that change, because the transaction can be later than the gate.
     """
 
     def __init__(
-        self, main: Lane, heads: Sequence[bytes], cursor: str, stamp: int, row: bytes = b"", renamed: int = 0
+        self, main: ChangeQueue, roots: Sequence[bytes], cursor: str, stamp: int, row: bytes = b"", renamed: int = 0
     ) -> None:
-        # The changes of a bucket from before it got its head have another prefix.
-        self._prefix = heads[0] if row else heads[0][:COLLECTION_ID_BYTES]
+        # The changes of a bucket from before it got its root have another prefix.
+        self._prefix = roots[0] if row else roots[0][:COLLECTION_ID_BYTES]
         super().__init__(main.rows.beside(), stamp)
         self._feed = RowFeed(self._prefix, cursor)
         self.row = row
-        self._heads, self._renamed, self._cursor = heads, renamed, cursor
+        self._roots, self._renamed, self._cursor = roots, renamed, cursor
         self._behind: set[bytes] = set()  # the buckets that are behind that stamp
-        self._open = set(map(bucket_prefix_of, heads))
+        self._open = set(map(bucket_prefix_of, roots))
         self._end = ""
 
     def read(self) -> Steps[bool]:
         """Add the next changes. The result: whether the detour goes on."""
         if not self._end:
-            yield from read_rows([head + INDEXES for head in self._heads])  # waits until a commit has reached all
+            yield from read_rows([root + INDEXES for root in self._roots])  # waits until a commit has reached all
             end = yield from present_position(self._prefix)
             if self._renamed:
                 self._open &= yield from self._before_renaming(end)
@@ -105,11 +105,11 @@ class Detour(Lane):
         return found
 
 
-def detours_at(main: Lane, gate: Gate, prefix: bytes, cursor: str) -> list[Detour]:
+def detours_at(main: ChangeQueue, gate: Gate, prefix: bytes, cursor: str) -> list[Detour]:
     """The detours before a gate in their order, for a stream of the keys with this prefix."""
     is_other = gate.after and not prefix and not gate.after[0].startswith(gate.collection)
     found = [Detour(main, gate.after, cursor, gate.stamp, renamed=gate.lost)] if is_other else []
-    if len(gate.heads) > 1:
-        found.append(Detour(main, gate.heads, cursor, gate.stamp, renamed=gate.stamp))
-        found.append(Detour(main, gate.heads[:1], cursor, gate.stamp + 1, renamed=gate.stamp))
+    if len(gate.roots) > 1:
+        found.append(Detour(main, gate.roots, cursor, gate.stamp, renamed=gate.stamp))
+        found.append(Detour(main, gate.roots[:1], cursor, gate.stamp + 1, renamed=gate.stamp))
     return found

@@ -3,7 +3,7 @@
 A row gets each version only once. So rows that still have their versions all had them when the check began. That does
 not hold for gaps, which are absent rows and scanned ranges: a row can come and go. They need an atomic check, which is
 a log entry, unless their buckets have not changed. Three rows, the markers, show that: each write of documents changes
-the count or the description of its bucket, and each change of the collection its index row. They are in the head of a
+the count or the description of its bucket, and each change of the collection its index row. They are in the root of a
 bucket that has one. The entries of a unique index lie in the first bucket, but the documents of all buckets change
 them. So only the markers of all buckets stand for these.
 
@@ -30,13 +30,13 @@ from zkv.documents.store.layout.keys import (
     SLASH,
     UNIQUE_ENTRY,
     bucket_prefixes,
-    group_of,
-    head_of,
     is_in_bucket,
+    key_group_of,
     kind_of,
+    root_of,
 )
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.reading.searches import Search, scan_again
+from zkv.documents.store.reading.transaction_scans import Search, scan_again
 from zkv.documents.store.transactions.overlay import ROW_OVERHEAD_BYTES, require_size
 from zkv.documents.store.transactions.repetitions import key_of
 from zkv.errors import Conflict, NoSuchTable
@@ -66,7 +66,7 @@ class Reads:
     def before_scan(self, start: bytes) -> Steps[None]:
         """Read the markers of a range before its first scan. Known ones keep their versions: they cover other reads."""
         if not self._is_marked(start):
-            self._markers = (yield from _with_heads((yield from _versions(_markers_of([start]))))) | self._markers
+            self._markers = (yield from _with_roots((yield from _versions(_markers_of([start]))))) | self._markers
 
     def add_range(self, check: CheckRange, search: Search | None) -> None:
         """A page of a scan. `search`: only what it has found counts."""
@@ -78,7 +78,7 @@ class Reads:
         new = [key for key in rows if key not in self._rows]
         if not new:
             return
-        is_one_document = len(new) <= 2 and group_of(new[0]) == group_of(new[-1])  # with its index row
+        is_one_document = len(new) <= 2 and key_group_of(new[0]) == key_group_of(new[-1])  # with its index row
         is_first = is_one_document and not self._rows and not self.ranges
         are_older = self._is_checked and all(self._is_older(key, rows[key]) for key in new)
         self._is_checked = is_fresh and (is_first or are_older)
@@ -97,13 +97,13 @@ class Reads:
         loose = {key: self._rows[key] for key in self._loose} if are_covered else {}
         found = yield from _versions([*self._markers, *wanted, *loose])
         if not (are_covered and self._markers.items() <= found.items() and loose.items() <= found.items()):
-            markers = yield from _with_heads({key: found[key] for key in (*self._markers, *wanted)})
+            markers = yield from _with_roots({key: found[key] for key in (*self._markers, *wanted)})
             yield from self._check_all(markers)
             self._markers = markers
             self._loose = {key: size for key, size in self._loose.items() if not self._is_marked(key)}
         for key, version in self._markers.items():
-            if self._markers[group_of(key) + SLASH + INDEXES]:  # else the bucket can be in several shards
-                self._checked_up_to[group_of(key)] = max(version, self._checked_up_to.get(group_of(key), 0))
+            if self._markers[key_group_of(key) + SLASH + INDEXES]:  # else the bucket can be in several shards
+                self._checked_up_to[key_group_of(key)] = max(version, self._checked_up_to.get(key_group_of(key), 0))
         self._is_checked = True
 
     def commit(self, batches: Callable[[], Batches], before: BeforeCommit | None = None) -> Steps[None]:
@@ -147,7 +147,7 @@ class Reads:
                 self._add_range(covered, found)
 
     def _is_older(self, key: bytes, row: Row | None) -> bool:
-        return row is not None and row.version <= self._checked_up_to.get(group_of(key), 0)
+        return row is not None and row.version <= self._checked_up_to.get(key_group_of(key), 0)
 
     def _check_all(self, markers: Versions) -> Steps[None]:
         """Check the gaps at one moment, and then that the rows have not changed since before it.
@@ -194,10 +194,10 @@ def _size(check: CheckRange, searches: Sequence[Search]) -> int:
 
 def _writers_of(key: bytes) -> Sequence[bytes]:
     """The prefixes of the buckets whose writes can change the row or the range at this key."""
-    group = group_of(key)
-    if kind_of(key) == UNIQUE_ENTRY and len(group) > COLLECTION_ID_BYTES:
-        return bucket_prefixes(group[:COLLECTION_ID_BYTES], is_sharded=True)
-    return (group + SLASH,)
+    key_group = key_group_of(key)
+    if kind_of(key) == UNIQUE_ENTRY and len(key_group) > COLLECTION_ID_BYTES:
+        return bucket_prefixes(key_group[:COLLECTION_ID_BYTES], is_sharded=True)
+    return (key_group + SLASH,)
 
 
 def _markers_of(keys: Iterable[bytes]) -> list[bytes]:
@@ -205,10 +205,10 @@ def _markers_of(keys: Iterable[bytes]) -> list[bytes]:
     return [prefix + kind for prefix in prefixes for kind in MARKERS]
 
 
-def _with_heads(markers: Versions) -> Steps[Versions]:
-    """The markers, and those in the heads of the buckets that have no index row."""
-    heads = [head_of(key) for key, version in markers.items() if not version and kind_of(key) == INDEXES]
-    return markers | (yield from _versions([key for key in _markers_of(heads) if key not in markers]))
+def _with_roots(markers: Versions) -> Steps[Versions]:
+    """The markers, and those in the roots of the buckets that have no index row."""
+    roots = [root_of(key) for key, version in markers.items() if not version and kind_of(key) == INDEXES]
+    return markers | (yield from _versions([key for key in _markers_of(roots) if key not in markers]))
 
 
 def _require_versions(rows: Versions) -> Steps[None]:

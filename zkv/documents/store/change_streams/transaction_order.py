@@ -1,10 +1,10 @@
 """Gives the events of a transaction their order across buckets.
 
-When any lane meets a step (see `changes.steps`), a detour follows all steps of that transaction from the first one. In
+When any queue meets a step (see `changes.steps`), a detour follows all steps of that transaction from the first one. In
 each bucket it also takes the changes before the step. These can have other transactions, whose detours are then nested.
 No two detours wait for each other, because transactions have the same order in all buckets.
 
-The lane waits meanwhile. So a token within a transaction has all of its steps after its cursor. It names the
+The queue waits meanwhile. So a token within a transaction has all of its steps after its cursor. It names the
 transaction, and a resumed stream first follows its steps again. If a stream has begun during a commit, a step can be
 before its cursor. Then the detour ends at the present, or at a step of a transaction that waits for it.
 """
@@ -15,25 +15,25 @@ from zkv.core.client.changefeeds.changefeed import Change
 from zkv.core.client.changefeeds.cursor import decode_cursor
 from zkv.core.shard.changefeed.records import position_of
 from zkv.documents.store.catalogue.catalogue import read_rows
-from zkv.documents.store.change_streams.lanes import Lane
+from zkv.documents.store.change_streams.detours import ChangeQueue
 from zkv.documents.store.change_streams.progress import Progress, position_at
 from zkv.documents.store.changes.feed import RowFeed, present_position
 from zkv.documents.store.changes.notes import Gate
-from zkv.documents.store.changes.steps import Step, step_in
-from zkv.documents.store.layout.keys import COLLECTION_ID_BYTES, SLASH, bucket_prefix_of, group_of, is_in_head
+from zkv.documents.store.changes.transaction_steps import Step, step_in
+from zkv.documents.store.layout.keys import COLLECTION_ID_BYTES, SLASH, bucket_prefix_of, is_in_root, key_group_of
 from zkv.documents.store.layout.requests import Steps
 
 
-class _Ahead(Lane):
+class _Ahead(ChangeQueue):
     """The changes of one bucket, which all these detours share. `version`: of the last one that they have passed."""
 
-    def __init__(self, main: Lane, head: bytes, cursor: str) -> None:
+    def __init__(self, main: ChangeQueue, root: bytes, cursor: str) -> None:
         super().__init__(main.rows.beside())
         self.version = 0
         self.end = ""  # the present, as it was last read
-        self._bucket, self._cursor = bucket_prefix_of(head), cursor
-        # The changes of a bucket from before it got its head have another prefix.
-        self._prefix = head[:COLLECTION_ID_BYTES] if is_in_head(head) else head
+        self._bucket, self._cursor = bucket_prefix_of(root), cursor
+        # The changes of a bucket from before it got its root have another prefix.
+        self._prefix = root[:COLLECTION_ID_BYTES] if is_in_root(root) else root
         self._feed = RowFeed(self._prefix, cursor)
 
     def read(self) -> Steps[bool]:
@@ -54,36 +54,36 @@ class _Ahead(Lane):
 class Commits:
     """The transactions that one stream has met. `is_own`: the stream reads only one collection."""
 
-    def __init__(self, main: Lane, progress: Progress, *, is_own: bool) -> None:
+    def __init__(self, main: ChangeQueue, progress: Progress, *, is_own: bool) -> None:
         self.is_own = is_own
         self._main, self._progress = main, progress
-        self._buckets: dict[bytes, _Ahead] = {}  # by head
+        self._buckets: dict[bytes, _Ahead] = {}  # by root
         self._met: dict[bytes, int] = {}  # by key group, the version of the last step that has begun a detour
 
-    def detour_at(self, change: Change, step: Step, lane: Lane) -> "CommitDetour | None":
-        """The detour that must come before the lane passes this step, unless it has had one."""
-        first, group = step.own_first if self.is_own else step.first, group_of(change.key)
-        if not first or change.version <= self._met.get(group, 0):
+    def detour_at(self, change: Change, step: Step, queue: ChangeQueue) -> "CommitDetour | None":
+        """The detour that must come before the queue passes this step, unless it has had one."""
+        first, key_group = step.own_first if self.is_own else step.first, key_group_of(change.key)
+        if not first or change.version <= self._met.get(key_group, 0):
             return None
-        self._met[group] = change.version
-        return CommitDetour(self, step.commit, first, lane.stamp)
+        self._met[key_group] = change.version
+        return CommitDetour(self, step.commit, first, queue.stamp)
 
     def bucket_of(self, key: bytes) -> _Ahead:
         """The changes among which this row comes."""
-        head, cursor = group_of(key) + SLASH, self._progress.begin_detour()
-        if head not in self._buckets:
-            self._buckets[head] = _Ahead(self._main, head, cursor)
-        return self._buckets[head]
+        root, cursor = key_group_of(key) + SLASH, self._progress.begin_detour()
+        if root not in self._buckets:
+            self._buckets[root] = _Ahead(self._main, root, cursor)
+        return self._buckets[root]
 
     def end_batch(self, cursor: str) -> None:
         """The stream's own feed has reached the cursor. Forget the buckets in which no detour has come further."""
         ranges = decode_cursor(cursor)[1] if self._buckets else ()
         self._buckets = {
-            head: one for head, one in self._buckets.items() if position_at(ranges, head) <= position_of(one.version)
+            root: one for root, one in self._buckets.items() if position_at(ranges, root) <= position_of(one.version)
         }
 
 
-class CommitDetour(Lane):
+class CommitDetour(ChangeQueue):
     """Follows the steps of one transaction. `first`: the key of the row with which they begin."""
 
     def __init__(self, commits: Commits, commit: int, first: bytes, stamp: int) -> None:
@@ -124,7 +124,11 @@ class CommitDetour(Lane):
         if change.key == self._awaited and self._step is None:
             step = step_in(change.key, change.stored)
             if step is not None and step.commit == self.commit:
-                self._step, self._awaited, self._is_before_end = step, group_of(change.key) + SLASH + step.last, False
+                self._step, self._awaited, self._is_before_end = (
+                    step,
+                    key_group_of(change.key) + SLASH + step.last,
+                    False,
+                )
         if change.key == self._awaited and self._step is not None:
             self._begin(self._step.own_following if self._commits.is_own else self._step.following)
 

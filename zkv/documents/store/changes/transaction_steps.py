@@ -10,9 +10,9 @@ from typing import Final, NamedTuple
 from bson import Int64
 
 from zkv.documents.meter import each
-from zkv.documents.store.changes.records import descriptions
+from zkv.documents.store.changes.descriptions import descriptions
 from zkv.documents.store.layout.bson_codec import element
-from zkv.documents.store.layout.keys import COLLECTION_ID_BYTES, DESCRIPTION, SLASH, group_of, kind_of
+from zkv.documents.store.layout.keys import COLLECTION_ID_BYTES, DESCRIPTION, SLASH, key_group_of, kind_of
 
 _FIELD: Final = "step"
 _ENCODED_NAME: Final = b"\x04step\0"
@@ -41,7 +41,7 @@ def step_fields(commit: int, spans: Sequence[tuple[bytes, bytes]]) -> list[bytes
         by_collection.setdefault(key[:COLLECTION_ID_BYTES], []).append(key)
     own: dict[bytes, list[bytes]] = {}
     for some in by_collection.values():
-        if len(set(map(group_of, some))) > 1:
+        if len(set(map(key_group_of, some))) > 1:
             own |= {key: [some[0], following] for key, following in zip(some, [*some[1:], b""], strict=True)}
     return [
         element(_FIELD, [Int64(commit), last.partition(SLASH)[2], keys[0], following, *own.get(key, ())])

@@ -5,7 +5,7 @@ from weakref import WeakSet
 from zkv.documents.store.layout import limits
 
 
-class SnapshotTurns:
+class SnapshotPermits:
     """A transaction that gets no turn reserves its rows instead."""
 
     def __init__(self) -> None:

@@ -26,14 +26,14 @@ from zkv.documents.store.change_streams.options import Scope, history_lost
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken
 from zkv.documents.store.change_streams.row_events import Event, RowEvents
 from zkv.documents.store.changes.clock import AHEAD_MS_MAX, is_reading_time, is_uncertain, stamp_before, wall_ms
+from zkv.documents.store.changes.descriptions import DROP, RENAME, SHARD
 from zkv.documents.store.changes.feed import RowFeed, moved, present_position
-from zkv.documents.store.changes.records import DROP, RENAME, SHARD
 from zkv.documents.store.changes.succession import watch_row
 from zkv.documents.store.layout import requests
 from zkv.documents.store.layout.bson_codec import decode, encode
 from zkv.documents.store.layout.collection import Namespace
-from zkv.documents.store.layout.headers import as_bytes
-from zkv.documents.store.layout.keys import CATALOGUE_CHECKPOINTS, KEEP_CHANGES_S, SLASH, group_of
+from zkv.documents.store.layout.keys import CATALOGUE_CHECKPOINTS, KEEP_CHANGES_S, SLASH, key_group_of
+from zkv.documents.store.layout.piece_headers import as_bytes
 from zkv.documents.store.layout.requests import Steps
 from zkv.errors import HistoryGone, NoSuchTable, TableExists, ZkvError
 from zkv.limits import TIMEOUT_EXTENSION_MS_MAX
@@ -134,27 +134,29 @@ class _Search:
 
     def add(self, change: Change) -> Steps[None]:
         """The next change."""
-        group = group_of(change.key) + SLASH
-        self._read[group] = position_of(change.version + 1)
+        key_group = key_group_of(change.key) + SLASH
+        self._read[key_group] = position_of(change.version + 1)
         for event in self._rows.add(change.key, None if change.stored is None else as_bytes(change.stored)):
-            is_before = 0 < event.stamp < self._stamp and group not in self._reached
+            is_before = 0 < event.stamp < self._stamp and key_group not in self._reached
             if is_before:
-                self._skip(event, group)
+                self._skip(event, key_group)
             elif event.stamp:
-                self._reached.add(group)
-            elif group not in self._reached and (yield from self._can_concern(event)):
-                self._untimed.add(group)
-            if group in self._untimed and group in self._reached:
+                self._reached.add(key_group)
+            elif key_group not in self._reached and (yield from self._can_concern(event)):
+                self._untimed.add(key_group)
+            if key_group in self._untimed and key_group in self._reached:
                 raise _untimed()
 
-    def _skip(self, event: Event, group: bytes) -> None:
+    def _skip(self, event: Event, key_group: bytes) -> None:
         """Any of the rows of a drop can be the one that makes its event, so all of them are skipped."""
-        self._untimed.discard(group)
+        self._untimed.discard(key_group)
         if event.type in (DROP, RENAME, SHARD) and event.collection:
             self.ended.add(event.collection)
         owners = (event.collection, *event.record.get("collections", ()))
-        groups = [group] if event.key or event.is_note else [one for one in self._read if one.startswith(owners)]
-        for one in groups:
+        key_groups = (
+            [key_group] if event.key or event.is_note else [one for one in self._read if one.startswith(owners)]
+        )
+        for one in key_groups:
             if one not in self._reached:
                 self.skipped[one] = self._read[one]
                 self._untimed.discard(one)

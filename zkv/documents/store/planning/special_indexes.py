@@ -5,9 +5,9 @@ from typing import Any, Final
 
 from zkv.documents.collation import Collation
 from zkv.documents.store.layout.collection import Collection, Index
-from zkv.documents.store.planning.bounds import Hint
 from zkv.documents.store.planning.geo_plans import near_plan, offer_region
 from zkv.documents.store.planning.index_ranges import IndexUse
+from zkv.documents.store.planning.min_max import Hint
 from zkv.documents.store.planning.plan import Plan
 from zkv.documents.store.planning.text_plans import text_plan
 from zkv.documents.store.planning.wildcard_ranges import wildcard_offers

@@ -41,6 +41,16 @@ def test_error_is_shown_at_once_with_the_warnings_before_it(error: bytes, tmp_pa
     log.close()
 
 
+def test_warnings_of_a_stop_are_only_in_the_file(tmp_path: Path) -> None:
+    shown: list[bytes] = []
+    log = ClusterLog(tmp_path, shown.append)
+    log.hide_further_warnings()
+    for line in (WARNING, ERRORS[0]):
+        log.put(line, b"", b"")
+    log.close()
+    assert (shown, (tmp_path / "up.log").read_bytes()) == ([ERRORS[0]], WARNING + ERRORS[0])
+
+
 def test_full_file_replaces_the_older_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(cluster_log, "FILE_BYTES", 2 * len(INFO))
     for label in (b"1", b"2", b"3", b"4", b"5"):

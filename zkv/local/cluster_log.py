@@ -28,6 +28,7 @@ class ClusterLog:
         self._path = data / LOG_FILE
         self._show = show
         self._lock = Lock()
+        self._least_shown = logging.WARNING
         self._held: deque[bytes] | None = deque(maxlen=_HELD_LINES)
         try:
             self._append(b"")
@@ -42,7 +43,7 @@ class ClusterLog:
         level = level_of(line)
         if level >= logging.ERROR:
             self.show_warnings()
-        if level >= logging.WARNING:
+        if level >= self._least_shown:
             with self._lock:
                 (self._show if self._held is None else self._held.append)(shown_label + line)
 
@@ -52,6 +53,10 @@ class ClusterLog:
             held, self._held = self._held, None
             for line in held or ():
                 self._show(line)
+
+    def hide_further_warnings(self) -> None:
+        """From now on, show only errors. During a stop, the last processes warn that the others no longer answer."""
+        self._least_shown = logging.ERROR
 
     def close(self) -> None:
         """Write the lines that wait, within a time limit."""

@@ -99,6 +99,8 @@ class Processes:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
+        if not self.stop_reason():  # otherwise, a warning that is not read yet can name the cause
+            self._log.hide_further_warnings()
         _end([process for name, process in self._running.items() if name in self._stopped_first], _FIRST_STOP_S)
         _end(self._running.values(), _STOP_S)
         self._reaper.dismiss()  # kills the remaining processes

@@ -17,7 +17,7 @@ _TABLE = re.compile(r"(?<=<!-- written by tools/comparison.py -->\n)(\|.*\n)*")
 
 if __name__ == "__main__":
     runs = [msgspec.json.decode(Path(name).read_bytes(), type=list[RowResult]) for name in sys.argv[1:]]
-    table = markdown([result for run in runs for result in run])
+    table = markdown([result for run in runs for result in run], with_targets=False)
     text, count = _TABLE.subn(lambda _: table, _PAGE.read_text())
     if count != 1:
         sys.exit(f"{_PAGE} does not have one place for the table")

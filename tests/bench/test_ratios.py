@@ -50,6 +50,9 @@ def test_table_has_each_build_with_its_verdict() -> None:
         "| one caller: get | µs | 60 | 80 | 150 (0.40) | 0.35: met | 143 (0.41) | 0.42: not met |",
         "| 64 outstanding: puts | 1/s | 20,000 |  | 9,000 (0.45) |  | 13,000 (0.65) | 0.65: met |",
     ]
+    of_manual = markdown(results, with_targets=False).splitlines()
+    assert of_manual[0] == "| load | unit | Redis | bare pyzmq | interpreted | compiled |"
+    assert of_manual[2] == "| one caller: get | µs | 60 | 80 | 150 (0.40) | 143 (0.41) |"
 
 
 @pytest.mark.release

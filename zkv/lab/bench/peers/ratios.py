@@ -138,16 +138,17 @@ class _Others:
         return self._stack.enter_context(bare_servers())
 
 
-def markdown(results: Sequence[RowResult]) -> str:
-    """The table of the manual. If a row is from several runs, the last one gives the other store and the floor."""
+def markdown(results: Sequence[RowResult], *, with_targets: bool = True) -> str:
+    """Return the results as a table. If several runs have a row, the last one gives the other store and the floor."""
     builds = [build for build in Build if any(result.build is build for result in results)]
-    columns = ["load", "unit", "Redis", "bare pyzmq", *(word for build in builds for word in (build, "target"))]
+    width = 2 if with_targets else 1  # the columns of one build
+    columns = ["load", "unit", "Redis", "bare pyzmq", *(word for build in builds for word in (build, "target")[:width])]
     lines = [columns, ["---"] * len(columns)]
     for name, row in ROWS.items():
         found = [result for result in results if result.row == name]
         if found:
             by_build = {result.build: result for result in found}
-            cells = [cell for build in builds for cell in _cells(by_build.get(build))]
+            cells = [cell for build in builds for cell in _cells(by_build.get(build))[:width]]
             lines.append([row.title, row.unit, _number(found[-1].other), _number(found[-1].floor), *cells])
     return "".join(f"| {' | '.join(line)} |\n" for line in lines)
 

@@ -1,4 +1,4 @@
-"""The count of steady turns in a verdict."""
+"""The count of shortcut turns in a verdict."""
 
 from zkv.lab.chaos.steady_turns import SteadyTurnCount
 

@@ -13,7 +13,7 @@ from tests.client.fake_server import FakeServer
 from tests.core.client.fake_shards import REQUEST_LOST
 from zkv.core.client import short_calls
 from zkv.core.shard.commands import ScanGroup, WriteGroup
-from zkv.core.shard.groups import Group
+from zkv.core.shard.request_groups import Group
 from zkv.net.clock import now_ms
 from zkv.testing.ports import ClaimedPorts
 

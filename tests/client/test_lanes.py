@@ -15,7 +15,7 @@ from tests.client.fake_server import FakeServer, open_lane
 from tests.core.client.fake_shards import REPLY_LOST, REQUEST_LOST
 from zkv import limits
 from zkv.core.client.short_path import IDS_PER_PATH
-from zkv.core.shard.groups import Group
+from zkv.core.shard.request_groups import Group
 
 _DEADLINE_S = 20
 

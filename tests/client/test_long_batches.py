@@ -13,7 +13,7 @@ from tests.core.client.fake_shards import REQUEST_LOST
 from zkv import limits
 from zkv.client.future import ResultFuture
 from zkv.core.shard.commands import WriteGroup
-from zkv.core.shard.groups import Group
+from zkv.core.shard.request_groups import Group
 
 ROWS = {f"k{number}": f"v{number}" for number in range(200)}
 INVALID: list[Any] = [ROWS | {"last": 7}, ROWS | {"": "v"}, {**ROWS, b"k0": "twice"}, list(ROWS.items())]

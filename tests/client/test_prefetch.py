@@ -10,7 +10,7 @@ from tests.client.fake_server import FakeServer
 from tests.core.client.fake_shards import REQUEST_LOST
 from zkv.core.client.scan import must_fetch_again
 from zkv.core.shard.commands import ScanGroup
-from zkv.core.shard.groups import Group
+from zkv.core.shard.request_groups import Group
 from zkv.core.shardmap.messages import Partitioner
 
 ROWS = {b"a": b"1", b"b": b"2", b"c": b"3"}

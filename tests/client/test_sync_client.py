@@ -24,7 +24,7 @@ from zkv.core.client import operations as ops
 from zkv.core.client.request import READ, KeyRequest
 from zkv.core.protocol.messages import MapAnswer, Welcome
 from zkv.core.shard.commands import EFFECT_NONE, Reason, Rejected, ScanGroup, WriteGroup
-from zkv.core.shard.groups import Group
+from zkv.core.shard.request_groups import Group
 from zkv.net import sockets
 from zkv.testing.ports import ClaimedPorts
 

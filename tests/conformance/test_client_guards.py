@@ -20,7 +20,7 @@ from tests.conformance.forks import _DEADLINE_S, run_in_child
 from tests.core.client.fake_shards import REPLY_LOST
 from zkv.client import guards
 from zkv.core.shard.commands import ScanGroup
-from zkv.core.shard.groups import Group
+from zkv.core.shard.request_groups import Group
 
 Adapter = SyncAdapter | AsyncAdapter
 _RETRY_S = 0.4  # a client that misses the signal of a reply notices the reply at its next retry

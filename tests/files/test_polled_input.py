@@ -10,7 +10,7 @@ import pytest
 from tests.client.fake_server import FakeServer
 from tests.core.client.fake_shards import REQUEST_LOST
 from zkv.core.shard.commands import WriteGroup
-from zkv.core.shard.groups import Group
+from zkv.core.shard.request_groups import Group
 
 _DEADLINE_S = 30
 

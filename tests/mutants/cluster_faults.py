@@ -6,7 +6,7 @@ _TEST_SPLIT_OPERATOR = "tests/core/coordinator/test_split_operator.py"
 _TEST_REPLICA_SCHEDULER = "tests/core/coordinator/test_replica_scheduler.py"
 _TEST_MERGE = "tests/core/shard/test_merge.py"
 _TEST_SCENARIOS = "tests/scenarios/test_scenarios.py"
-_FOLLOWER = "zkv/core/shardmap/follower.py"
+_FOLLOWER = "zkv/core/shardmap/map_follower.py"
 _SHARD_MAP = "zkv/core/shardmap/shard_map.py"
 _REPLACE_OPERATOR = "zkv/core/coordinator/operators/replace.py"
 _TEST_DROPS = "tests/core/coordinator/test_drops.py"
@@ -51,7 +51,7 @@ FAULTS = (
         "replica moved to a node with an older protocol",
         "28",
         "the node cannot read the new entries of the shard's log",
-        (Edit("zkv/core/coordinator/nodes/node_view.py", " and node not in self._outdated", ""),),
+        (Edit("zkv/core/coordinator/nodes/node_eligibility.py", " and node not in self._outdated", ""),),
         seeds=0,
         tests=("tests/core/coordinator/test_upgrade.py",),
         why="the simulator runs one version",
@@ -118,7 +118,7 @@ FAULTS = (
             Edit(
                 _REPLACE_OPERATOR,
                 "if len(voters) - len(failed) < majority(len(voters)):",
-                "if any(not view.is_up(voter.node) for voter in voters):",
+                "if any(not eligibility.is_up(voter.node) for voter in voters):",
             ),
         ),
         seeds=0,

@@ -39,7 +39,7 @@ FAULTS = (
         "a failed job ends the worker that could empty the queue",
         (
             Edit(
-                "zkv/core/shardmap/known_tables.py",
+                "zkv/core/shardmap/table_layouts.py",
                 'return _QueueLayout() if delimiter == b"/" else Layout()',
                 "return Layout()",
             ),

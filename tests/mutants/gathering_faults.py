@@ -20,7 +20,7 @@ FAULTS = (
         "leaders spread as soon as cores are free",
         "59",
         "gathering frees cores, so leaders gather and spread without end",
-        (Edit(_SCHEDULERS + "gathering.py", "self.competed_ms >= self.hold_ms:", "self.competed_ms > 0:"),),
+        (Edit(_SCHEDULERS + "leader_gathering.py", "self.competed_ms >= self.hold_ms:", "self.competed_ms > 0:"),),
         seeds=10,
         tests=_TESTS,
         elastic=True,

@@ -25,7 +25,7 @@ FAULTS = (
         "rows of locks and leases are evicted",
         "53",
         "two clients hold one lock",
-        (Edit(_QUOTAS + "candidates.py", "(LARGE_PIECE | NEVER_EVICTED)", "LARGE_PIECE"),),
+        (Edit(_QUOTAS + "eviction_candidates.py", "(LARGE_PIECE | NEVER_EVICTED)", "LARGE_PIECE"),),
         seeds=0,
         tests=("tests/core/node/test_quotas.py",),
         why="the simulated cache has no locks",

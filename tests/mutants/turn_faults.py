@@ -1,4 +1,4 @@
-"""Faults in the turns of a node that have no timers. Each condition of a steady turn has a mutant that omits it."""
+"""Faults in the turns of a node that have no timers. Each condition of a shortcut turn has a mutant that omits it."""
 
 import re
 from collections.abc import Iterator
@@ -7,21 +7,22 @@ from tests.mutants.conditions import conditions_of
 from tests.mutants.mutant import ROOT, Edit, Mutant
 
 _MULTIRAFT = "zkv/core/multiraft/multiraft.py"
-_STEADY = "zkv/core/node/steady.py"
+_SHORTCUT = "zkv/core/node/shortcuts.py"
 _NODE = "zkv/core/node/node.py"
 _TURN = "zkv/core/node/turn.py"
 _LEADER = "zkv/core/raft/leader.py"
-_TESTS = ("tests/core/node/test_steady_turns.py",)
-_NODE_TESTS = ("tests/core/node/test_steady_conditions.py",)
-_REPLICA_TESTS = ("tests/core/raft/test_steady_replica.py",)
-_STEADY_NAME = r"(\w+_)?stead(y|ily)"  # a new method with such a name gets its mutants without a change here
-_STEADY_METHOD = re.compile(
-    rf"\.{_STEADY_NAME}|^SteadyTurns\.|\.has_only_entries|\.is_settled|GroupCommit\.is_idle|\.set_time_before"
+_TESTS = ("tests/core/node/test_shortcut_turns.py",)
+_NODE_TESTS = ("tests/core/node/test_shortcut_conditions.py",)
+_REPLICA_TESTS = ("tests/core/raft/test_replica_shortcuts.py",)
+# A new method with such a name gets its mutants without a change here.
+_SHORTCUT_NAME = r"(\w+_by_shortcut|allows_shortcut|shortcut_peer)"
+_SHORTCUT_METHOD = re.compile(
+    rf"\.{_SHORTCUT_NAME}|^NodeShortcuts\.|\.has_only_entries|\.is_settled|GroupCommit\.is_idle|\.set_time_before"
 )
 
 
 def _omitted(name: str, edit: Edit) -> Mutant:
-    """A steady turn lacks one of its conditions."""
+    """A shortcut turn lacks one of its conditions."""
     tests = _REPLICA_TESTS if edit.file.startswith("zkv/core/raft/") else (*_NODE_TESTS, *_TESTS)
     breaks = "a rule holds under load, and fails for a single caller"
     return Mutant(name, "60", breaks, (edit,), seeds=0, tests=tests, why="a test makes only this condition false")
@@ -29,25 +30,35 @@ def _omitted(name: str, edit: Edit) -> Mutant:
 
 def _omitted_conditions() -> Iterator[Mutant]:
     for path in sorted((ROOT / "zkv/core").rglob("*.py")):
-        if re.search(rf"def {_STEADY_NAME}|class SteadyTurns", path.read_text()):
+        if re.search(rf"def {_SHORTCUT_NAME}|class NodeShortcuts", path.read_text()):
             file = path.relative_to(ROOT).as_posix()
-            for condition in conditions_of(file, lambda name: bool(_STEADY_METHOD.search(name))):
+            for condition in conditions_of(file, lambda name: bool(_SHORTCUT_METHOD.search(name))):
                 yield _omitted(f"{condition.function} omits {condition.text}", condition.edit)
 
 
-# The conditions that are not in a steady method: name, file, old and new text.
+# The conditions that are not in a shortcut method: name, file, old and new text.
 _OTHER_CONDITIONS = (
-    ("steady turn after a turn that left work", _TURN, "is_flushed or not node.is_steady:", "is_flushed:"),
-    ("steady turn at the end of a flush", _TURN, "is_flushed or not node.is_steady:", "not node.is_steady:"),
-    ("steady turn for the first of several frames", _TURN, "len(requests) == 1 and ", ""),
-    ("steady turn for frames that are not decoded", _TURN, "type(requests) is list and ", ""),
-    ("turn ends early after a turn that left work", _TURN, "node.is_steady and not node.has", "not node.has"),
+    ("shortcut turn after a turn that left work", _TURN, "is_flushed or not node.allows_shortcut:", "is_flushed:"),
+    (
+        "shortcut turn at the end of a flush",
+        _TURN,
+        "is_flushed or not node.allows_shortcut:",
+        "not node.allows_shortcut:",
+    ),
+    ("shortcut turn for the first of several frames", _TURN, "        and len(requests) == 1\n", ""),
+    ("shortcut turn for frames that are not decoded", _TURN, "        and type(requests) is list\n", ""),
+    ("turn ends early after a turn that left work", _TURN, "node.allows_shortcut and not node.has", "not node.has"),
     ("turn ends early with changes to store", _MULTIRAFT, " or turn.effects.changes)", ")"),
-    ("node is steady after background work", _TURN, '"""\n    node.is_steady = False\n', '"""\n'),
-    ("node is steady after the actions of a flush", _TURN, "node.is_steady = False  # what", "pass  # what"),
-    ("node is steady with paused writes", _NODE, "= not self.service.has_writes_or_forwards", "= True"),
-    ("steady commit after a full turn", _LEADER, "self._awaited = None\n        if paused", "if paused"),
-    ("steady commit for a repeated reply", _LEADER, "self._awaited = None\n        peer.last", "peer.last"),
+    ("node allows a shortcut after background work", _TURN, '"""\n    node.allows_shortcut = False\n', '"""\n'),
+    (
+        "node allows a shortcut after the actions of a flush",
+        _TURN,
+        "node.allows_shortcut = False  # what",
+        "pass  # what",
+    ),
+    ("node allows a shortcut with paused writes", _NODE, "= not self.service.has_writes_or_forwards", "= True"),
+    ("shortcut commit after a full turn", _LEADER, "self._awaited = None\n        if paused", "if paused"),
+    ("shortcut commit for a repeated reply", _LEADER, "self._awaited = None\n        peer.last", "peer.last"),
 )
 
 FAULTS = (
@@ -67,12 +78,12 @@ FAULTS = (
         tests=_TESTS,
     ),
     Mutant(
-        "steady turn acknowledges before its flush",
+        "shortcut turn acknowledges before its flush",
         "7",
         "an acknowledged write is lost in a power failure",
         (
             Edit(
-                _STEADY,
+                _SHORTCUT,
                 "replica.log.last), reply)\n        return False\n",
                 "replica.log.last), None)\n        return True\n",
             ),
@@ -80,10 +91,10 @@ FAULTS = (
         tests=_TESTS,
     ),
     Mutant(
-        "steady turn does not store its changes",
+        "shortcut turn does not store its changes",
         "60",
         "a read misses a write that was acknowledged before it",
-        (Edit(_STEADY, "        io.store.apply(effects)\n", ""),),
+        (Edit(_SHORTCUT, "        io.store.apply(effects)\n", ""),),
         tests=_TESTS,
     ),
     Mutant(

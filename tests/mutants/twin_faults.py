@@ -1,4 +1,4 @@
-"""Steady turns that omit a step without an effect that a client could see soon. The twin of a node finds them."""
+"""Shortcut turns that omit a step without an effect that a client could see soon. The twin of a node finds them."""
 
 from tests.mutants.mutant import Edit, Mutant
 
@@ -7,7 +7,7 @@ _LONE = ("crossed", "lone")
 
 FAULTS = (
     Mutant(
-        "steady append does not note when the leader was seen",
+        "shortcut append does not note when the leader was seen",
         "60",
         "a follower votes while the lease of its leader may last",
         (Edit(_REPLICA, "timer.now_ms = self.leader_seen_ms = now_ms\n", "timer.now_ms = now_ms\n"),),
@@ -15,7 +15,7 @@ FAULTS = (
         include=_LONE,
     ),
     Mutant(
-        "steady append ignores the echo of its time",
+        "shortcut append ignores the echo of its time",
         "60",
         "a follower states a higher staleness than it has",
         (
@@ -29,7 +29,7 @@ FAULTS = (
         include=_LONE,
     ),
     Mutant(
-        "steady commit does not renew the lease",
+        "shortcut commit does not renew the lease",
         "60",
         "a leader relies on heartbeats alone for its lease",
         (Edit("zkv/core/raft/leader.py", "        rounds.answer(reply.round)\n        log.", "        log."),),

@@ -58,7 +58,7 @@ def test_hot_modules_are_compiled():
         "client/async_io",
         "client/future",
         "client/lanes",
-        "core/node/steady",
+        "core/node/shortcuts",
         "core/node/turn",
         "core/raft/replica",
         "wire/codec",

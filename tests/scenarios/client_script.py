@@ -38,7 +38,7 @@ from zkv.core.shard.commands import (
     ScanGroup,
     WriteGroup,
 )
-from zkv.core.shard.groups import Group, GroupReply
+from zkv.core.shard.request_groups import Group, GroupReply
 from zkv.core.shardmap.messages import MapDelta, Partitioner
 from zkv.errors import ZkvError
 from zkv.ids import NodeId

@@ -1,6 +1,6 @@
 """Commands of the cluster scenarios: a follower of the shard map, and a coordinator with its nodes.
 
-A follower alone (`zkv/core/shardmap/follower.py`). Each command prints the state of the follower.
+A follower alone (`zkv/core/shardmap/map_follower.py`). Each command prints the state of the follower.
 
 follower [3]                     start a new follower that buffers at most 3 deltas
 delta 5 [shard 7 leader 72 term 3] [group 88]    broadcast the delta of version 5
@@ -40,7 +40,7 @@ from zkv.core.message import Message
 from zkv.core.protocol import messages as m
 from zkv.core.raft.messages import Membership
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState
-from zkv.core.shardmap.follower import MapFollower
+from zkv.core.shardmap.map_follower import MapFollower
 from zkv.core.shardmap.messages import MapVersion, NodeAdminState, NodeInfo, NodeState, Partitioner
 from zkv.ids import NodeId, ReplicaId, ShardId
 

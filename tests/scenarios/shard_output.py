@@ -6,7 +6,7 @@ import msgspec
 
 from zkv.core.message import Message
 from zkv.core.multiraft.multiraft import Effects
-from zkv.core.node.conditions import Turn
+from zkv.core.node.turn_contract import Turn
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.frames import Forward, ForwardReply, ReplyFrame
 from zkv.core.protocol.transaction_status import TransactionStatus
@@ -32,7 +32,6 @@ from zkv.core.shard.expiry.records import (
     decode_ms,
     partition_key_of,
 )
-from zkv.core.shard.groups import GroupReply
 from zkv.core.shard.key_layout import unpack_row, unpack_row_with_ttl
 from zkv.core.shard.merge.entries import (
     BeginMerge,
@@ -51,6 +50,7 @@ from zkv.core.shard.merge.messages import (
 )
 from zkv.core.shard.metadata import is_metadata
 from zkv.core.shard.records import decode_batch
+from zkv.core.shard.request_groups import GroupReply
 from zkv.core.shard.split import decode_split
 from zkv.core.shard.transactions.records import (
     Participant,

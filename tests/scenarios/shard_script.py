@@ -42,7 +42,7 @@ from shard_output import describe, members
 from tests.core.node.three_nodes import CLUSTER, NAMES, SHARD, Machine, Trio
 from tests.core.shard.atomic_groups import atomic_group
 from zkv import limits
-from zkv.core.node.conditions import Turn
+from zkv.core.node.turn_contract import Turn
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.core.raft.messages import Member, Membership

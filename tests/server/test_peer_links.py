@@ -8,7 +8,7 @@ import pytest
 import zmq
 
 from zkv import limits
-from zkv.core.multiraft.link_monitor import RAFT_LANE, SILENT_MS, LinkMonitor
+from zkv.core.multiraft.link_monitor import RAFT_LINK, SILENT_MS, LinkMonitor
 from zkv.core.protocol.frames import PeerFrame
 from zkv.core.raft.messages import AppendRequest, Entry
 from zkv.ids import NodeId
@@ -95,7 +95,7 @@ def test_dead_node_does_not_close_link_to_its_replacement(
     links = PeerLinks(context, ONE, monitor)
     links.learn({TWO: (address, 5), THREE: (address, 5)})
     connection = reach(links, router, THREE)
-    monitor.sent(TWO, RAFT_LANE, 0, empty=False)  # never acknowledged
+    monitor.sent(TWO, RAFT_LINK, 0, empty=False)  # never acknowledged
     links.maintain(1, SILENT_MS)
     assert reach(links, router, THREE) == connection
     links.close(clean=False)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from zkv.core.coordinator.nodes.node_view import NodeView
+from zkv.core.coordinator.nodes.node_eligibility import NodeEligibility
 from zkv.core.coordinator.operators import replace
 from zkv.lab.sim.plan import Plan
 from zkv.lab.sim.run import simulate
@@ -21,7 +21,11 @@ def test_table_grows_without_failed_joining_node() -> None:
 @pytest.mark.interpreted
 @pytest.mark.release  # a planted bug; the test above shows the product
 def test_two_replicas_on_one_node_fail_run(monkeypatch: pytest.MonkeyPatch) -> None:
-    pick_target = NodeView.pick_target
-    monkeypatch.setattr(NodeView, "pick_target", lambda view, info, taken: pick_target(view, info, []))
-    monkeypatch.setattr(replace, "_use_voter_on_target_node", lambda plan, members, view: plan)  # it would repair that
+    pick_target = NodeEligibility.pick_target
+    monkeypatch.setattr(
+        NodeEligibility, "pick_target", lambda eligibility, info, taken: pick_target(eligibility, info, [])
+    )
+    monkeypatch.setattr(
+        replace, "_use_voter_on_target_node", lambda plan, members, eligibility: plan
+    )  # it would repair that
     assert any("is not complete" in failure for failure in simulate(SEED, PLAN).failures)

@@ -10,7 +10,7 @@ from zkv.core.raft.election import TermState
 from zkv.core.raft.leader import LeaderState
 from zkv.core.raft.replica import Replica
 from zkv.core.shard.sessions import Session, Sessions
-from zkv.core.shardmap.follower import MapFollower
+from zkv.core.shardmap.map_follower import MapFollower
 from zkv.core.shardmap.messages import MapDelta
 from zkv.lab.sim.environment.disk import SimulatedDisk
 from zkv.lab.sim.plan import Plan

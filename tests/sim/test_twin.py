@@ -1,4 +1,4 @@
-"""Lone callers give each use many steady turns, and the twin of a node compares each with a full one (rule 60)."""
+"""Lone callers give each use many shortcut turns, and the twin of a node compares each with a full one (rule 60)."""
 
 import pytest
 from msgspec.structs import replace
@@ -24,7 +24,7 @@ _SEED = 7
     ],
     ids=", ".join,
 )
-def test_many_turns_are_steady_and_equal_to_those_of_the_twin(kinds: tuple[str, ...]) -> None:
+def test_many_turns_take_a_shortcut_and_equal_to_those_of_the_twin(kinds: tuple[str, ...]) -> None:
     report = simulate(_SEED, replace(LONE, quiet=True, include=kinds))
     assert (report.result, report.failures) == ("passed", [])
     assert set(kinds) <= set(report.kinds)
@@ -36,7 +36,7 @@ def test_many_turns_are_steady_and_equal_to_those_of_the_twin(kinds: tuple[str, 
 
 @pytest.mark.release
 @pytest.mark.parametrize("use", matrix.USES)
-def test_steady_turns_are_equal_to_those_of_the_twin_under_events(use: str) -> None:
+def test_shortcut_turns_are_equal_to_those_of_the_twin_under_events(use: str) -> None:
     report = simulate(_SEED, replace(LONE, include=(use,)))
     assert (report.result, report.failures) == ("passed", [])
     assert report.strikes

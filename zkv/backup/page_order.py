@@ -7,7 +7,7 @@ from collections import OrderedDict
 from typing import Final
 
 from zkv.backup.format import ArchivedRow, Content, LargePart, Rows
-from zkv.core.shardmap.known_tables import is_redis_database, is_same_redis_slot, layout_of, redis_pages_of
+from zkv.core.shardmap.table_layouts import is_redis_database, is_same_redis_slot, layout_of, redis_pages_of
 
 _NAMED_MAX: Final = 100_000  # the pages of earlier head rows count as late
 

@@ -5,7 +5,7 @@ from collections.abc import Container, Iterable
 import zkv
 from zkv.core.client import admin
 from zkv.core.protocol.quotas import Quota
-from zkv.core.shardmap.known_tables import is_redis_database
+from zkv.core.shardmap.table_layouts import is_redis_database
 from zkv.errors import Timeout, Unavailable
 
 _TIMEOUT_S = 5.0  # rows can be saved without a coordinator

@@ -22,7 +22,7 @@ from zkv.backup.tables import create_table, raise_versions, require_admin, requi
 from zkv.backup.users import restore_access
 from zkv.client import documents
 from zkv.core.protocol.quotas import Quota
-from zkv.core.shardmap.known_tables import is_redis_database
+from zkv.core.shardmap.table_layouts import is_redis_database
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.keys import TABLE as DOCUMENTS
 from zkv.documents.store.operations.collection_restores import SavedCatalogue, SavedCollection

@@ -8,11 +8,11 @@ from random import SystemRandom
 
 from zkv import limits
 from zkv.core.coordinator.coordinator import Coordinator
-from zkv.core.coordinator.incoming import IncomingMessage
+from zkv.core.coordinator.incoming_messages import IncomingMessage
 from zkv.core.coordinator.readiness import coordinator_problems
 from zkv.core.coordinator.turn import run_turn
 from zkv.core.message import Message
-from zkv.core.multiraft.link_monitor import RAFT_LANE
+from zkv.core.multiraft.link_monitor import RAFT_LINK
 from zkv.core.multiraft.multiraft import LostStateError, PeerAddress
 from zkv.core.multiraft.readiness import Readiness
 from zkv.core.protocol.coordinator_group import GroupMessage
@@ -185,12 +185,12 @@ class CoordinatorProcess:
         self._poller.sent(self.router)
         self.receivers.send(peer, codec.encode(message))
 
-    def send_to_peers(self, messages: Mapping[PeerAddress, list[PeerMessage]], lane: int) -> None:
+    def send_to_peers(self, messages: Mapping[PeerAddress, list[PeerMessage]], link: int) -> None:
         """Send one frame to each of these coordinators."""
-        if lane == RAFT_LANE:  # the first call of a turn
+        if link == RAFT_LINK:  # the first call of a turn
             self.peers.learn(self.core.addresses())
         for peer, batch in messages.items():
-            self.peers.send(0, peer, batch, self.core.host.now_ms, lane=lane)
+            self.peers.send(0, peer, batch, self.core.host.now_ms, kind=link)
 
     def send_to_group(self, messages: Sequence[tuple[NodeId, GroupMessage]]) -> None:
         """Send messages about the coordinator group, and maintain the links to the other coordinators."""

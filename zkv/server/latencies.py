@@ -7,7 +7,7 @@ from zkv.core.latency_histogram import SLICE_MS, RecentLatencies
 from zkv.core.loop_delay import LoopDelay
 from zkv.core.multiraft.round_trips import RoundTrips
 from zkv.core.node.stats.request_latencies import RequestLatencies
-from zkv.core.shardmap.follower import MapFollower
+from zkv.core.shardmap.map_follower import MapFollower
 from zkv.ids import ShardId
 from zkv.server.slow_log import SLOW_LOG
 

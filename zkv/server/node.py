@@ -12,16 +12,16 @@ import msgspec
 
 from zkv import limits
 from zkv.core.message import Message
-from zkv.core.multiraft.link_monitor import RAFT_LANE
+from zkv.core.multiraft.link_monitor import RAFT_LINK
 from zkv.core.multiraft.multiraft import LostStateError, PeerAddress
 from zkv.core.multiraft.readiness import Readiness
-from zkv.core.node.conditions import NodeConditions
 from zkv.core.node.node import ClientMessage, CoordinatorMessage, Node
 from zkv.core.node.node_io import Received
 from zkv.core.node.readiness import node_problems
 from zkv.core.node.registration import NodeIdentity
-from zkv.core.node.steady import SteadyTurns
+from zkv.core.node.shortcuts import NodeShortcuts
 from zkv.core.node.turn import run_turn
+from zkv.core.node.turn_contract import NodeConditions
 from zkv.core.protocol.coordinator_group import NotLeader
 from zkv.core.protocol.frames import PeerFrame, PeerMessage, ReplyFrame, RequestFrame
 from zkv.core.raft.ready import Timing
@@ -111,7 +111,7 @@ class NodeProcess:
         if self._access is not None:
             self.node.access.clients.host_of = self._access.host_of
             self._access.has_users = lambda: self.node.access.clients.rules.has_users
-        self._steady = SteadyTurns(self.node, self)
+        self._shortcuts = NodeShortcuts(self.node, self)
         self.peers = PeerLinks(self.context, identity.node, self.node.links)
         self._latencies = NodeLatencies(
             self.node.pending.latencies, self.store.flusher.latencies, self.peers.round_trips, self.node.follower
@@ -166,7 +166,7 @@ class NodeProcess:
     def turn(self) -> None:
         """Run one turn, then background work."""
         stopping = self._interruptions.stopping_since_ms is not None
-        self._transferred = run_turn(self.node, self, self._steady, stopping=stopping)
+        self._transferred = run_turn(self.node, self, self._shortcuts, stopping=stopping)
         if not (self.node.has_timers or self._needs_turn):
             if self._is_busy:
                 wait_ms = self.node.next_ms() - self._now_ms
@@ -244,7 +244,7 @@ class NodeProcess:
         return Received(requests, self._decode_replies(from_coordinator), self._decode_broadcasts(broadcasts))
 
     def _receive_requests(self) -> Iterable[tuple[bytes, ClientMessage | PeerFrame]]:
-        """Receive what waits. A single frame is returned in a list, which allows a steady turn.
+        """Receive what waits. A single frame is returned in a list, which allows a shortcut turn.
 
         While messages arrive one by one, the look for a second one follows the turn: it is a system call.
         """
@@ -303,7 +303,7 @@ class NodeProcess:
         if type(message) is RequestFrame:
             self._frames_by_client[peer] = self._frames_by_client.get(peer, 0) + 1
         elif type(message) is PeerFrame:
-            self.peers.round_trips.received(message.sender, message.echoed_ms[RAFT_LANE], self._turn_started_s)
+            self.peers.round_trips.received(message.sender, message.echoed_ms[RAFT_LINK], self._turn_started_s)
             if not message.messages:  # a keepalive or an acknowledgement
                 return
         self._is_busy = True
@@ -349,10 +349,10 @@ class NodeProcess:
         self.gauges.answered += 1
         self.gauges.answered_bytes += len(body)
 
-    def send_to_peers(self, messages: Mapping[PeerAddress, list[PeerMessage]], lane: int) -> None:
+    def send_to_peers(self, messages: Mapping[PeerAddress, list[PeerMessage]], link: int) -> None:
         """Send one frame to each of these nodes."""
         for peer, batch in messages.items():
-            self.peers.send(self.node.cluster, peer, batch, self.node.host.now_ms, lane=lane)
+            self.peers.send(self.node.cluster, peer, batch, self.node.host.now_ms, kind=link)
 
     def send_to_coordinator(self, messages: Sequence[Message]) -> None:
         """Send messages to the coordinator that leads."""
@@ -402,7 +402,7 @@ class NodeProcess:
 
     def _statistics(self) -> dict[str, object]:
         lost = self._audit.lost if self._audit is not None else 0
-        counts = {"lost_audit_events": lost, "steady_turns": self._steady.count}
+        counts = {"lost_audit_events": lost, "steady_turns": self._shortcuts.count}
         return {**self.gauges.figures(), **self._latencies.statistics(), **counts}
 
     # Stopping --------------------------------------------------------------------------------------------------------

@@ -12,7 +12,7 @@ from typing import NamedTuple
 import zmq
 
 from zkv import limits
-from zkv.core.multiraft.link_monitor import RAFT_LANE, LinkMonitor
+from zkv.core.multiraft.link_monitor import RAFT_LINK, LinkMonitor
 from zkv.core.multiraft.multiraft import PeerAddress
 from zkv.core.multiraft.round_trips import RoundTrips
 from zkv.core.protocol import versions
@@ -58,12 +58,12 @@ class PeerLinks:
         """Set the address and incarnation of each peer. Close the links to former addresses."""
         self._addresses = addresses
         self.round_trips.retain(addresses)
-        for (node, lane), link in list(self._links.items()):
+        for (node, kind), link in list(self._links.items()):
             if node not in addresses or addresses[node][0] != link.address:
-                sockets.close(self._links.pop((node, lane)).socket, clean=False)
+                sockets.close(self._links.pop((node, kind)).socket, clean=False)
 
     def send(
-        self, cluster: int, peer: PeerAddress, messages: Sequence[PeerMessage], now_ms: int, *, lane: int = RAFT_LANE
+        self, cluster: int, peer: PeerAddress, messages: Sequence[PeerMessage], now_ms: int, *, kind: int = RAFT_LINK
     ) -> None:
         """Send the messages in one frame, or in several if it would be too large."""
         node, incarnation = peer
@@ -73,35 +73,35 @@ class PeerLinks:
             return
         address, latest = known
         echo_ms, protocol = self._monitor.echo_timestamps(node), versions.PROTOCOL_VERSION
-        frame = PeerFrame(cluster, self._me, incarnation or latest, tuple(messages), lane, now_ms, echo_ms, protocol)
+        frame = PeerFrame(cluster, self._me, incarnation or latest, tuple(messages), kind, now_ms, echo_ms, protocol)
         body = codec.encode(frame)
         if len(body) > _SHARED_FRAME_BYTES_MAX and len(messages) > 1:
             middle = len(messages) // 2
-            self.send(cluster, peer, messages[:middle], now_ms, lane=lane)
-            self.send(cluster, peer, messages[middle:], now_ms, lane=lane)
+            self.send(cluster, peer, messages[:middle], now_ms, kind=kind)
+            self.send(cluster, peer, messages[middle:], now_ms, kind=kind)
             return
-        link = self._links.get((node, lane)) or self._link(node, address, lane)
+        link = self._links.get((node, kind)) or self._link(node, address, kind)
         if link is None:
             self.dropped += len(messages)
             return
         unread = link.unread
         if unread.send(link.socket, body):
             if self._blocked_ms:
-                self._blocked_ms.pop((node, lane), None)
+                self._blocked_ms.pop((node, kind), None)
             self.sent += 1
-            self._monitor.sent(node, lane, now_ms, empty=not messages)
-            if lane == RAFT_LANE:
+            self._monitor.sent(node, kind, now_ms, empty=not messages)
+            if kind == RAFT_LINK:
                 self.round_trips.sent(node, now_ms, time.perf_counter())
         else:
-            self._monitor.blocked(node, lane, now_ms)
+            self._monitor.blocked(node, kind, now_ms)
             self.dropped += len(messages)
             if not unread.has_unsent():  # so it is not slow, but has no connection
-                self._replace_if_blocked(node, lane, now_ms)
+                self._replace_if_blocked(node, kind, now_ms)
 
     def send_group_message(self, node: NodeId, body: bytes) -> None:
-        """Send a message about the coordinator group. It belongs to no lane and is not acknowledged."""
+        """Send a message about the coordinator group. It belongs to no kind and is not acknowledged."""
         known = self._addresses.get(node)
-        link = self._link(node, known[0], RAFT_LANE) if known is not None else None
+        link = self._link(node, known[0], RAFT_LINK) if known is not None else None
         if link is not None:
             socket_io.send_nowait(link.socket, body)
 
@@ -115,8 +115,8 @@ class PeerLinks:
         if now_ms < self._maintain_at_ms:
             return []
         self._maintain_at_ms = now_ms + _MAINTAIN_MS
-        for node, lane in self._monitor.silent(now_ms):
-            silent = self._links.pop((node, lane), None)
+        for node, kind in self._monitor.silent(now_ms):
+            silent = self._links.pop((node, kind), None)
             if silent is not None:
                 sockets.close(silent.socket, clean=False)
         for link in self._links.values():
@@ -129,8 +129,8 @@ class PeerLinks:
         """Replace all links, after the way in which this process connects has changed."""
         replaced = {key: link.address for key, link in self._links.items()}
         self.close(clean=True)
-        for (node, lane), address in replaced.items():
-            self._link(node, address, lane)
+        for (node, kind), address in replaced.items():
+            self._link(node, address, kind)
 
     def unconnected(self) -> list[str]:
         """The addresses of peers to which there is no connection."""
@@ -142,17 +142,17 @@ class PeerLinks:
             sockets.close(link.socket, clean=clean)
         self._links.clear()
 
-    def _replace_if_blocked(self, node: NodeId, lane: int, now_ms: int) -> None:
+    def _replace_if_blocked(self, node: NodeId, kind: int, now_ms: int) -> None:
         """Connect again: libzmq does not, after a peer has refused the keys of this process."""
-        if now_ms - self._blocked_ms.setdefault((node, lane), now_ms) >= _CONNECT_MS:
-            del self._blocked_ms[node, lane]
-            sockets.close(self._links.pop((node, lane)).socket, clean=False)
+        if now_ms - self._blocked_ms.setdefault((node, kind), now_ms) >= _CONNECT_MS:
+            del self._blocked_ms[node, kind]
+            sockets.close(self._links.pop((node, kind)).socket, clean=False)
 
-    def _link(self, node: NodeId, address: str, lane: int) -> _Link | None:
-        link = self._links.get((node, lane))
+    def _link(self, node: NodeId, address: str, kind: int) -> _Link | None:
+        link = self._links.get((node, kind))
         if link is None:
             socket = self._connector.connect(sockets.dealer, address)
             if socket is None:
                 return None
-            link = self._links[node, lane] = _Link(address, socket, SendBuffer(limits.SEND_BUFFER_BYTES_PER_PEER_MAX))
+            link = self._links[node, kind] = _Link(address, socket, SendBuffer(limits.SEND_BUFFER_BYTES_PER_PEER_MAX))
         return link

@@ -35,8 +35,8 @@ from zkv.core.shard.commands import (
     Written,
 )
 from zkv.core.shard.descriptor import ShardDescriptor
-from zkv.core.shard.groups import Group, GroupReply
 from zkv.core.shard.key_layout import pack_row, unpack_row
+from zkv.core.shard.request_groups import Group, GroupReply
 from zkv.core.shardmap.messages import MapDelta, MapSnapshot, NodeInfo, NodeState, Partitioner, TableInfo
 from zkv.core.shardmap.partitioner import initial_ranges, partition_key
 from zkv.ids import NodeId, ReplicaId, ShardId, TableId

@@ -4,7 +4,7 @@ from tests.core.client.fake_cluster import FakeCluster
 from tests.core.client.fake_shards import Fault
 from zkv.core.protocol.frames import ReplyFrame
 from zkv.core.shard.commands import Reason, Rejected, WriteGroup
-from zkv.core.shard.groups import Group, GroupReply
+from zkv.core.shard.request_groups import Group, GroupReply
 from zkv.ids import NodeId
 
 

@@ -8,7 +8,7 @@ from zkv.core.client.changefeeds.changefeed import ChangeBatch, Changefeed, Chan
 from zkv.core.client.changefeeds.cursor import RangePosition, decode_cursor, encode_cursor
 from zkv.core.shard.changefeed.messages import Changes, ReadChanges
 from zkv.core.shard.changefeed.records import position_after, position_of
-from zkv.core.shard.groups import Group, GroupReply
+from zkv.core.shard.request_groups import Group, GroupReply
 from zkv.core.shardmap.messages import Partitioner
 from zkv.errors import InvalidRequest, Timeout
 

@@ -13,7 +13,7 @@ from zkv import errors, limits
 from zkv.core.client import operations as ops
 from zkv.core.client.request import LongBatch, SeparateBatches
 from zkv.core.shard.commands import ReadGroup, Reason
-from zkv.core.shard.groups import Group
+from zkv.core.shard.request_groups import Group
 
 ROUND = 40
 ROWS = {b"%d" % number: b"v%d" % number for number in range(10 * ROUND)}

@@ -13,7 +13,7 @@ from zkv.core.client import operations as ops
 from zkv.core.client.request import Request
 from zkv.core.protocol.messages import Hello, MapRequest, Welcome
 from zkv.core.shard.commands import EFFECT_NONE, Reason, Rejected, WriteGroup
-from zkv.core.shard.groups import Group, GroupReply
+from zkv.core.shard.request_groups import Group, GroupReply
 from zkv.core.shardmap.messages import MapDelta, NodeState, Partitioner
 
 

@@ -7,7 +7,7 @@ from zkv import errors, limits
 from zkv.core.client import operations as ops
 from zkv.core.client.range_delete import RangeDelete
 from zkv.core.shard.commands import ScanGroup, WriteGroup
-from zkv.core.shard.groups import Group
+from zkv.core.shard.request_groups import Group
 from zkv.core.shardmap.messages import Partitioner
 
 

@@ -23,9 +23,9 @@ from zkv.core.shard.grants.messages import (
     Renewed,
     RenewLease,
 )
-from zkv.core.shard.groups import Group, GroupReply
 from zkv.core.shard.key_layout import LARGE_HEADER, pack_row, with_expiry
 from zkv.core.shard.large_values.read_groups import ReadHeaders
+from zkv.core.shard.request_groups import Group, GroupReply
 from zkv.ids import NodeId
 
 G = TypeVar("G")

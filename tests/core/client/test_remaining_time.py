@@ -7,7 +7,7 @@ from zkv.core.client import operations as ops
 from zkv.core.message import Message
 from zkv.core.protocol import messages as m
 from zkv.core.shard.commands import GetWithTtl, ReadGroup, Values
-from zkv.core.shard.groups import Group, GroupReply
+from zkv.core.shard.request_groups import Group, GroupReply
 
 
 class Nodes(FakeCluster):

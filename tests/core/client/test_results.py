@@ -9,7 +9,7 @@ from tests.core.client.faults import reject, reply_frame
 from zkv import errors
 from zkv.core.client import operations as ops
 from zkv.core.shard.commands import ReadGroup, Reason, Rejected, WriteGroup
-from zkv.core.shard.groups import Group, GroupReply
+from zkv.core.shard.request_groups import Group, GroupReply
 from zkv.ids import ShardId
 
 

@@ -15,7 +15,7 @@ from zkv.core.client.retry_policy import RULES
 from zkv.core.client.sending.frame_gate import HOLD_MS
 from zkv.core.shard.atomic_batch import ReleaseLocks
 from zkv.core.shard.commands import MAJORITY, REPLY_LIMIT, Delete, Put, ReadGroup, Reason, Rejected, WriteGroup
-from zkv.core.shard.groups import Group, GroupReply
+from zkv.core.shard.request_groups import Group, GroupReply
 
 
 @pytest.fixture

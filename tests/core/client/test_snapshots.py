@@ -11,7 +11,6 @@ from zkv.core.client.transactions.open_snapshot import OpenSnapshot
 from zkv.core.client.transactions.snapshot_requests import CloseRequest, PageRequest, SnapshotEntry, SnapshotRequest
 from zkv.core.message import Message
 from zkv.core.shard.commands import EFFECT_NONE, Reason, Rejected
-from zkv.core.shard.groups import Group, GroupReply
 from zkv.core.shard.key_layout import pack_row
 from zkv.core.shard.read_views.messages import (
     KEPT_MS,
@@ -23,6 +22,7 @@ from zkv.core.shard.read_views.messages import (
     WritesPaused,
     WritesResumed,
 )
+from zkv.core.shard.request_groups import Group, GroupReply
 from zkv.core.shard.transactions.records import TransactionId
 from zkv.errors import AccessDeniedError, NoSuchTable, SnapshotGone, Timeout, Unavailable
 from zkv.ids import NodeId, TableId

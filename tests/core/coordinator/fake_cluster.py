@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 import msgspec
 
 from tests.core.coordinator.map_rows import DictRows
-from zkv.core.coordinator.incoming import IncomingMessage
+from zkv.core.coordinator.incoming_messages import IncomingMessage
 from zkv.core.coordinator.placement_driver import PlacementDriver
 from zkv.core.coordinator.state.state import CoordinatorState, MapCommand, decode_command
 from zkv.core.message import Message
@@ -23,7 +23,7 @@ from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.merge.entries import MergeState, merged_descriptor, source_reject_reason
 from zkv.core.shard.split import left_of, right_of, split_reject_reason
 from zkv.core.shard.transactions.records import Participant
-from zkv.core.shardmap.follower import MapFollower
+from zkv.core.shardmap.map_follower import MapFollower
 from zkv.core.shardmap.messages import MapSnapshot, NodeState, Partitioner
 from zkv.ids import NodeId, ReplicaId, ShardId
 

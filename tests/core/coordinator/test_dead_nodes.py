@@ -4,7 +4,7 @@ import pytest
 
 from tests.core.coordinator.fake_cluster import HASH, FakeCluster, create
 from zkv.core.coordinator.schedulers.leaders import excess_leaders
-from zkv.core.placement.slices import at_once
+from zkv.core.placement.sliced_work import at_once
 from zkv.core.protocol import messages as m
 from zkv.core.shard.descriptor import ShardState
 

@@ -10,7 +10,7 @@ from zkv.core.coordinator.schedulers.leaders import (
     excess_leaders,
 )
 from zkv.core.placement.range_balancer import ReplicaMove
-from zkv.core.placement.slices import at_once
+from zkv.core.placement.sliced_work import at_once
 from zkv.core.protocol.messages import TransferLeader
 from zkv.core.raft.messages import Membership
 from zkv.core.shard.descriptor import ShardDescriptor

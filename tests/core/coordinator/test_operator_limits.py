@@ -2,7 +2,7 @@
 
 from tests.core.coordinator.builders import member, node, shard, snapshot, table
 from tests.core.coordinator.map_rows import DictRows
-from zkv.core.coordinator.operators.limits import runnable_plans
+from zkv.core.coordinator.operators.step_limits import runnable_plans
 from zkv.core.coordinator.state.indexed_map import IndexedMap
 from zkv.core.coordinator.state.replace_plan import Cause, ReplacePlan
 from zkv.core.coordinator.state.split_plan import SplitPlan

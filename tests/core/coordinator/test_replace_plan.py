@@ -4,7 +4,7 @@ import pytest
 from msgspec import structs
 
 from tests.core.coordinator.builders import member, membership, node, shard, snapshot, table
-from zkv.core.coordinator.nodes.node_view import NodeView
+from zkv.core.coordinator.nodes.node_eligibility import NodeEligibility
 from zkv.core.coordinator.operators.replace import update_replace_plans
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.indexed_map import IndexedMap
@@ -222,7 +222,7 @@ def test_rolled_back_plan_keeps_replica_on_draining_node_for_failed_voter() -> N
     state.map = IndexedMap(snapshot(1, tables=(table(1),), nodes=tuple(nodes), shards=(shard(1, members=members),)))
     state.operators[1] = back
     changeset = Changeset(state)
-    update_replace_plans(changeset, NodeView(changeset, (), (NodeId("n2"),)))
+    update_replace_plans(changeset, NodeEligibility(changeset, (), (NodeId("n2"),)))
     (plan,) = changeset.operators()
     assert (plan.rolling_back, plan.old_replicas, plan.new_replica) == (False, (member(2),), fresh)
 
@@ -237,7 +237,7 @@ def test_lost_disk_is_replaced_by_the_voter_that_a_lost_plan_has_added(learners:
     state.map = IndexedMap(snapshot(1, tables=(table(1),), nodes=tuple(nodes), shards=shards))
     state.operators[1] = structs.replace(PLAN, new_replica=member(10, "n3", 333))
     changeset = Changeset(state)
-    update_replace_plans(changeset, NodeView(changeset, (), ()))
+    update_replace_plans(changeset, NodeEligibility(changeset, (), ()))
     (plan,) = changeset.operators()
     run(plan, group)
     assert (group.members.voters, group.members.learners) == ((member(1), member(2), FRESH), ())

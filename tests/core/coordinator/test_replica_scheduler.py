@@ -8,7 +8,7 @@ import pytest
 
 from tests.core.coordinator.fake_cluster import CLIENT, FakeCluster
 from zkv import limits
-from zkv.core.coordinator.nodes.node_view import NodeView
+from zkv.core.coordinator.nodes.node_eligibility import NodeEligibility
 from zkv.core.coordinator.schedulers import replica_targets, replicas
 from zkv.core.coordinator.schedulers.replica_index import ReplicaIndex
 from zkv.core.coordinator.state.replace_plan import Cause
@@ -616,9 +616,9 @@ def test_leader_changes_cause_no_new_computation(monkeypatch: pytest.MonkeyPatch
     cluster = serving_cluster(*FOUR)
     computed: list[bool] = []
 
-    def record(index: ReplicaIndex, view: NodeView, *, balance: bool) -> list[replica_targets.Move]:
+    def record(index: ReplicaIndex, eligibility: NodeEligibility, *, balance: bool) -> list[replica_targets.Move]:
         computed.append(balance)
-        return replica_targets.wanted_moves(index, view, balance=balance)
+        return replica_targets.wanted_moves(index, eligibility, balance=balance)
 
     monkeypatch.setattr(replicas, "wanted_moves", record)
     for group in list(cluster.groups.values()):

@@ -5,7 +5,7 @@ import pytest
 
 from tests.core.node.three_nodes import CLUSTER, SHARD, Machine, Trio
 from zkv import limits
-from zkv.core.node.conditions import NodeConditions, Turn
+from zkv.core.node.turn_contract import NodeConditions, Turn
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.frames import PeerFrame, ReplicaRemoved
 from zkv.core.protocol.versions import PROTOCOL_VERSION

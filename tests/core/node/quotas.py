@@ -5,7 +5,7 @@ from msgspec import structs
 from tests.core.node.requests import ME
 from tests.core.node.three_nodes import SHARD, Trio
 from tests.core.shard.atomic_groups import atomic_group
-from zkv.core.node.conditions import Turn
+from zkv.core.node.turn_contract import Turn
 from zkv.core.protocol.quotas import Quota, Quotas, TableUse, UpgradedUseReply, UseReply, UseReport, WhenFull
 from zkv.core.shard.atomic_batch import AtomicOperation
 from zkv.core.shard.commands import ABOVE_QUOTA, MAJORITY, Put, Reason, Rejected

@@ -3,10 +3,10 @@
 from collections.abc import Mapping, Sequence
 
 from zkv.core.message import Message
-from zkv.core.multiraft.link_monitor import BULK_LANE
+from zkv.core.multiraft.link_monitor import BULK_LINK
 from zkv.core.multiraft.turn_state import Effects, PeerAddress
-from zkv.core.node.conditions import NodeConditions
 from zkv.core.node.node_io import Received
+from zkv.core.node.turn_contract import NodeConditions
 from zkv.core.protocol.frames import PeerMessage
 from zkv.core.protocol.messages import StatsRequest
 
@@ -56,8 +56,8 @@ class RecordingIo:
     def reply(self, client: bytes, message: Message) -> None:
         self.steps.append("reply")
 
-    def send_to_peers(self, messages: Mapping[PeerAddress, list[PeerMessage]], lane: int) -> None:
-        self.steps.append("send snapshots" if lane == BULK_LANE else "send messages")
+    def send_to_peers(self, messages: Mapping[PeerAddress, list[PeerMessage]], link: int) -> None:
+        self.steps.append("send snapshots" if link == BULK_LINK else "send messages")
 
     def send_to_coordinator(self, messages: Sequence[Message]) -> None:
         self.steps.append("report")

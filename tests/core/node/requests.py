@@ -8,8 +8,8 @@ from zkv.core.shard.commands import (
     WriteGroup,
     Written,
 )
-from zkv.core.shard.groups import GroupReply
 from zkv.core.shard.key_layout import Row, unpack_row
+from zkv.core.shard.request_groups import GroupReply
 
 ME = b"\0\0\0\0\0\x09" + b"client-one"
 

@@ -1,4 +1,4 @@
-"""Runs the turns of three nodes one by one, with steady turns, and tells the kind of each."""
+"""Runs the turns of three nodes one by one, with shortcut turns, and tells the kind of each."""
 
 from collections.abc import Mapping, Sequence
 
@@ -8,12 +8,12 @@ from zkv import limits
 from zkv.core.message import Message
 from zkv.core.multiraft.turn_state import Effects, PeerAddress
 from zkv.core.node.node_io import Received
-from zkv.core.node.steady import SteadyTurns
+from zkv.core.node.shortcuts import NodeShortcuts
 from zkv.core.node.turn import run_turn
 from zkv.core.protocol.frames import PeerFrame, PeerMessage, ReplyFrame
 from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.core.shard.commands import MAJORITY, Put, ReadGroup, WriteGroup
-from zkv.core.shard.groups import Group, GroupReply
+from zkv.core.shard.request_groups import Group, GroupReply
 from zkv.ids import NodeId
 from zkv.wire import codec
 
@@ -33,19 +33,19 @@ class TrioIo(RecordingIo):
         self.trio, self.machine = trio, trio.machines[name]
         self.node = self.machine.node
         self.replica = self.node.host.hosted[SHARD].replica
-        self.steady = SteadyTurns(self.node, self)
+        self.shortcuts = NodeShortcuts(self.node, self)
         self.replies: list[GroupReply] = []
         self.sent: list[PeerMessage] = []
         self.decodes_late = False
 
     def turn(self, *groups: Group) -> str:
-        """Run one turn, and return its kind: "steady", "full", or "timers" for a full one with timers."""
+        """Run one turn, and return its kind: "shortcut", "full", or "timers" for a full one with timers."""
         if groups:
             self.trio.queue(self.machine.name, *groups)
         self.steps, self.replies, self.sent = [], [], []
-        self.steady.count = 0
-        run_turn(self.node, self, self.steady)
-        return "steady" if self.steady.count else "timers" if self.node.has_timers else "full"
+        self.shortcuts.count = 0
+        run_turn(self.node, self, self.shortcuts)
+        return "shortcut" if self.shortcuts.count else "timers" if self.node.has_timers else "full"
 
     def deliver(self, message: Message) -> None:
         """The message waits for the next turn."""
@@ -77,7 +77,7 @@ class TrioIo(RecordingIo):
         if isinstance(message, ReplyFrame):
             self.replies += message.replies
 
-    def send_to_peers(self, messages: Mapping[PeerAddress, Sequence[PeerMessage]], lane: int) -> None:
+    def send_to_peers(self, messages: Mapping[PeerAddress, Sequence[PeerMessage]], link: int) -> None:
         for (target, incarnation), batch in messages.items():
             self.sent += batch
             frame = PeerFrame(CLUSTER, NodeId(self.machine.name), incarnation, tuple(batch), protocol=PROTOCOL_VERSION)
@@ -98,5 +98,5 @@ def at_rest(trio: Trio) -> tuple[Trio, TrioIo, TrioIo, TrioIo]:
     first, second, third = (TrioIo(trio, name) for name in names)
     assert [io.turn() for io in (first, second, third)] == ["timers"] * 3
     for io in (first, second, third):
-        io.node.is_steady = True  # this store has no background work
+        io.node.allows_shortcut = True  # this store has no background work
     return trio, first, second, third

@@ -5,11 +5,11 @@ from itertools import count
 import pytest
 
 from tests.core.node.three_nodes import NAMES, RIGHT, SHARD, Trio
-from zkv.core.node.admission import unsupported_reason
+from zkv.core.node.write_admission import unsupported_reason
 from zkv.core.shard.changefeed.messages import Changes, ReadChanges
 from zkv.core.shard.changefeed.records import position_of
 from zkv.core.shard.commands import MAJORITY, Delete, Operation, Put, Reason, Rejected, WriteGroup, Written
-from zkv.core.shard.groups import GroupReply
+from zkv.core.shard.request_groups import GroupReply
 from zkv.ids import ClientId, NodeId, ShardId
 
 KEEP_MS = 20_000

@@ -10,7 +10,7 @@ from zkv.core.client.request import WRITE
 from zkv.core.protocol.quotas import WhenFull
 from zkv.core.shard.atomic_batch import Append, CheckVersion, ExtendTtl, PutWithTtl
 from zkv.core.shard.commands import Delete, Increment, Put, Reason, Rejected
-from zkv.core.shardmap.known_tables import layout_of
+from zkv.core.shardmap.table_layouts import layout_of
 from zkv.documents.store.layout import keys as document_keys
 from zkv.documents.store.layout.retryable_writes import RetryId
 from zkv.errors import Overloaded

@@ -5,7 +5,7 @@ import pytest
 from tests.core.node.requests import results, write
 from tests.core.node.three_nodes import SHARD, Trio
 from zkv import limits
-from zkv.core.node.conditions import NodeConditions, Turn
+from zkv.core.node.turn_contract import NodeConditions, Turn
 from zkv.core.shard.commands import Delete, Put
 
 KEYS = [b"row%d" % number for number in range(8)]

@@ -14,7 +14,7 @@ from zkv.core.client.queues.rows import LEASE, QueueRows, Record
 from zkv.core.protocol.quotas import WhenFull
 from zkv.core.shard.atomic_batch import Append, ExtendTtl, PutWithTtl
 from zkv.core.shard.commands import Delete, Failed, Increment, Put
-from zkv.core.shardmap.known_tables import layout_of
+from zkv.core.shardmap.table_layouts import layout_of
 from zkv.documents.store.layout import keys as document_keys
 from zkv.gateway.redis.commands.held_elements import held_key
 from zkv.gateway.redis.model import rows as r

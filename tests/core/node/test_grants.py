@@ -34,8 +34,8 @@ from zkv.core.shard.commands import (
     Written,
 )
 from zkv.core.shard.grants.messages import ALL_KEYS, CachedRead, Granted, Invalidate, ReleaseGrants, Renewed, RenewLease
-from zkv.core.shard.groups import GroupReply
 from zkv.core.shard.large_values.messages import LargeValue
+from zkv.core.shard.request_groups import GroupReply
 from zkv.core.shard.split import Split
 from zkv.core.shard.transactions.records import CommitShard
 from zkv.ids import ClientId, NodeId, ReplicaId, ShardId, TableId

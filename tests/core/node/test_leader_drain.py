@@ -6,8 +6,8 @@ from tests.core.node.requests import write
 from tests.core.node.three_nodes import NAMES, SHARD, Trio
 from zkv import limits
 from zkv.core.multiraft.multiraft import LocalReplica
-from zkv.core.node.conditions import Turn
 from zkv.core.node.leader_drain import LeaderDrain
+from zkv.core.node.turn_contract import Turn
 from zkv.core.shard.commands import Put, Written
 from zkv.core.shard.state_machine import ShardStateMachine
 

@@ -9,8 +9,8 @@ from tests.core.node.three_nodes import CLIENT, NAMES, RIGHT, SHARD, Trio
 from zkv.core.client import operations as ops
 from zkv.core.client.request import Request
 from zkv.core.client.router import Router
-from zkv.core.node.conditions import Turn
 from zkv.core.node.local_map import StoredMap, with_newer_ranges
+from zkv.core.node.turn_contract import Turn
 from zkv.core.shard.key_layout import WriteBatch
 from zkv.storage.memory import MemoryEngine
 from zkv.wire import codec

@@ -7,7 +7,7 @@ from tests.core.node.three_nodes import SHARD, Trio
 from zkv.core.node.leader_cache import SILENT_MS
 from zkv.core.protocol import messages as m
 from zkv.core.shard.commands import EFFECT_NONE, Put, ReadGroup, Reason, Rejected, WriteGroup
-from zkv.core.shard.groups import Group
+from zkv.core.shard.request_groups import Group
 from zkv.core.shardmap.messages import MapSnapshot, NodeState
 
 CLIENT_ID = b"\0\0\0\0\0\x09" + b"client-one"

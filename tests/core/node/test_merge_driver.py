@@ -5,8 +5,8 @@ import pytest
 
 from tests.core.node.merges import begin_merge, info_of
 from tests.core.node.three_nodes import RIGHT, SHARD, Trio
-from zkv.core.node.conditions import Turn
 from zkv.core.node.merge import merge_source
+from zkv.core.node.turn_contract import Turn
 from zkv.core.protocol import messages as m
 from zkv.core.raft.messages import Entry, EntryKind, Member
 from zkv.core.shard.commands import MAJORITY, Put, WriteGroup

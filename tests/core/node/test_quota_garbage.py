@@ -13,7 +13,7 @@ from zkv.core.node.quotas.shard_size import ShardSize
 from zkv.core.protocol.quotas import WhenFull
 from zkv.core.shard.atomic_batch import PutPiece
 from zkv.core.shard.commands import Delete, Put
-from zkv.core.shardmap.known_tables import layout_of
+from zkv.core.shardmap.table_layouts import layout_of
 from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.protocol import limits
 

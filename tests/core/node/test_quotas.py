@@ -18,8 +18,8 @@ from zkv.core.shard.commands import Delete, Increment, Put, PutIf
 from zkv.core.shard.key_layout import SPACE_BYTES
 from zkv.core.shard.large_values.messages import LargeValue
 from zkv.core.shard.transactions.records import CommitShard
-from zkv.core.shardmap import known_tables
-from zkv.core.shardmap.known_tables import layout_of
+from zkv.core.shardmap import table_layouts
+from zkv.core.shardmap.table_layouts import layout_of
 from zkv.documents.store.layout import keys as document_keys
 from zkv.gateway.http.transactions import REQUESTS_TABLE
 from zkv.gateway.redis.model import rows as redis_rows
@@ -191,9 +191,9 @@ def test_pages_stay_if_their_key_was_renamed_before_its_eviction() -> None:
 
 def test_the_known_tables_are_those_of_the_gateways() -> None:
     names = [redis_tables.table_name(number) for number in range(redis_tables.DATABASES + 1)]
-    assert [name for name in names if not known_tables.is_redis_database(name)] == names[-1:]
+    assert [name for name in names if not table_layouts.is_redis_database(name)] == names[-1:]
     assert all(
-        map(known_tables.never_evicted, (names[-1], redis_tables.CHANNELS_TABLE, REQUESTS_TABLE, document_keys.TABLE))
+        map(table_layouts.never_evicted, (names[-1], redis_tables.CHANNELS_TABLE, REQUESTS_TABLE, document_keys.TABLE))
     )
     assert not SETTINGS_TABLE.startswith("redis-")  # a grant for all databases must not cover it
     redis, head = layout_of(names[0]), redis_rows.head_key(b"p")

@@ -5,12 +5,11 @@ import pytest
 from tests.core.node.requests import ME, results, write
 from tests.core.node.three_nodes import SHARD, Trio
 from tests.core.shard.atomic_groups import atomic_group
-from zkv.core.node.conditions import Turn
 from zkv.core.node.read_views.read_views import PAUSE_MS
+from zkv.core.node.turn_contract import Turn
 from zkv.core.protocol.messages import TransferLeader
 from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.core.shard.commands import MAJORITY, Delete, Put, Reason, Rejected, Written
-from zkv.core.shard.groups import GroupReply
 from zkv.core.shard.key_layout import unpack_row_with_ttl
 from zkv.core.shard.read_views.messages import (
     KEPT_MS,
@@ -25,6 +24,7 @@ from zkv.core.shard.read_views.messages import (
     WritesPaused,
     WritesResumed,
 )
+from zkv.core.shard.request_groups import GroupReply
 from zkv.core.shard.transactions.records import CommitShard, TransactionId
 from zkv.ids import NodeId, TableId
 

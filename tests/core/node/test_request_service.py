@@ -9,7 +9,7 @@ from tests.core.node.requests import ME, read, results, rows, write
 from tests.core.node.three_nodes import CLIENT, NAMES, SHARD, Trio
 from zkv import limits
 from zkv.core.client.session import timestamp_above
-from zkv.core.node.conditions import NodeConditions
+from zkv.core.node.turn_contract import NodeConditions
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.frames import ReplyFrame
 from zkv.core.raft.messages import AppendRequest, EntryKind
@@ -33,8 +33,8 @@ from zkv.core.shard.commands import (
     Written,
     invalid_write_level,
 )
-from zkv.core.shard.groups import GroupReply
 from zkv.core.shard.key_layout import Row
+from zkv.core.shard.request_groups import GroupReply
 from zkv.core.shard.sessions import client_id_birth_max
 from zkv.ids import ClientId
 

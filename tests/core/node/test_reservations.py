@@ -11,8 +11,8 @@ from zkv import limits
 from zkv.core.shard import atomic_batch as a
 from zkv.core.shard.commands import EFFECT_NONE, MAJORITY, Put, Reason, Rejected, Written
 from zkv.core.shard.grants.reservations import RESERVED, EndReservation, Reserve, Reserved
-from zkv.core.shard.groups import Group, GroupReply
 from zkv.core.shard.key_layout import unpack_row
+from zkv.core.shard.request_groups import Group, GroupReply
 from zkv.core.shard.transactions.records import CommitShard
 from zkv.ids import ClientId, TableId
 

@@ -2,8 +2,8 @@
 
 from tests.core.node.three_nodes import SHARD, Trio
 from zkv.core.shard.commands import Put, ReadGroup, Rejected, Values, WriteGroup, Written
-from zkv.core.shard.groups import GroupReply
 from zkv.core.shard.key_layout import unpack_row
+from zkv.core.shard.request_groups import GroupReply
 
 _CLIENT_ID = b"\0\0\0\0\0\x09" + b"client-one"
 

@@ -13,7 +13,7 @@ from zkv.core.protocol.messages import StatsRequest, StatusAnswer
 from zkv.core.shard.atomic_batch import CheckVersion
 from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import ReadGroup, Reason, Values
-from zkv.core.shard.groups import Group
+from zkv.core.shard.request_groups import Group
 from zkv.core.shard.waiting.messages import WaitForChange
 from zkv.wire import codec
 

@@ -7,9 +7,9 @@ from dataclasses import dataclass, field
 
 import msgspec
 
-from zkv.core.node.conditions import NodeConditions, Turn
 from zkv.core.node.node import Node
 from zkv.core.node.registration import NodeIdentity
+from zkv.core.node.turn_contract import NodeConditions, Turn
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.frames import PeerFrame, ReplyFrame, RequestFrame
 from zkv.core.protocol.versions import PROTOCOL_VERSION
@@ -17,7 +17,7 @@ from zkv.core.raft.messages import LogBatch, Member, Membership
 from zkv.core.raft.ready import Timing
 from zkv.core.raft.replica import Role
 from zkv.core.shard.descriptor import ShardDescriptor
-from zkv.core.shard.groups import Group, GroupReply
+from zkv.core.shard.request_groups import Group, GroupReply
 from zkv.core.shard.split import Split
 from zkv.core.shardmap.messages import MapSnapshot, NodeInfo, Partitioner, TableInfo
 from zkv.ids import NodeId, ReplicaId, ShardId, TableId

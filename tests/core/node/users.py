@@ -9,7 +9,7 @@ from zkv.core.access.scram import make_verifier
 from zkv.core.protocol.access_messages import PolicyAnswer, UserRequest
 from zkv.core.protocol.frames import RequestFrame
 from zkv.core.shard.commands import Reason, Rejected
-from zkv.core.shard.groups import Group, GroupReply
+from zkv.core.shard.request_groups import Group, GroupReply
 from zkv.wire import codec
 
 GRANT = Grant(Right.READ, "default")

@@ -28,7 +28,6 @@ from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import GetWithTtl, Put, ReadGroup, ScanGroup, WriteGroup
 from zkv.core.shard.grants.messages import CachedRead, ReleaseGrants, RenewLease
 from zkv.core.shard.grants.reservations import EndReservation, Reserve
-from zkv.core.shard.groups import Group
 from zkv.core.shard.key_counts import CountKeys
 from zkv.core.shard.key_reads import ReadKeys, ScanKeys
 from zkv.core.shard.large_values.read_groups import ReadCauses, ReadPiece, asking_for_headers
@@ -40,6 +39,7 @@ from zkv.core.shard.read_views.messages import (
     ResumeWrites,
     SnapshotPage,
 )
+from zkv.core.shard.request_groups import Group
 from zkv.core.shard.waiting.messages import WaitForChange
 from zkv.core.shardmap.messages import Partitioner
 from zkv.ids import NodeId, ShardId, TableId

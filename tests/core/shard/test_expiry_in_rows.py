@@ -8,7 +8,7 @@ from tests.core.shard.shards import BOB
 from tests.core.shard.transactions import HOME, MINE, batch, resolve, restart
 from zkv import limits
 from zkv.client.locks import lock_owner
-from zkv.core.node.quotas.candidates import Candidates
+from zkv.core.node.quotas.eviction_candidates import Candidates
 from zkv.core.node.read_service import read_page
 from zkv.core.node.read_views.pinned_shard import PinnedShard
 from zkv.core.node.waiting.change_waiters import first_to_expire
@@ -28,7 +28,7 @@ from zkv.core.shard.key_layout import unpack_row_with_ttl
 from zkv.core.shard.merge.entries import BeginMerge
 from zkv.core.shard.transactions.records import ResolveTransactions
 from zkv.core.shard.waiting.messages import WaitForChange
-from zkv.core.shardmap.known_tables import Layout
+from zkv.core.shardmap.table_layouts import Layout
 
 Rows = dict[bytes, tuple[bytes, int | None]]
 
@@ -46,7 +46,10 @@ def stored(shard: Shard) -> Rows:
 
 def scanned(shard: Shard) -> dict[bytes, bytes]:
     group = ScanGroup(1, LEFT.shard, 4, 100, False, b"", b"", b"", 100, False)
-    return {key: value for key, _, value in read_page(shard.machine, shard.rows, group, shard.machine.rows.view()).rows}
+    return {
+        key: value
+        for key, _, value in read_page(shard.machine, shard.rows, group, shard.machine.rows.expiry_filter()).rows
+    }
 
 
 def pinned(pin: PinnedShard, *, is_committed: bool = False) -> Rows:

@@ -3,7 +3,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.core.coordinator.builders import GROUP, delta, membership, shard, snapshot, table
-from zkv.core.shardmap.follower import MapFollower
+from zkv.core.shardmap.map_follower import MapFollower
 from zkv.core.shardmap.messages import MapDelta, MapSnapshot, MapVersion
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.ids import ShardId

@@ -51,7 +51,7 @@ def chaos(
     rate: Annotated[
         float, typer.Option(metavar="N", min=1, callback=finite, help="Operations per second, over all load processes.")
     ] = 400.0,
-    lone: Annotated[bool, typer.Option("--lone", help="Send series of single requests, for steady turns.")] = False,
+    lone: Annotated[bool, typer.Option("--lone", help="Send series of single requests, for shortcut turns.")] = False,
     namespaces: Annotated[bool, typer.Option(help="Use network namespaces if the system permits it.")] = True,
     keep: Annotated[
         Path | None, typer.Option(metavar="DIR", help="Directory for the history and the logs; it must be empty.")
@@ -199,7 +199,7 @@ def _show(verdict: "RunVerdict") -> None:
         print(f"skipped: {kind}: {reason}")
     facts: dict[str, object] = {"acknowledged writes lost": verdict.lost, "writes applied twice": verdict.doubled}
     facts["reads from a cache"] = verdict.cache_hits
-    facts["steady turns, at least"] = verdict.steady_turns
+    facts["shortcut turns, at least"] = verdict.steady_turns
     facts |= {"linearizable": verdict.linearizable} | {
         f"checked: {name}": status for name, status in verdict.checks.items()
     }

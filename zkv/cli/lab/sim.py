@@ -40,7 +40,7 @@ def sim(
         bool, typer.Option("--coverage", help="Print how often each event hit each use. It implies --crossed.")
     ] = False,
     lone: Annotated[
-        bool, typer.Option("--lone", help="Lone callers, and a twin of each node that checks its steady turns.")
+        bool, typer.Option("--lone", help="Lone callers, and a twin of each node that checks its shortcut turns.")
     ] = False,
     coordinators: Annotated[
         int | None,
@@ -127,7 +127,7 @@ def _run(
         minutes = (time.monotonic() - started) / 60
         hours = simulated_ms / _HOUR_MS
         rates = f"{done / minutes:.0f} runs/min, {simulated_ms / 60_000 / minutes:.0f} simulated seconds per second"
-        counts = f"{hits} cache hits, {steady_turns} steady turns"
+        counts = f"{hits} cache hits, {steady_turns} shortcut turns"
         note(f"{done} runs, {not_passed} not passed, {hours:.2f} simulated cluster hours; {rates}; {counts}")
     return first
 

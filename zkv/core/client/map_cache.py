@@ -8,7 +8,7 @@ from typing import Final
 
 from zkv.core.protocol.messages import MapAnswer
 from zkv.core.shard.descriptor import ShardDescriptor
-from zkv.core.shardmap.follower import MapFollower
+from zkv.core.shardmap.map_follower import MapFollower
 from zkv.core.shardmap.messages import CoordinatorAddresses, MapDelta, MapVersion
 from zkv.core.shardmap.shard_map import ShardMap
 

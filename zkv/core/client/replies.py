@@ -38,9 +38,9 @@ from zkv.core.shard.commands import (
     Written,
 )
 from zkv.core.shard.grants.reservations import RESERVED
-from zkv.core.shard.groups import GroupReply
 from zkv.core.shard.large_values.read_groups import IN_PIECES
 from zkv.core.shard.large_values.rows import has_header
+from zkv.core.shard.request_groups import GroupReply
 from zkv.core.shard.waiting.messages import Changed
 from zkv.core.shardmap.messages import Partitioner
 from zkv.errors import Conflict, NoSuchTable, QuotaExceeded

@@ -39,8 +39,8 @@ from zkv.core.shard.atomic_batch import AtomicBatch, AtomicGroup, CheckVersion, 
 from zkv.core.shard.commands import MAJORITY, Delete, GetWithTtl, Put, ReadGroup, Rejected, Values, WriteGroup, Written
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.grants.messages import CachedRead, ReleaseGrants
-from zkv.core.shard.groups import Group, GroupReply
 from zkv.core.shard.large_values.rows import has_header
+from zkv.core.shard.request_groups import Group, GroupReply
 from zkv.core.shardmap.partitioner import hash_partition
 from zkv.ids import ClientId, ShardId
 

@@ -14,7 +14,7 @@ from zkv.core.coordinator.group.leadership import LeadershipChange, LeadershipTr
 from zkv.core.coordinator.group.map_state_machine import MapStateMachine, migrate_rows
 from zkv.core.coordinator.group.membership import next_membership_change
 from zkv.core.coordinator.group.peers import CoordinatorPeers
-from zkv.core.coordinator.incoming import IncomingMessage
+from zkv.core.coordinator.incoming_messages import IncomingMessage
 from zkv.core.coordinator.placement_driver import PlacementDriver
 from zkv.core.coordinator.state.state import CoordinatorState, MapCommand, decode_command
 from zkv.core.coordinator.status import Figure

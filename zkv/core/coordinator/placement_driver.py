@@ -12,13 +12,19 @@ import msgspec
 
 from zkv.core.coordinator.admin.access import CoordinatorAccess
 from zkv.core.coordinator.admin.requests import AdminRequests
-from zkv.core.coordinator.admin.slow_replies import SlowReplies
+from zkv.core.coordinator.admin.sliced_replies import SlowReplies
 from zkv.core.coordinator.admin.tables import DefaultTable, update_tables
 from zkv.core.coordinator.event_log import EventLog
-from zkv.core.coordinator.incoming import AccessMessage, AdminMessage, AdmittedMessage, IncomingMessage, NodeMessage
+from zkv.core.coordinator.incoming_messages import (
+    AccessMessage,
+    AdminMessage,
+    AdmittedMessage,
+    IncomingMessage,
+    NodeMessage,
+)
 from zkv.core.coordinator.nodes.liveness import Liveness
 from zkv.core.coordinator.nodes.map_sender import MapSender
-from zkv.core.coordinator.nodes.node_view import NodeView
+from zkv.core.coordinator.nodes.node_eligibility import NodeEligibility
 from zkv.core.coordinator.nodes.reachability import Reachability
 from zkv.core.coordinator.nodes.registry import NodeRegistry
 from zkv.core.coordinator.nodes.replica_reports import ReplicaReports, has_unfinished_changes
@@ -30,8 +36,8 @@ from zkv.core.coordinator.operators.replace import update_creating_shards
 from zkv.core.coordinator.operators.split import update_descriptors, update_split_plans
 from zkv.core.coordinator.recovery.cluster_search import ClusterSearch
 from zkv.core.coordinator.recovery.unplanned_changes import complete_unplanned_changes
-from zkv.core.coordinator.schedulers.gathering import Gathering
 from zkv.core.coordinator.schedulers.home_transfers import HomeTransfers
+from zkv.core.coordinator.schedulers.leader_gathering import Gathering
 from zkv.core.coordinator.schedulers.leaders import LeaderScheduler
 from zkv.core.coordinator.schedulers.merges import MergeScheduler
 from zkv.core.coordinator.schedulers.replicas import ReplicaScheduler
@@ -41,7 +47,7 @@ from zkv.core.coordinator.state.merge_plan import shards_in_merge
 from zkv.core.coordinator.state.state import CoordinatorState, MapCommand, encode_command
 from zkv.core.coordinator.status import Figure, coordinator_stats, shard_stats
 from zkv.core.message import Message
-from zkv.core.placement.slices import Steps
+from zkv.core.placement.sliced_work import Steps
 from zkv.core.protocol import messages as m
 from zkv.core.protocol import versions
 from zkv.core.protocol.access_messages import PolicyAnswer
@@ -105,7 +111,7 @@ class PlacementDriver:
         self.merge_timeouts = MergeTimeouts()
         schedulers = (self.replica_scheduler, self.leader_scheduler)
         self.requests = AdminRequests(
-            state, *schedulers, self.liveness, self._node_view, dispatcher=self.dispatcher, rng=rng
+            state, *schedulers, self.liveness, self._eligibility, dispatcher=self.dispatcher, rng=rng
         )
         self.first_versions = self.requests.tables.first_versions
         self.dispatcher.requested_transfers = self.requests.moves.orders
@@ -398,7 +404,7 @@ class PlacementDriver:
         return m.Welcome(hello.id, protocol, shard_map.cluster, self.name, "coordinator", shard_map.version)
 
     def _plan(self, request: m.PlanRequest) -> Steps[Message]:
-        return self.requests.nodes.plan(request, lambda: self._node_view(Changeset(self.state)))
+        return self.requests.nodes.plan(request, lambda: self._eligibility(Changeset(self.state)))
 
     def _status(self, request: m.StatsRequest) -> Steps[Message]:
         shards = yield from shard_stats(self.state.map, self.reports)
@@ -439,9 +445,11 @@ class PlacementDriver:
         update_split_plans(changeset, self.reports.has)
         self.merge_timeouts.apply_to(changeset, self.liveness.now_ms)
         self.requests.nodes.apply_to(changeset)
-        view = self._node_view(changeset)
-        update_creating_shards(changeset, self.state.map, view, self.reports.has, self.first_versions.lost_versions())
-        self.replica_scheduler.schedule(changeset, view)
+        eligibility = self._eligibility(changeset)
+        update_creating_shards(
+            changeset, self.state.map, eligibility, self.reports.has, self.first_versions.lost_versions()
+        )
+        self.replica_scheduler.schedule(changeset, eligibility)
         self.requests.users.apply_to(changeset)
         self.requests.moves.apply_to(changeset)
         self.requests.splits.apply_to(changeset)
@@ -459,9 +467,9 @@ class PlacementDriver:
         self.requests.backups.apply_to(changeset)
         return changeset.command()
 
-    def _node_view(self, changeset: Changeset) -> NodeView:
+    def _eligibility(self, changeset: Changeset) -> NodeEligibility:
         lost, dead = self.node_registry.lost_replicas, self.replica_scheduler.dead
-        return NodeView(changeset, lost, dead, self.liveness.outdated())
+        return NodeEligibility(changeset, lost, dead, self.liveness.outdated())
 
     def _current_addresses(self) -> dict[NodeId, CoordinatorInfo]:
         """Return the wanted coordinators with their latest known addresses."""

@@ -7,12 +7,12 @@ from msgspec import structs
 from zkv.core.coordinator.nodes.liveness import Liveness
 from zkv.core.coordinator.nodes.reachability import Reachability
 from zkv.core.coordinator.nodes.replica_reports import ReplicaReports
-from zkv.core.coordinator.operators.limits import runnable_plans
 from zkv.core.coordinator.operators.recovery import needs_recovery, recovery_advice
+from zkv.core.coordinator.operators.step_limits import runnable_plans
 from zkv.core.coordinator.state.indexed_map import IndexedMap
 from zkv.core.coordinator.state.replace_plan import OperatorRow, merge_row, operator_row, shard_state_row, split_row
 from zkv.core.coordinator.state.state import CoordinatorState
-from zkv.core.placement.slices import Steps, in_slices
+from zkv.core.placement.sliced_work import Steps, in_slices
 from zkv.core.protocol.released_names import with_released_names
 from zkv.core.raft.quorum import majority
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState

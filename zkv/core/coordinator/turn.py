@@ -4,9 +4,9 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Protocol
 
 from zkv.core.coordinator.coordinator import Coordinator
-from zkv.core.coordinator.incoming import IncomingMessage
+from zkv.core.coordinator.incoming_messages import IncomingMessage
 from zkv.core.message import Message
-from zkv.core.multiraft.link_monitor import BULK_LANE, RAFT_LANE
+from zkv.core.multiraft.link_monitor import BULK_LINK, RAFT_LINK
 from zkv.core.multiraft.turn_state import EffectsStore, PeerAddress
 from zkv.core.protocol.coordinator_group import GroupMessage
 from zkv.core.protocol.frames import PeerFrame, PeerMessage
@@ -32,7 +32,7 @@ class CoordinatorIo(Protocol):
         """Send a message to a node or client."""
         ...
 
-    def send_to_peers(self, messages: Mapping[PeerAddress, list[PeerMessage]], lane: int) -> None:
+    def send_to_peers(self, messages: Mapping[PeerAddress, list[PeerMessage]], link: int) -> None:
         """Send one frame to each of these coordinators."""
         ...
 
@@ -66,8 +66,8 @@ def run_turn(coordinator: Coordinator, io: CoordinatorIo, *, stopping: bool = Fa
         coordinator.driver.broadcast_version()
     transferred = stopping and coordinator.drain_leaders()
     turn = coordinator.turn()
-    io.send_to_peers(turn.effects.messages, RAFT_LANE)  # only messages that need no flush (rule 7)
-    io.send_to_peers(turn.effects.bulk, BULK_LANE)
+    io.send_to_peers(turn.effects.messages, RAFT_LINK)  # only messages that need no flush (rule 7)
+    io.send_to_peers(turn.effects.bulk, BULK_LINK)
     io.send_to_group(turn.group_messages)
     io.store.write(turn.effects, now_ms)
     io.store.apply(turn.effects)

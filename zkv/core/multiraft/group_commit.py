@@ -53,7 +53,7 @@ class GroupCommit:
         """Whether all items are on disk."""
         return self._running is None and not self._next.items
 
-    def started_steadily(self, item: LogItem, mark: tuple[int, EntryId], message: Message | None) -> None:
+    def started_by_shortcut(self, item: LogItem, mark: tuple[int, EntryId], message: Message | None) -> None:
         """The pipeline was idle, and the flush of this one item is now in flight. `message` follows its end."""
         self.add(item, mark)
         if message is not None:

@@ -1,7 +1,7 @@
 """Detects links to other nodes that deliver nothing, such as half-open TCP connections.
 
 A link carries frames in one direction only, so its sender cannot detect a failure alone. Every frame has a timestamp of
-its sender, and returns the last timestamp that arrived on each lane of the peer. If no timestamp of a link returns for
+its sender, and returns the last timestamp that arrived on each kind of the peer. If no timestamp of a link returns for
 SILENT_MS, the link must be reconnected. A node without other messages acknowledges with an empty frame. Empty frames
 need no acknowledgement.
 """
@@ -14,14 +14,14 @@ from zkv.core.protocol import versions
 from zkv.core.protocol.frames import PeerFrame
 from zkv.ids import NodeId
 
-RAFT_LANE: Final = 0
-BULK_LANE: Final = 1
-LANES: Final = (RAFT_LANE, BULK_LANE)
+RAFT_LINK: Final = 0
+BULK_LINK: Final = 1
+LINK_KINDS: Final = (RAFT_LINK, BULK_LINK)
 SILENT_MS: Final = 3_000  # for a peer that is only slow or paused, a reconnect is harmless
 ECHO_MS: Final = 1_000  # a frame is acknowledged after this time, if no other message is sent before
 
 
-class _Lane:
+class _Link:
     """One link. `waiting_ms`: when the first unacknowledged frame was sent, or None.
 
     `lost`: the link was reported as silent, and has delivered nothing since.
@@ -30,7 +30,7 @@ class _Lane:
     __slots__ = ("blocked_ms", "lost", "received_ms", "sent_ms", "waiting_ms")
 
     def __init__(self) -> None:
-        self.received_ms = 0  # the peer's timestamp on the last frame that arrived on this lane
+        self.received_ms = 0  # the peer's timestamp on the last frame that arrived on this kind
         self.sent_ms = 0
         self.lost = False
         self.waiting_ms: int | None = None
@@ -44,10 +44,10 @@ class _Lane:
 
 
 class _Peer:
-    __slots__ = ("has_reported", "incompatible", "lanes", "protocol", "received_ms", "unacknowledged_ms")
+    __slots__ = ("has_reported", "incompatible", "links", "protocol", "received_ms", "unacknowledged_ms")
 
     def __init__(self) -> None:
-        self.lanes = (_Lane(), _Lane())
+        self.links = (_Link(), _Link())
         self.received_ms = 0  # when its last frame arrived, by the local clock
         self.unacknowledged_ms: int | None = None  # when the first frame arrived that is not acknowledged yet
         self.protocol = versions.PROTOCOL_VERSION  # as last reported by the peer
@@ -63,24 +63,24 @@ class LinkMonitor:
         self._events: dict[NodeId, str] = {}
 
     def echo_timestamps(self, peer: NodeId) -> tuple[int, int]:
-        """The last timestamp of the peer on each lane. The next frame returns them."""
-        messages, snapshots = self._peers[peer].lanes
+        """The last timestamp of the peer on each kind. The next frame returns them."""
+        messages, snapshots = self._peers[peer].links
         return messages.received_ms, snapshots.received_ms
 
-    def sent(self, peer: NodeId, lane: int, now_ms: int, *, empty: bool) -> None:
+    def sent(self, peer: NodeId, kind: int, now_ms: int, *, empty: bool) -> None:
         """A frame with the timestamp `now_ms` was passed to the link."""
         known = self._peers[peer]
-        link = known.lanes[lane]
+        link = known.links[kind]
         link.sent_ms = now_ms
         link.blocked_ms = None
-        if lane == RAFT_LANE:
+        if kind == RAFT_LINK:
             known.unacknowledged_ms = None
         if link.waiting_ms is None and not empty:
             link.waiting_ms = now_ms
 
-    def blocked(self, peer: NodeId, lane: int, now_ms: int) -> None:
+    def blocked(self, peer: NodeId, kind: int, now_ms: int) -> None:
         """The link accepted no frame, for example because it has no connection."""
-        link = self._peers[peer].lanes[lane]
+        link = self._peers[peer].links[kind]
         if link.blocked_ms is None:
             link.blocked_ms = now_ms
         elif now_ms - link.blocked_ms >= SILENT_MS:
@@ -98,14 +98,14 @@ class LinkMonitor:
         if known.incompatible:
             return False
         known.received_ms = now_ms
-        known.lanes[frame.lane].received_ms = frame.sent_ms
+        known.links[frame.lane].received_ms = frame.sent_ms
         if frame.messages and known.unacknowledged_ms is None:
             known.unacknowledged_ms = now_ms
-        messages, snapshots = known.lanes
+        messages, snapshots = known.links
         if messages.waiting_ms is not None:
-            messages.echoed(frame.echoed_ms[RAFT_LANE], now_ms)
+            messages.echoed(frame.echoed_ms[RAFT_LINK], now_ms)
         if snapshots.waiting_ms is not None:
-            snapshots.echoed(frame.echoed_ms[BULK_LANE], now_ms)
+            snapshots.echoed(frame.echoed_ms[BULK_LINK], now_ms)
         return True
 
     def protocol_of(self, peer: NodeId) -> int:
@@ -119,14 +119,14 @@ class LinkMonitor:
         return events
 
     def silent(self, now_ms: int) -> list[tuple[NodeId, int]]:
-        """(peer, lane) of each link to reconnect. Each is returned again after SILENT_MS, if it is still silent."""
+        """(peer, kind) of each link to reconnect. Each is returned again after SILENT_MS, if it is still silent."""
         silent_links = []
-        for peer, lane in [(peer, lane) for peer in self._peers for lane in LANES]:
-            link = self._peers[peer].lanes[lane]
+        for peer, kind in [(peer, kind) for peer in self._peers for kind in LINK_KINDS]:
+            link = self._peers[peer].links[kind]
             if link.waiting_ms is None or now_ms - link.waiting_ms < SILENT_MS:
                 continue
             link.waiting_ms = None
-            silent_links.append((peer, lane))
+            silent_links.append((peer, kind))
             if not link.lost:  # logged once, because a peer may be down for weeks
                 self._events[peer] = warning(f"no acknowledgement from {peer} for {SILENT_MS // 1_000} s; reconnecting")
             link.lost = True
@@ -134,7 +134,7 @@ class LinkMonitor:
 
     def unacknowledged_peers(self) -> list[NodeId]:
         """The peers that have acknowledged no Raft message for SILENT_MS, or since then."""
-        return [peer for peer, known in self._peers.items() if known.lanes[RAFT_LANE].lost]
+        return [peer for peer, known in self._peers.items() if known.links[RAFT_LINK].lost]
 
     def last_received_ms(self, peer: NodeId) -> int:
         """When the last frame of the peer arrived; 0: none has."""

@@ -414,52 +414,52 @@ class MultiRaft(Generic[M]):
             return index
         return min(index, split - 1)
 
-    # Steady turns: each method does the usual case, or returns None and changes nothing -----------------------------
+    # Shortcut turns: each method does the usual case, or returns None and changes nothing -----------------------------
 
-    def send_steadily(self) -> tuple[Replica, Member, AppendRequest] | None:
+    def send_by_shortcut(self) -> tuple[Replica, Member, AppendRequest] | None:
         """The usual case of `turn` after a proposal: one append, with the entries that the caller must write."""
         turn = self._turn
         if len(turn.touched) != 1 or self.has_changes or not self.pipeline.is_idle:
             return None
         hosted = turn.touched[0]
         replica = hosted.replica
-        sent = replica.send_steadily()
+        sent = replica.send_by_shortcut()
         if sent is None:
             return None
         peer, request, deferred_until_ms = sent
         turn.touched.clear()
-        turn.end_steadily(hosted)
+        turn.end_by_shortcut(hosted)
         self._defer(hosted, deferred_until_ms)
         self._log_cache_grew = True
         return replica, peer, request
 
-    def append_steadily(self, request: AppendRequest, sender: NodeId) -> tuple[Replica, Member, AppendReply] | None:
+    def append_by_shortcut(self, request: AppendRequest, sender: NodeId) -> tuple[Replica, Member, AppendReply] | None:
         """The usual case of `step` and `turn` at a follower. The caller writes the entries, then sends the reply."""
         hosted = self.lifecycle.by_replica.get(request.target)
         if hosted is None or hosted.installing or not self.pipeline.is_idle:
             return None
-        appended = hosted.replica.append_steadily(request, self.now_ms)
+        appended = hosted.replica.append_by_shortcut(request, self.now_ms)
         if appended is None:
             return None
         self._senders[request.sender] = sender
-        self._turn.end_steadily(hosted)
+        self._turn.end_by_shortcut(hosted)
         self._log_cache_grew = True
         return hosted.replica, appended[0], appended[1]
 
-    def commit_steadily(self, reply: AppendReply) -> WriteBatch | None:
+    def commit_by_shortcut(self, reply: AppendReply) -> WriteBatch | None:
         """The usual case of `step` and `turn` for a reply that commits all entries: apply them, return the changes."""
         hosted = self.lifecycle.by_replica.get(reply.target)
         if hosted is None or hosted.machine is None:
             return None
-        entries = hosted.replica.commit_steadily(reply, self.now_ms)
+        entries = hosted.replica.commit_by_shortcut(reply, self.now_ms)
         if not entries:
             return None
         changes: WriteBatch = {}
         for entry in entries:
             self._apply(hosted, entry, changes)
-        hosted.replica.log.applied_steadily()
+        hosted.replica.log.applied_by_shortcut()
         hosted.machine.finish(changes)
-        self._turn.end_steadily(hosted)
+        self._turn.end_by_shortcut(hosted)
         return changes
 
     # Flushes and checkpoints ----------------------------------------------------------------------------------------

@@ -79,7 +79,7 @@ class TurnState(Generic[M]):
             self.touched.append(hosted)
         return hosted.replica
 
-    def end_steadily(self, hosted: LocalReplica[M]) -> None:
+    def end_by_shortcut(self, hosted: LocalReplica[M]) -> None:
         """End a turn without timers that has used only this replica."""
         hosted.turn = self.number
         self.number += 1

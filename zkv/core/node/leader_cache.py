@@ -11,9 +11,9 @@ from zkv.core.multiraft.link_monitor import LinkMonitor
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.shard.commands import Rejected
 from zkv.core.shard.descriptor import ShardDescriptor, leader_of
-from zkv.core.shard.groups import GroupReply
+from zkv.core.shard.request_groups import GroupReply
 from zkv.core.shard.state_machine import ShardStateMachine
-from zkv.core.shardmap.follower import MapFollower
+from zkv.core.shardmap.map_follower import MapFollower
 from zkv.core.shardmap.messages import NodeState
 from zkv.core.shardmap.shard_map import is_newer
 from zkv.ids import NodeId, ReplicaId, ShardId

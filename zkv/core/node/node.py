@@ -19,7 +19,6 @@ from zkv.core.multiraft.multiraft import Effects, MultiRaft
 from zkv.core.multiraft.snapshots import SnapshotStreams
 from zkv.core.node.clients.frames import ClientFrames
 from zkv.core.node.clients.user_access import UserAccess
-from zkv.core.node.conditions import NodeConditions, Turn
 from zkv.core.node.coordinator_orders import CoordinatorOrders
 from zkv.core.node.deleted_versions import DeletedVersions
 from zkv.core.node.full_followers import FullFollowers
@@ -33,7 +32,7 @@ from zkv.core.node.periodic.work import PeriodicWork
 from zkv.core.node.quotas.node_quotas import NodeQuotas
 from zkv.core.node.registration import CoordinatorSession, NodeIdentity
 from zkv.core.node.request_service import RequestService
-from zkv.core.node.rolled_back import check_rolled_back, notify_rolled_back
+from zkv.core.node.rolled_back_directories import check_rolled_back, notify_rolled_back
 from zkv.core.node.shard_closer import ShardCloser
 from zkv.core.node.split_proposer import SplitProposer
 from zkv.core.node.stats.cpu_reporter import CpuReporter
@@ -43,6 +42,7 @@ from zkv.core.node.stats.row_counter import RowCounter
 from zkv.core.node.stats.shard_stats import ShardStatsCollector, shard_figures
 from zkv.core.node.transactions.status_sender import StatusSender
 from zkv.core.node.transactions.transaction_resolver import TransactionResolver
+from zkv.core.node.turn_contract import NodeConditions, Turn
 from zkv.core.protocol import messages as m
 from zkv.core.protocol import versions
 from zkv.core.protocol.access_messages import Login, PolicyAnswer, PolicyRequest, UserRequest
@@ -73,7 +73,7 @@ from zkv.core.shard.merge.messages import (
     MergeRejected,
 )
 from zkv.core.shard.state_machine import ShardStateMachine
-from zkv.core.shardmap.follower import MapFollower
+from zkv.core.shardmap.map_follower import MapFollower
 from zkv.core.shardmap.messages import CoordinatorAddresses, MapDelta, MapVersion, Partitioner
 from zkv.core.shardmap.partitioner import partition_of, user_key_of
 from zkv.core.snapshot.messages import SnapshotMessage
@@ -145,7 +145,7 @@ class Node:
         self._out = Turn(self.host.effects)
         self._stored_map = StoredMap(rows)
         self.has_timers = True  # the present or last turn
-        self.is_steady = False  # the last turn has left nothing for the next one, and nothing has happened since
+        self.allows_shortcut = False  # the last turn has left nothing for the next one, and nothing has happened since
         self._continues_turn, self._timers_at_ms = False, 0
         self._coordinator_spoke = True  # since the last turn, so its map or policy may be new
         self._hibernation_monitor = HibernationMonitor(self.links, timing)
@@ -198,7 +198,7 @@ class Node:
     def tick(self, now_ms: int, conditions: NodeConditions = _NORMAL) -> None:
         """Begin or continue a turn with timers; `now_ms` was read after the last message was received (rule 8)."""
         self.host.tick(now_ms)
-        now_ms, self.has_timers, self.is_steady = self.host.now_ms, True, False
+        now_ms, self.has_timers, self.allows_shortcut = self.host.now_ms, True, False
         if self._continues_turn:
             self.service.reads.begin()
             return
@@ -253,12 +253,12 @@ class Node:
         status = self.figures() | {"requested_keys": keys}
         self._out.answers.append((origin, m.StatusAnswer(request.id, _encode(status))))
 
-    def read_steadily(self, origin: bytes, frame: RequestFrame) -> ReplyFrame | None:
+    def read_by_shortcut(self, origin: bytes, frame: RequestFrame) -> ReplyFrame | None:
         """The usual case of `from_client`: the reply to a frame with one plain read. None: it is another case."""
         groups = frame.groups
         if len(groups) != 1 or type(group := groups[0]) is not ReadGroup:
             return None
-        values = self.frames.read_steadily(frame, group, origin, self.cluster)
+        values = self.frames.read_by_shortcut(frame, group, origin, self.cluster)
         if values is None:
             return None
         self.counts["RequestFrame"] = self.counts.get("RequestFrame", 0) + 1
@@ -384,11 +384,11 @@ class Node:
         out.answers = self.take_replies(effects) + out.answers
         if self.has_timers and self._is_moving_or_waiting():
             self._timers_at_ms = 0
-        self.is_steady = not self.service.has_writes_or_forwards
+        self.allows_shortcut = not self.service.has_writes_or_forwards
         return out
 
     def note_changes(self, changes: WriteBatch) -> None:
-        """The turn has applied these changes. Full and steady turns call this, so work that follows rows goes here."""
+        """The turn has applied these changes. Both kinds of turn call this, so work that follows rows goes here."""
         reads = self.service.reads
         if self.quotas.is_active:
             self.quotas.meter.add(changes)

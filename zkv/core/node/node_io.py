@@ -5,8 +5,8 @@ from typing import NamedTuple, Protocol
 
 from zkv.core.message import Message
 from zkv.core.multiraft.turn_state import EffectsStore, PeerAddress
-from zkv.core.node.conditions import NodeConditions
 from zkv.core.node.node import ClientMessage, CoordinatorMessage
+from zkv.core.node.turn_contract import NodeConditions
 from zkv.core.protocol.frames import PeerFrame, PeerMessage
 from zkv.core.shardmap.messages import CoordinatorAddresses, MapDelta, MapVersion
 
@@ -14,7 +14,7 @@ from zkv.core.shardmap.messages import CoordinatorAddresses, MapDelta, MapVersio
 class Received(NamedTuple):
     """All messages that a turn handles. They may be decoded while the turn iterates over them. None: `()`.
 
-    Only a list of one request can have a steady turn of its own.
+    Only a list of one request can have a shortcut turn of its own.
     """
 
     requests: Iterable[tuple[bytes, ClientMessage | PeerFrame]]  # with the routing id of the sender
@@ -61,7 +61,7 @@ class NodeIo(Protocol):
         """Send a message to a client of this node."""
         ...
 
-    def send_to_peers(self, messages: Mapping[PeerAddress, list[PeerMessage]], lane: int) -> None:
+    def send_to_peers(self, messages: Mapping[PeerAddress, list[PeerMessage]], link: int) -> None:
         """Send one frame to each of these nodes."""
         ...
 

@@ -17,7 +17,7 @@ from zkv.core.protocol.frames import Forward, ForwardReply, PeerMessage, ReplyFr
 from zkv.core.raft.ready import EntryId
 from zkv.core.raft.replica import ReadTicket
 from zkv.core.shard.commands import Result, WriteGroup
-from zkv.core.shard.groups import Group, GroupReply, ReadingGroup, WritingGroup, entry_bytes
+from zkv.core.shard.request_groups import Group, GroupReply, ReadingGroup, WritingGroup, entry_bytes
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shard.transactions.resolution import must_wait
 from zkv.core.shardmap.shard_map import ShardMap

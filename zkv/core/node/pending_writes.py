@@ -26,8 +26,8 @@ from zkv.core.shard.commands import (
     Result,
     Written,
 )
-from zkv.core.shard.groups import GroupReply
 from zkv.core.shard.key_layout import WriteBatch
+from zkv.core.shard.request_groups import GroupReply
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shard.transactions.locks import LOCKED
 from zkv.ids import ShardId

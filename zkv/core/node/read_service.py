@@ -15,7 +15,7 @@ from zkv.core.node.grants.grant_service import GrantService
 from zkv.core.node.large_rows import LARGE_ROW_BYTES, LargeRows
 from zkv.core.node.pending_requests import PendingRead, ReplyRoute, ShardRequestQueue
 from zkv.core.node.pending_writes import PendingWrites
-from zkv.core.node.redis_heads import scan_past_pages, type_and_expiry, without_string
+from zkv.core.node.redis_key_reads import scan_past_pages, type_and_expiry, without_string
 from zkv.core.node.shard_clocks import ShardClocks
 from zkv.core.node.stats.key_counter import KeyCounter
 from zkv.core.node.transactions.locked_reads import LockedReads
@@ -33,9 +33,8 @@ from zkv.core.shard.commands import (
     ScanGroup,
     Values,
 )
-from zkv.core.shard.expiry.view import ExpiryView
+from zkv.core.shard.expiry.visibility import ExpiryFilter
 from zkv.core.shard.grants.messages import CachedRead
-from zkv.core.shard.groups import ReadingGroup
 from zkv.core.shard.key_counts import CountKeys
 from zkv.core.shard.key_layout import FLAGS_AT, LARGE_HEADER, ROW_HEADER_BYTES, SPACE_BYTES, KvReader, WriteBatch
 from zkv.core.shard.key_reads import ReadKeys, ScanKeys
@@ -43,9 +42,10 @@ from zkv.core.shard.large_values.messages import StoredValue, decode_header
 from zkv.core.shard.large_values.read_groups import KnowsHeaders, ReadPiece, in_pieces
 from zkv.core.shard.large_values.rows import USER_ENGINE_KEY_BYTES_MAX, has_header, piece_key, pieces_around
 from zkv.core.shard.large_values.scans import scan_past_pieces
+from zkv.core.shard.request_groups import ReadingGroup
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shard.waiting.messages import Changed, WaitForChange
-from zkv.core.shardmap.known_tables import REDIS_HEADER_BYTES, is_redis_key, is_same_redis_slot
+from zkv.core.shardmap.table_layouts import REDIS_HEADER_BYTES, is_redis_key, is_same_redis_slot
 
 _NEXT_TURN_MS = 5
 _VERSION = Struct(">Q").unpack_from  # of a stored row
@@ -105,7 +105,7 @@ class ReadService:
         queue.reads.append(PendingRead(route, group, self._host.now_ms + group.budget_ms, ticket, received_s))
         self._pending.has_waiting = True
 
-    def read_steadily(
+    def read_by_shortcut(
         self, hosted: LocalReplica[ShardStateMachine], machine: ShardStateMachine, group: ReadGroup
     ) -> Values | None:
         """The usual case of `accept`, as the only read of its turn: one small, plain row, under the lease."""
@@ -175,9 +175,13 @@ class ReadService:
         if type(group) is CountKeys:
             self._reply_rows(hosted, group, route, self.key_counter.page(hosted, group))
             return
-        view = machine.rows.view() if machine.expirations.has_ttls else None
-        page = read_page(machine, self._host.rows, group, view)
-        if may_wait and view is not None and self._clocks.delay(hosted, machine, group, route, view.next_ms):
+        expiry_filter = machine.rows.expiry_filter() if machine.expirations.has_ttls else None
+        page = read_page(machine, self._host.rows, group, expiry_filter)
+        if (
+            may_wait
+            and expiry_filter is not None
+            and self._clocks.delay(hosted, machine, group, route, expiry_filter.next_ms)
+        ):
             return
         sizes = [len(key) + len(value) for key, _, value in page.rows if isinstance(value, bytes)]
         if len(sizes) < len(page.rows) and not isinstance(group, KnowsHeaders):
@@ -274,13 +278,17 @@ class ReadService:
         rows: list[bytes | None],
     ) -> int:
         """Change stored rows into those of the reply. Returns the next expiry time among them."""
-        view, has_old = machine.rows.view(), bool(machine.expirations.old.by_key)
+        expiry_filter, has_old = machine.rows.expiry_filter(), bool(machine.expirations.old.by_key)
         now_ms = self._clocks.clock_ms(hosted, machine) if isinstance(group, GetWithTtl) else None
         for place, stored in enumerate(rows):
             if stored is not None and (stored[FLAGS_AT] or has_old):
                 key = machine.partition(group.keys[place])
-                rows[place] = view.row(key, stored) if now_ms is None else view.row_with_ttl(key, stored, now_ms)
-        return view.next_ms
+                rows[place] = (
+                    expiry_filter.row(key, stored)
+                    if now_ms is None
+                    else expiry_filter.row_with_ttl(key, stored, now_ms)
+                )
+        return expiry_filter.next_ms
 
     def _refuses_size(self, group: ReadGroup, route: ReplyRoute, sent: int, size: int) -> bool:
         """Refuse the read if rows of this size fit into no reply, or not into this turn.
@@ -357,9 +365,9 @@ class ReadService:
 
 
 def read_page(
-    machine: ShardStateMachine, stored_rows: KvReader, group: ScanGroup, view: ExpiryView | None = None
+    machine: ShardStateMachine, stored_rows: KvReader, group: ScanGroup, expiry_filter: ExpiryFilter | None = None
 ) -> Page:
-    """One page within the shard's range. A shard with TTLs needs its `view`. Gone rows count toward the bytes.
+    """One page within the shard's range. A shard with TTLs needs its `expiry_filter`. Gone rows count toward the bytes.
 
     A forward page also ends after many tombstones of such rows. Other deletions do not end it: clients of work queues
     and documents expect a full page there.
@@ -370,7 +378,7 @@ def read_page(
     user, prefix, limit = machine.user, group.prefix, group.limit
     rows: list[tuple[bytes, int, StoredValue]] = []
     bytes_read, last = 0, b""
-    more, is_plain = False, view is None or not view.has_old_records
+    more, is_plain = False, expiry_filter is None or not expiry_filter.has_old_records
     stop = end if group.reverse else machine.rows.expired.slice_end(start, end)
     only_keys, enough, value_end = False, limit, None
     if type(group) is ScanKeys:
@@ -395,7 +403,7 @@ def read_page(
             limit = len(rows) + 1
         if is_plain and not stored[FLAGS_AT]:  # the usual case, for speed
             rows.append((user_key, _VERSION(stored)[0], stored[ROW_HEADER_BYTES:value_end]))
-        elif (row := stored if view is None else view.row(last, stored)) is not None:
+        elif (row := stored if expiry_filter is None else expiry_filter.row(last, stored)) is not None:
             value: StoredValue = row[ROW_HEADER_BYTES:value_end]
             if row[FLAGS_AT] & LARGE_HEADER:
                 value = decode_header(row[ROW_HEADER_BYTES:])

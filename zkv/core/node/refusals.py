@@ -9,7 +9,7 @@ from zkv.core.multiraft.multiraft import LocalReplica
 from zkv.core.protocol.frames import RequestFrame
 from zkv.core.shard.commands import EFFECT_NONE, Reason, Rejected
 from zkv.core.shard.descriptor import ShardDescriptor
-from zkv.core.shard.groups import Group
+from zkv.core.shard.request_groups import Group
 from zkv.core.shard.state_machine import FROZEN, FROZEN_RETRY_MS, ShardStateMachine
 from zkv.ids import NodeId
 

@@ -10,16 +10,6 @@ from typing import Final
 from zkv import limits
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node import refusals
-from zkv.core.node.admission import (
-    group_bytes,
-    level_reject_reason,
-    locks_reject_reason,
-    old_records_reason,
-    protocol_needed,
-    ttl_reject_reason,
-    unsupported_reason,
-)
-from zkv.core.node.conditions import NodeConditions
 from zkv.core.node.grants.grant_service import GrantService
 from zkv.core.node.leader_cache import LeaderCache, is_removed
 from zkv.core.node.pending_requests import PendingReplication, PendingWrite, ReplyRoute, ShardRequestQueue
@@ -31,7 +21,17 @@ from zkv.core.node.read_views.read_views import ReadViews
 from zkv.core.node.shard_clocks import ShardClocks
 from zkv.core.node.split_proposer import SplitProposer
 from zkv.core.node.stats.request_sampler import RequestSampler
+from zkv.core.node.turn_contract import NodeConditions
 from zkv.core.node.upload_cleaner import UploadCleaner
+from zkv.core.node.write_admission import (
+    group_bytes,
+    level_reject_reason,
+    locks_reject_reason,
+    old_records_reason,
+    protocol_needed,
+    ttl_reject_reason,
+    unsupported_reason,
+)
 from zkv.core.protocol.versions import RESERVATIONS_SINCE, TRANSACTIONS_SINCE
 from zkv.core.raft.messages import EntryKind
 from zkv.core.raft.ready import EntryId
@@ -57,14 +57,14 @@ from zkv.core.shard.commands import (
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.grants.messages import HolderRequest, ReleaseGrants, RenewLease
 from zkv.core.shard.grants.reservations import EndReservation, ReservationRequest, Reserve, Reserved
-from zkv.core.shard.groups import Group, LeaderGroup, WritingGroup
 from zkv.core.shard.key_reads import WithoutValues
 from zkv.core.shard.large_values.read_groups import KnowsHeaders
 from zkv.core.shard.read_views.messages import PauseWrites, PinChanges, PinChangesAndClock, PinnedGroup, PinnedRequest
+from zkv.core.shard.request_groups import Group, LeaderGroup, WritingGroup
 from zkv.core.shard.sessions import BIRTH_BYTES
 from zkv.core.shard.state_machine import ShardStateMachine, rejected_as_closed
 from zkv.core.shard.waiting.messages import WaitForChange
-from zkv.core.shardmap.follower import MapFollower
+from zkv.core.shardmap.map_follower import MapFollower
 from zkv.ids import ClientId, NodeId, ShardId, TableId
 
 _OF_HOLDERS: Final = (PinnedRequest, HolderRequest, ReservationRequest)  # about what a node keeps for one client
@@ -154,13 +154,13 @@ class RequestService:
         leader = self._leaders.find_leader(info) if forward else self._leaders.shown_leader(info)
         self._forward_or_redirect(group, route, leader, info, forward=forward)
 
-    def read_steadily(self, group: ReadGroup) -> Values | None:
+    def read_by_shortcut(self, group: ReadGroup) -> Values | None:
         """The usual case of `submit`: the reply to a plain read at the leader. None: it is another case."""
         hosted = self._host.hosted.get(group.shard)
         machine = None if hosted is None else hosted.machine
         if hosted is None or machine is None or refusals.reject_reason(group, hosted, machine) is not None:
             return None
-        values = self.reads.read_steadily(hosted, machine, group)
+        values = self.reads.read_by_shortcut(hosted, machine, group)
         if values is not None:
             self._request_sampler.take(group, machine)
         return values

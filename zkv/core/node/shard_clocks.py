@@ -20,8 +20,8 @@ from zkv.core.raft.replica import Role
 from zkv.core.shard.atomic_batch import AtomicGroup, sets_ttls
 from zkv.core.shard.commands import EFFECT_NONE, Reason, Rejected
 from zkv.core.shard.expiry.records import AdvanceClock, Expire, encode
-from zkv.core.shard.expiry.view import NEVER_MS
-from zkv.core.shard.groups import GroupReply, ReadingGroup, WritingGroup
+from zkv.core.shard.expiry.visibility import NEVER_MS
+from zkv.core.shard.request_groups import GroupReply, ReadingGroup, WritingGroup
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.ids import NodeId, ShardId
 

@@ -4,18 +4,18 @@ A full turn handles any messages, and does all that they lead to. It also runs t
 after a wait without messages, or because a request waits for them. "Timers" is the work that no sender waits for:
 deadlines, periodic and background work, and the committed entries of followers.
 
-A steady turn (`steady.py`) has the same result as a full turn without timers, for the most frequent messages.
+A shortcut turn (`shortcuts.py`) has the same result as a full turn without timers, for the most frequent messages.
 """
 
-from zkv.core.multiraft.link_monitor import BULK_LANE, RAFT_LANE
+from zkv.core.multiraft.link_monitor import BULK_LINK, RAFT_LINK
 from zkv.core.node.node import Node
 from zkv.core.node.node_io import NodeIo, Received
-from zkv.core.node.steady import SteadyTurns
+from zkv.core.node.shortcuts import NodeShortcuts
 from zkv.core.protocol.frames import PeerFrame
 
 
-def run_turn(node: Node, io: NodeIo, steady: SteadyTurns | None = None, *, stopping: bool = False) -> bool:
-    """Run one turn; without `steady`, a full one. `stopping`: transfer leadership away; returns whether that is done.
+def run_turn(node: Node, io: NodeIo, shortcuts: NodeShortcuts | None = None, *, stopping: bool = False) -> bool:
+    """Run one turn; without `shortcuts`, a full one. `stopping`: transfer leadership away; return whether that is done.
 
     If more messages have arrived meanwhile, the next call continues the turn: one flush then covers all of them.
     """
@@ -25,18 +25,23 @@ def run_turn(node: Node, io: NodeIo, steady: SteadyTurns | None = None, *, stopp
     is_flushed = node.host.pipeline.running and io.store.flushed()
     if stopping or commands or broadcasts or not (requests or is_flushed) or not node.begin_without_timers(now_ms):
         node.tick(now_ms, io.conditions())
-        steady = None
-    elif is_flushed or not node.is_steady:
-        steady = None
-    elif steady is not None and type(requests) is list and len(requests) == 1 and steady.handle(requests[0], now_ms):
+        shortcuts = None
+    elif is_flushed or not node.allows_shortcut:
+        shortcuts = None
+    elif (
+        shortcuts is not None
+        and type(requests) is list
+        and len(requests) == 1
+        and shortcuts.handle(requests[0], now_ms)
+    ):
         io.replies_sent()
         return False
     if is_flushed and node.host.persisted():
-        node.is_steady = False  # what waited for the flush can have left any effects
+        node.allows_shortcut = False  # what waited for the flush can have left any effects
     if not node.has_timers:
         node.service.reads.begin()
     _handle(node, io, received)
-    if node.is_steady and not node.has_work:
+    if node.allows_shortcut and not node.has_work:
         node.frames.users.clear()
         io.replies_sent()
         return False
@@ -45,7 +50,7 @@ def run_turn(node: Node, io: NodeIo, steady: SteadyTurns | None = None, *, stopp
         return False
     transferred = stopping and node.drain_leaders()
     node.propose()
-    if steady is not None and steady.replicate(now_ms):
+    if shortcuts is not None and shortcuts.replicate(now_ms):
         io.replies_sent()
         return False
     _end_turn(node, io, now_ms)
@@ -81,12 +86,12 @@ def _end_turn(node: Node, io: NodeIo, now_ms: int) -> None:
     turn = node.end_turn()
     effects = turn.effects
     if effects.messages:
-        io.send_to_peers(effects.messages, RAFT_LANE)
+        io.send_to_peers(effects.messages, RAFT_LINK)
     io.store.write(effects, now_ms)
     for client, reply in turn.answers:
         io.reply(client, reply)
     if effects.bulk:
-        io.send_to_peers(effects.bulk, BULK_LANE)
+        io.send_to_peers(effects.bulk, BULK_LINK)
     io.store.apply(effects)
     if turn.coordinator:
         io.send_to_coordinator(turn.coordinator)
@@ -100,7 +105,7 @@ def _end_turn(node: Node, io: NodeIo, now_ms: int) -> None:
 
 def _run_background_work(node: Node, io: NodeIo, now_ms: int) -> None:
     """Let the store work. That can leave effects in the node, which only a full turn takes."""
-    node.is_steady = False
+    node.allows_shortcut = False
     io.run_background_work(now_ms)
     full, hangs = io.disk_state(now_ms)
     if full or hangs or node.service.disk_full:

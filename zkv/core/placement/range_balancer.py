@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 
 from zkv.core.placement.fair_shares import fair_by_zone
 from zkv.core.placement.hash_ring import RingNode
-from zkv.core.placement.slices import Steps, at_once
+from zkv.core.placement.sliced_work import Steps, at_once
 from zkv.ids import NodeId, ShardId
 
 SHARD_BYTES: Final = 1024 * 1024  # added to the size of each replica, so that small shards are balanced by number

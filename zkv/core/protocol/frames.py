@@ -8,8 +8,8 @@ from zkv import limits
 from zkv.core.message import Message
 from zkv.core.protocol.transaction_status import TransactionStatus
 from zkv.core.raft.messages import RaftMessage
-from zkv.core.shard.groups import Group, GroupReply
 from zkv.core.shard.merge.messages import MergeMessage
+from zkv.core.shard.request_groups import Group, GroupReply
 from zkv.core.snapshot.messages import SnapshotMessage
 from zkv.ids import NodeId, ReplicaId, ShardId
 

@@ -27,7 +27,6 @@ from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import GetWithTtl, ReadGroup, ScanGroup, WriteGroup
 from zkv.core.shard.grants.messages import CachedRead, ReleaseGrants, RenewLease
 from zkv.core.shard.grants.reservations import EndReservation, Reserve
-from zkv.core.shard.groups import Group
 from zkv.core.shard.key_counts import CountKeys
 from zkv.core.shard.key_reads import ReadKeys, ScanKeys
 from zkv.core.shard.large_values import read_groups as large
@@ -39,6 +38,7 @@ from zkv.core.shard.read_views.messages import (
     ResumeWrites,
     SnapshotPage,
 )
+from zkv.core.shard.request_groups import Group
 from zkv.core.shard.waiting.messages import WaitForChange
 
 

@@ -65,7 +65,7 @@ class TermState:
         """The latest term that is on disk."""
         return self._durable_term
 
-    def is_steady(self, term: int) -> bool:
+    def allows_shortcut(self, term: int) -> bool:
         """Whether `term` is the current one, and is on disk."""
         return term == self.term == self._durable_term
 
@@ -178,7 +178,7 @@ class ElectionTimer:
         self.deadline_ms = max(self.deadline_ms, self.now_ms + wait_ms)
         return True
 
-    def is_steady(self, now_ms: int) -> bool:
+    def allows_shortcut(self, now_ms: int) -> bool:
         """Whether `advance` would only set the clock, because the process was not paused."""
         return now_ms - self.now_ms <= self._timing.election_ms_min // 2
 

@@ -61,7 +61,7 @@ class LeaderState:
         self.transfer = LeaderTransfer()
         self._check_quorum_from_ms = now_ms
         self._any_disk_full = False
-        self._awaited: tuple[Progress, tuple[Entry, ...]] | None = None  # the steady append since the last `tick`
+        self._awaited: tuple[Progress, tuple[Entry, ...]] | None = None  # the shortcut append since the last `tick`
         self.set_membership(membership, now_ms)
 
     def set_membership(self, membership: Membership, now_ms: int) -> list[Progress]:
@@ -420,9 +420,9 @@ class LeaderState:
         shard, own, term = self._sender
         out.messages.append((peer.member, TimeoutNow(shard, own, target, term, last)))
 
-    # Steady turns: each method does the usual case, or returns nothing and changes nothing
+    # Shortcut turns: each method does the usual case, or returns nothing and changes nothing
 
-    def send_steadily(self, now_ms: int) -> tuple[Member, AppendRequest] | None:
+    def send_by_shortcut(self, now_ms: int) -> tuple[Member, AppendRequest] | None:
         """The usual case of `send`: one append to a peer that has all earlier entries, and nothing else is due.
 
         The entries count as handed out for the disk. A term and a leader transfer need no check: each begins with an
@@ -433,10 +433,10 @@ class LeaderState:
             return None
         if len(self.peers) != 2 or self._any_disk_full or self.rolled_back or now_ms >= self.thrifty.commit_overdue_ms:
             return None
-        peer, after = self.thrifty.steady_peer(), log.applied
+        peer, after = self.thrifty.shortcut_peer(), log.applied
         if peer is None or peer.match != after:
             return None
-        entries = log.hand_out_steadily()
+        entries = log.hand_out_by_shortcut()
         if not entries:
             return None
         echo_ms = peer.stamp_ms if self.has_quorum_contact(now_ms) else -1
@@ -445,10 +445,10 @@ class LeaderState:
         request = AppendRequest(shard, own, member.replica, term, after, term, after, round_, echo_ms, entries, False)
         return member, request
 
-    def commit_steadily(self, reply: AppendReply, now_ms: int) -> tuple[Entry, ...]:
+    def commit_by_shortcut(self, reply: AppendReply, now_ms: int) -> tuple[Entry, ...]:
         """The usual case of `tick`, `on_reply` and `committed`: the reply commits the last append. Returns its entries.
 
-        A full turn calls `tick` before it changes a leader. So without one, all that `send_steadily` has checked holds.
+        A full turn calls `tick` before it changes a leader. Without a tick, the checks of `send_by_shortcut` hold.
         After a pause of the process, a heartbeat is due.
         """
         awaited, log, rounds = self._awaited, self._log, self.rounds

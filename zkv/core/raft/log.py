@@ -19,7 +19,7 @@ ENTRY_OVERHEAD_BYTES = 64  # approximate size of an entry beside its payload, in
 _BATCH = int(EntryKind.BATCH)
 _MEMBERSHIP = int(EntryKind.MEMBERSHIP)
 _RANGE_CHANGES = frozenset({int(EntryKind.SPLIT), int(EntryKind.FREEZE), int(EntryKind.MERGE)})
-# Entries that change only the rows and the clock of their shard, and so may be in a steady turn.
+# Entries that change only the rows and the clock of their shard, and so may be in a shortcut turn.
 _PLAIN = frozenset({_BATCH, int(EntryKind.EXPIRE), int(EntryKind.ADVANCE_CLOCK)})
 _term_of = attrgetter("term")
 
@@ -263,9 +263,9 @@ class Log:
         self.persisted = persisted
         self._next_unstable = max(written, start.index + 1)
 
-    # Steady turns: each method does the usual case, or returns nothing and changes nothing
+    # Shortcut turns: each method does the usual case, or returns nothing and changes nothing
 
-    def hand_out_steadily(self) -> tuple[Entry, ...]:
+    def hand_out_by_shortcut(self) -> tuple[Entry, ...]:
         """The usual case of `take_unstable` at a leader: the entries are plain, and all earlier ones are applied."""
         applied = self.applied
         entries = tuple(self._entries[applied - self.start_index :]) if self._next_unstable == applied + 1 else ()
@@ -275,7 +275,7 @@ class Log:
         self._next_unstable += len(entries)
         return entries
 
-    def append_steadily(self, request: AppendRequest) -> bool:
+    def append_by_shortcut(self, request: AppendRequest) -> bool:
         """The usual case of `maybe_append`, `commit_to` and `take_unstable`: plain entries follow a flushed log."""
         index, term, entries = self.last_index, request.term, request.entries
         if not (request.commit <= index == request.previous_index == self.persisted and entries):
@@ -292,11 +292,11 @@ class Log:
             self.committed = request.commit
         return True
 
-    def flushed_steadily(self) -> None:
+    def flushed_by_shortcut(self) -> None:
         """The usual case of `stable_to`: the flush has ended in the turn that handed out all entries."""
         self.persisted = self.last_index
 
-    def applied_steadily(self) -> None:
+    def applied_by_shortcut(self) -> None:
         """The usual case of `take_committed` and `applied_to`: all entries are plain, committed and now applied."""
         self.applied = self._delivered = self.last_index
 

@@ -330,25 +330,30 @@ class Replica:
         """What the owner writes for these entries, and for a new term or vote."""
         return LogItem(self.id, None, hard_state, entries, self.log.committed)
 
-    # Steady turns: each method does the usual case, or returns nothing and changes nothing
+    # Shortcut turns: each method does the usual case, or returns nothing and changes nothing
 
-    def send_steadily(self) -> tuple[Member, AppendRequest, int] | None:
+    def send_by_shortcut(self) -> tuple[Member, AppendRequest, int] | None:
         """The usual case of `ready` after a proposal: one append, and `deferred_until_ms`."""
         leader = self.leader_state
         if leader is None or self._ready.messages:  # a leader has none that wait for a flush
             return None
-        sent = leader.send_steadily(self._election_timer.now_ms)
+        sent = leader.send_by_shortcut(self._election_timer.now_ms)
         return None if sent is None else (sent[0], sent[1], leader.thrifty.commit_overdue_ms)
 
-    def append_steadily(self, request: AppendRequest, now_ms: int) -> tuple[Member, AppendReply] | None:
+    def append_by_shortcut(self, request: AppendRequest, now_ms: int) -> tuple[Member, AppendReply] | None:
         """The usual case of `tick`, `step` and `ready` at a follower: the reply that follows the flush."""
         timer, log, term, sender = self._election_timer, self.log, request.term, request.sender
         if sender != self.leader or self.role is not Role.FOLLOWER or request.shard != self.shard:
             return None
-        if self._is_hibernating or request.hibernate or now_ms >= timer.deadline_ms or not timer.is_steady(now_ms):
+        if (
+            self._is_hibernating
+            or request.hibernate
+            or now_ms >= timer.deadline_ms
+            or not timer.allows_shortcut(now_ms)
+        ):
             return None
         leader = find(self.membership, sender)
-        if leader is None or not self._term_state.is_steady(term) or not log.append_steadily(request):
+        if leader is None or not self._term_state.allows_shortcut(term) or not log.append_by_shortcut(request):
             return None
         timer.now_ms = self.leader_seen_ms = now_ms
         timer.heartbeat_received()
@@ -357,12 +362,12 @@ class Replica:
         reply = AppendReply(self.shard, self.id, sender, term, True, match, 0, 0, request.round, stamp_ms, full, False)
         return leader, reply
 
-    def commit_steadily(self, reply: AppendReply, now_ms: int) -> tuple[Entry, ...]:
+    def commit_by_shortcut(self, reply: AppendReply, now_ms: int) -> tuple[Entry, ...]:
         """The usual case of `tick`, `step` and `ready` for the reply to the last append: the committed entries."""
         leader = self.leader_state
         if leader is None or reply.term != self.term or reply.shard != self.shard:
             return ()
-        entries = leader.commit_steadily(reply, now_ms)
+        entries = leader.commit_by_shortcut(reply, now_ms)
         if entries:
             self._election_timer.now_ms = now_ms
         return entries

@@ -107,7 +107,7 @@ class ThriftyReplication:
         waits = now_ms < self.commit_overdue_ms if log.committed < log.last_index else notice_due
         return waits and log.bytes_between(peer.next - 1, log.last_index) < limits.THRIFTY_BYTES_MAX
 
-    def steady_peer(self) -> Progress | None:
+    def shortcut_peer(self) -> Progress | None:
         """After a proposal in a group of three voters: the one peer that gets the entries now, if it lacks no others.
 
         Those for the other peer are then deferred until `commit_overdue_ms`, or after their commit until the commit

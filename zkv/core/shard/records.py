@@ -5,9 +5,9 @@ import msgspec
 from zkv.core.message import Message
 from zkv.core.shard.commands import Result
 from zkv.core.shard.descriptor import ShardDescriptor
-from zkv.core.shard.groups import WritingGroup
 from zkv.core.shard.key_layout import numbered_range
 from zkv.core.shard.merge.entries import MergeState
+from zkv.core.shard.request_groups import WritingGroup
 from zkv.core.shard.space_map import SpaceMap
 from zkv.ids import ShardId
 

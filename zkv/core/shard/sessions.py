@@ -10,10 +10,10 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from zkv import limits
 from zkv.core.shard.commands import EFFECT_NONE, EFFECT_UNKNOWN, Reason, Rejected, Result
-from zkv.core.shard.groups import WritingGroup
 from zkv.core.shard.key_layout import KvReader, numbered_range
 from zkv.core.shard.metadata import is_metadata
 from zkv.core.shard.records import SessionRecord, decode_session
+from zkv.core.shard.request_groups import WritingGroup
 from zkv.ids import ClientId
 
 BIRTH_BYTES = 6

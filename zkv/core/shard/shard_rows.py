@@ -6,7 +6,7 @@ from typing import Final, NamedTuple
 from zkv.core.shard.changefeed.history import ChangeHistory
 from zkv.core.shard.changefeed.messages import EXPIRED, REQUESTED
 from zkv.core.shard.expiry.expirations import Expirations
-from zkv.core.shard.expiry.view import ExpiryView, is_gone
+from zkv.core.shard.expiry.visibility import ExpiryFilter, is_gone
 from zkv.core.shard.key_layout import (
     FLAGS_AT,
     HAS_EXPIRY,
@@ -85,9 +85,9 @@ class ShardRows:
         """Whether the stored row is gone by the applied clock."""
         return is_gone(key, stored, self._expirations.clock_ms, self.keeps_row)
 
-    def view(self) -> ExpiryView:
+    def expiry_filter(self) -> ExpiryFilter:
         """Shows stored rows to one read, until the next entry is applied."""
-        return ExpiryView(self._expirations.clock_ms, self._old.by_key, self.keeps_row)
+        return ExpiryFilter(self._expirations.clock_ms, self._old.by_key, self.keeps_row)
 
     def in_range(self, turn: WriteBatch, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """The stored rows of the partition keys [start, end), also gone ones. An `end` of b"" means no end.

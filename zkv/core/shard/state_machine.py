@@ -45,7 +45,6 @@ from zkv.core.shard.expiry.deletions import ExpiryDeletions
 from zkv.core.shard.expiry.expirations import Expirations
 from zkv.core.shard.expiry.merged_rows import has_expiry_times, rebased, shifted
 from zkv.core.shard.expiry.records import decode_advance, decode_expire
-from zkv.core.shard.groups import WritingGroup
 from zkv.core.shard.key_layout import KvReader, WriteBatch, prefixed_key, session_key
 from zkv.core.shard.large_values.messages import decode_drop
 from zkv.core.shard.large_values.pieces import apply_upload, drop_uploads
@@ -55,6 +54,7 @@ from zkv.core.shard.merge import entries as merge
 from zkv.core.shard.merge.state import MergeResult, MergeStateMachine
 from zkv.core.shard.metadata import ShardMetadata
 from zkv.core.shard.recovery import counter_step
+from zkv.core.shard.request_groups import WritingGroup
 from zkv.core.shard.row_writes import ReadRow, WriteOutcome, apply_write
 from zkv.core.shard.sessions import Session, Sessions, stored_metadata, stored_sessions
 from zkv.core.shard.shard_rows import KEEP_TTL, ShardRows

@@ -9,7 +9,7 @@ from typing import Final
 
 from zkv.client.aio import AsyncClient
 from zkv.core.access.rules import CLUSTER, Right
-from zkv.core.shardmap.known_tables import is_of_gateways
+from zkv.core.shardmap.table_layouts import is_of_gateways
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.keys import TABLE as DOCUMENTS_TABLE
 from zkv.errors import InvalidRequest, TooLarge, ZkvError

@@ -6,7 +6,7 @@ from zkv.client.aio import AsyncClient
 from zkv.core.client import operations as ops
 from zkv.core.client.scan import Scan
 from zkv.core.shard.large_values.messages import LargeValue, StoredValue, size_of
-from zkv.core.shardmap.known_tables import is_of_gateways
+from zkv.core.shardmap.table_layouts import is_of_gateways
 from zkv.errors import ConditionFailed, InvalidRequest
 from zkv.gateway.dashboard.sources import ANY, QUIET_S, Changes, Edit, Shown, changed, scanned_page
 from zkv.gateway.dashboard.texts import bytes_of, line_of, preview_of, value_of

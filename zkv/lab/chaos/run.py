@@ -41,7 +41,7 @@ from zkv.lab.checkers.history import Call, Verb, from_lines
 from zkv.testing.cluster import Cluster, coordinator_names
 
 _PROCESSES, _TASKS = 3, 8
-_LONE_SERIES = 30  # operations; only those that follow within 20 ms can have steady turns
+_LONE_SERIES = 30  # operations; only those that follow within 20 ms can have shortcut turns
 _CACHES = (0, 8_192, 1_048_576)  # of each process; the small one evicts
 _QUIET_S = (1.0, 3.0)  # time between two faults
 _REPLICAS = 3

@@ -1,4 +1,4 @@
-"""Counts the steady turns of all nodes, so that a verdict shows whether the run has tested them."""
+"""Counts the shortcut turns of all nodes, so that a verdict shows whether the run has tested them."""
 
 from collections.abc import Mapping
 from contextlib import suppress

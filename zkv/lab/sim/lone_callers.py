@@ -1,6 +1,6 @@
-"""Lone callers: one caller at a time sends a series of single requests, so that many turns are steady.
+"""Lone callers: one caller at a time sends a series of single requests, so that many turns take a shortcut.
 
-A node runs its timers when a message arrives after 20 ms without any. So only such a series has many steady turns.
+A node runs its timers when a message arrives after 20 ms without any. So only such a series has many shortcut turns.
 """
 
 from dataclasses import replace

@@ -55,7 +55,7 @@ class Report:
             f"seed {self.seed}: {self.result}, trace {self.trace}",
             f"  {self.simulated_ms / 1000:.1f} s simulated, {self.events} events, {self.frames} frames, "
             f"{self.leaders} elections, recovered {self.healed_ms} ms after the last fault",
-            f"  {self.turns} turns of nodes, {self.steady_turns} of them steady",
+            f"  {self.turns} turns of nodes, {self.steady_turns} of them by a shortcut",
             f"  faults: {faults}",
             f"  {self.weather}",
             f"  {self.operations} operations: {outcomes}; {self.cache_hits} cache hits",

@@ -28,8 +28,8 @@ from zkv.core.shard.grants.messages import (
     usable_ms,
     usable_ttl_ms,
 )
-from zkv.core.shard.groups import GroupReply
 from zkv.core.shard.key_layout import FLAGS_AT, HAS_EXPIRY, expiry_of, with_expiry
+from zkv.core.shard.request_groups import GroupReply
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.ids import ShardId
 

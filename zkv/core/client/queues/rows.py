@@ -30,8 +30,8 @@ from zkv.core.client.steps import Steps, result_of
 from zkv.core.client.transactions.transaction import operation_bytes
 from zkv.core.shard.atomic_batch import Append, AtomicOperation, CheckRange, CheckVersion
 from zkv.core.shard.commands import MAJORITY, Failed, Put
-from zkv.core.shardmap.known_tables import is_redis_database
 from zkv.core.shardmap.partitioner import after_prefix
+from zkv.core.shardmap.table_layouts import is_redis_database
 from zkv.errors import CodecError, ConditionFailed, InvalidRequest
 
 DELIMITER: Final = b"/"

@@ -23,7 +23,6 @@ from zkv.core.client.transactions.snapshot_requests import (
     position_of_pin,
 )
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState, leader_of
-from zkv.core.shard.groups import GroupReply
 from zkv.core.shard.large_values.read_groups import IN_PIECES, asking_for_headers
 from zkv.core.shard.read_views.messages import (
     KEPT_MS,
@@ -37,6 +36,7 @@ from zkv.core.shard.read_views.messages import (
     WritesPaused,
     WritesResumed,
 )
+from zkv.core.shard.request_groups import GroupReply
 from zkv.core.shard.transactions.records import TransactionId
 from zkv.core.shardmap.messages import TableInfo
 from zkv.errors import AccessDeniedError, NoSuchTable, SnapshotGone, Timeout, Unavailable, ZkvError

@@ -43,10 +43,10 @@ from zkv.core.protocol.versions import (
 from zkv.core.shard.atomic_batch import AtomicBatch, AtomicGroup, AtomicOperation, CheckRange, CheckVersion, PartGroup
 from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import GROUP_BYTES, MAJORITY, GetWithTtl, Operation, ReadGroup, ScanGroup, WriteGroup
-from zkv.core.shard.groups import Group
 from zkv.core.shard.key_counts import CountKeys
 from zkv.core.shard.key_reads import ReadKeys, ScanKeys
 from zkv.core.shard.large_values.read_groups import ReadCauses, ReadPiece, asking_for_headers
+from zkv.core.shard.request_groups import Group
 from zkv.core.shard.waiting.messages import WaitForChange
 
 _REPLY_MS: Final = 100  # reserved for the reply of a node that did not reach the write level in time

@@ -6,7 +6,7 @@ from zkv import limits
 from zkv.core.client.endpoints import RequestTarget
 from zkv.core.message import Message
 from zkv.core.protocol.frames import RequestFrame
-from zkv.core.shard.groups import Group
+from zkv.core.shard.request_groups import Group
 
 _FRAME_BYTES: Final = limits.FRAME_BYTES_MAX - 256 * 1024  # the rest is for the encoding
 

@@ -17,8 +17,8 @@ from zkv.core.protocol.versions import RESERVATIONS_SINCE
 from zkv.core.shard.commands import GROUP_BYTES, OPERATION_BYTES, Rejected
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.grants.reservations import EndReservation, Reserve, Reserved
-from zkv.core.shard.groups import GroupReply
 from zkv.core.shard.key_layout import unpack_row
+from zkv.core.shard.request_groups import GroupReply
 from zkv.core.shardmap.messages import Partitioner
 from zkv.core.shardmap.partitioner import partition_key
 from zkv.core.shardmap.shard_map import ShardMap

@@ -10,9 +10,9 @@ from zkv.core.client.state import ClientState
 from zkv.core.protocol.versions import POINT_CLOCKS_SINCE, POINTS_SINCE, TRANSACTIONS_SINCE, not_stated
 from zkv.core.shard.commands import GROUP_BYTES, Reason, Rejected
 from zkv.core.shard.descriptor import ShardDescriptor
-from zkv.core.shard.groups import GroupReply
 from zkv.core.shard.large_values.read_groups import IN_PIECES
 from zkv.core.shard.read_views.messages import PauseWrites, PinChanges, PinChangesAndClock, PinnedGroup, SnapshotReply
+from zkv.core.shard.request_groups import GroupReply
 from zkv.errors import AccessDeniedError
 from zkv.ids import NodeId
 

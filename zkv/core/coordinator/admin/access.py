@@ -6,7 +6,7 @@ from typing import Final, NamedTuple
 from zkv.core.access.changes import with_single_passwords, without_secrets
 from zkv.core.access.rules import AccessPolicy, Right
 from zkv.core.coordinator.admin.users import UserRequests
-from zkv.core.coordinator.incoming import AccessMessage, AdmittedMessage, ClientMessage
+from zkv.core.coordinator.incoming_messages import AccessMessage, AdmittedMessage, ClientMessage
 from zkv.core.coordinator.nodes.liveness import Liveness
 from zkv.core.coordinator.nodes.policy_publisher import PolicyPublisher
 from zkv.core.coordinator.state.state import CoordinatorState

@@ -5,7 +5,7 @@ from typing import Final
 
 from zkv.core.coordinator.admin.pending import AdminReply, PendingRequest, PendingRequests
 from zkv.core.coordinator.admin.table_options import of_coordinators, unsupported_reason
-from zkv.core.coordinator.nodes.node_view import NodeView
+from zkv.core.coordinator.nodes.node_eligibility import NodeEligibility
 from zkv.core.coordinator.schedulers.leaders import LeaderScheduler
 from zkv.core.coordinator.schedulers.replicas import ReplicaScheduler
 from zkv.core.coordinator.schedulers.requested_moves import (
@@ -30,7 +30,7 @@ LEADERSHIP_WAIT_MS: Final = 3_000
 class MoveRequests(PendingRequests[MoveReplica | MoveLeadership]):
     """Pending requests about moves.
 
-    `view`: the nodes of a changeset. `protocols` matters because a coordinator of an older version could not read a
+    `protocols` matters because a coordinator of an older version could not read a
     requested move in the group's log.
     """
 
@@ -42,12 +42,12 @@ class MoveRequests(PendingRequests[MoveReplica | MoveLeadership]):
         state: CoordinatorState,
         replica_scheduler: ReplicaScheduler,
         leader_scheduler: LeaderScheduler,
-        view: Callable[[Changeset], NodeView],
+        eligibility: Callable[[Changeset], NodeEligibility],
     ) -> None:
         super().__init__(state)
         self._replica_scheduler = replica_scheduler
         self._leader_scheduler = leader_scheduler
-        self._view = view
+        self._eligibility = eligibility
         self.protocols: Callable[[], Mapping[str, int]] = dict  # by process, see `stated_protocols`
 
     def apply_to(self, changeset: Changeset) -> None:
@@ -56,7 +56,7 @@ class MoveRequests(PendingRequests[MoveReplica | MoveLeadership]):
             request = pending.request
             if not isinstance(request, MoveReplica) or not self._is_supported():
                 continue
-            if is_planned(changeset, request) or move_reject_reason(self._view(changeset), request):
+            if is_planned(changeset, request) or move_reject_reason(self._eligibility(changeset), request):
                 continue
             plan_move(changeset, request)
             pending.plan = self._state.map.version + 1
@@ -108,10 +108,10 @@ class MoveRequests(PendingRequests[MoveReplica | MoveLeadership]):
         return leader is not None and leader.node == request.target
 
     def _reject_reason(self, request: MoveReplica | MoveLeadership, waited_ms: int) -> str:
-        view = self._view(Changeset(self._state))
+        eligibility = self._eligibility(Changeset(self._state))
         if isinstance(request, MoveLeadership):
-            return leadership_reject_reason(view, request)
-        reason = move_reject_reason(view, request)
+            return leadership_reject_reason(eligibility, request)
+        reason = move_reject_reason(eligibility, request)
         if reason or self._is_supported():
             return reason
         return unsupported_reason(of_coordinators(self.protocols()), waited_ms, "a move to a named node")

@@ -14,14 +14,14 @@ from msgspec import msgpack, structs
 from zkv import limits
 from zkv.core.coordinator.admin.pending import AdminReply, PendingRequest, PendingRequests
 from zkv.core.coordinator.nodes.liveness import Liveness
-from zkv.core.coordinator.nodes.node_view import NodeView
+from zkv.core.coordinator.nodes.node_eligibility import NodeEligibility
 from zkv.core.coordinator.nodes.registry import NODE_NAME_CHARACTERS_MAX, WEIGHT_MAX
 from zkv.core.coordinator.schedulers.replica_targets import Move
 from zkv.core.coordinator.schedulers.replicas import ReplicaScheduler, cancel_reject_reason, change_settings
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.split_plan import SplitPlan
 from zkv.core.coordinator.state.state import CoordinatorState
-from zkv.core.placement.slices import Steps
+from zkv.core.placement.sliced_work import Steps
 from zkv.core.protocol.messages import (
     AdminError,
     AdminOk,
@@ -119,8 +119,10 @@ class NodeRequests(PendingRequests[Change]):
         elif move is not None:
             self._replica_scheduler.cancel(changeset, move)
 
-    def plan(self, request: PlanRequest, new_view: Callable[[], NodeView]) -> Steps[PlanAnswer | AdminError]:
-        """Return the moves that the change would cause. `new_view` returns the view of an empty changeset."""
+    def plan(
+        self, request: PlanRequest, new_eligibility: Callable[[], NodeEligibility]
+    ) -> Steps[PlanAnswer | AdminError]:
+        """Return the moves that the change would cause. Each `new_eligibility()` has an empty changeset."""
         change = request.change
         reason = self._node_reject_reason(change)
         if reason is not None:
@@ -129,21 +131,25 @@ class NodeRequests(PendingRequests[Change]):
         balance = change.action in ("undrain", "set") and self._state.map.tuning.balance
         yield len(self._state.map.shards)
 
-        def changed_view() -> NodeView:
-            view = new_view()
-            if view.changeset.node(change.node) is not None:  # it may leave during the turns of a large cluster
-                view.changeset.put_node(changed_in(view.changeset, change))
-            return view
+        def changed_eligibility() -> NodeEligibility:
+            eligibility = new_eligibility()
+            if eligibility.changeset.node(change.node) is not None:  # it may leave during the turns of a large cluster
+                eligibility.changeset.put_node(changed_in(eligibility.changeset, change))
+            return eligibility
 
-        before = {move[:3] for move in (yield from self._moves(new_view, balance=balance))}  # shard, source and target
-        after = yield from self._moves(changed_view, balance=balance)
+        before = {
+            move[:3] for move in (yield from self._moves(new_eligibility, balance=balance))
+        }  # shard, source and target
+        after = yield from self._moves(changed_eligibility, balance=balance)
         return PlanAnswer(request.id, version, basis, tuple(_planned(move) for move in after if move[:3] not in before))
 
-    def _moves(self, new_view: Callable[[], NodeView], *, balance: bool) -> Steps[list[Move]]:
-        moves = yield from self._replica_scheduler.preview(new_view, balance=balance)
-        view = new_view()
+    def _moves(self, new_eligibility: Callable[[], NodeEligibility], *, balance: bool) -> Steps[list[Move]]:
+        moves = yield from self._replica_scheduler.preview(new_eligibility, balance=balance)
+        eligibility = new_eligibility()
         return moves + (
-            (yield from self._replica_scheduler.range_balance.preview(view.changeset, view)) if balance else []
+            (yield from self._replica_scheduler.range_balance.preview(eligibility.changeset, eligibility))
+            if balance
+            else []
         )
 
     def _result(self, pending: PendingRequest[Change], now_ms: int) -> AdminReply | None:

@@ -13,7 +13,7 @@ from zkv.core.protocol.messages import AdminError, AdminOk
 from zkv.core.protocol.quotas import Quota, SetQuota, WhenFull
 from zkv.core.protocol.versions import QUOTAS_SINCE
 from zkv.core.shard.commands import EFFECT_NONE
-from zkv.core.shardmap.known_tables import is_redis_database, never_evicted
+from zkv.core.shardmap.table_layouts import is_redis_database, never_evicted
 
 
 class QuotaRequests(PendingRequests[SetQuota]):

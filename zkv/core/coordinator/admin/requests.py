@@ -18,9 +18,9 @@ from zkv.core.coordinator.admin.splits import SplitRequests
 from zkv.core.coordinator.admin.spreading import SpreadingRequests
 from zkv.core.coordinator.admin.tables import TableRequests
 from zkv.core.coordinator.admin.users import UserRequests
-from zkv.core.coordinator.incoming import PendingMessage
+from zkv.core.coordinator.incoming_messages import PendingMessage
 from zkv.core.coordinator.nodes.liveness import Liveness
-from zkv.core.coordinator.nodes.node_view import NodeView
+from zkv.core.coordinator.nodes.node_eligibility import NodeEligibility
 from zkv.core.coordinator.operators.dispatcher import OrderDispatcher
 from zkv.core.coordinator.schedulers.leaders import LeaderScheduler
 from zkv.core.coordinator.schedulers.replicas import ReplicaScheduler
@@ -39,7 +39,7 @@ from zkv.core.raft.ready import Rng
 
 
 class AdminRequests:
-    """The pending requests of a coordinator. `view`: the nodes of a changeset."""
+    """The pending requests of a coordinator. `eligibility`: the nodes of a changeset."""
 
     def __init__(
         self,
@@ -47,7 +47,7 @@ class AdminRequests:
         replica_scheduler: ReplicaScheduler,
         leader_scheduler: LeaderScheduler,
         liveness: Liveness,
-        view: Callable[[Changeset], NodeView],
+        eligibility: Callable[[Changeset], NodeEligibility],
         *,
         dispatcher: OrderDispatcher,
         rng: Rng,
@@ -60,7 +60,7 @@ class AdminRequests:
         self.merges = MergeRequests(state)
         self.nodes = NodeRequests(state, replica_scheduler, liveness)
         self.coordinators = CoordinatorRequests(state)
-        self.moves = MoveRequests(state, replica_scheduler, leader_scheduler, view)
+        self.moves = MoveRequests(state, replica_scheduler, leader_scheduler, eligibility)
         self.users = UserRequests(state, rng)
         self.quotas = QuotaRequests(state)
         self.gathering = GatheringRequests(state)

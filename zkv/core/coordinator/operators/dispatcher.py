@@ -8,7 +8,7 @@ from zkv.core.coordinator.nodes.liveness import Liveness
 from zkv.core.coordinator.nodes.replica_reports import ReplicaReports
 from zkv.core.coordinator.operators.closing import TableClosings
 from zkv.core.coordinator.operators.drop import DELETIONS_MAX, TableDrops
-from zkv.core.coordinator.operators.limits import runnable_plans
+from zkv.core.coordinator.operators.step_limits import runnable_plans
 from zkv.core.coordinator.state.merge_plan import order_for_merge
 from zkv.core.coordinator.state.replace_plan import order_for
 from zkv.core.coordinator.state.split_plan import order_for_split, shards_being_created

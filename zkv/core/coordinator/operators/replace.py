@@ -5,7 +5,7 @@ from operator import attrgetter
 
 from msgspec import structs
 
-from zkv.core.coordinator.nodes.node_view import NodeView
+from zkv.core.coordinator.nodes.node_eligibility import NodeEligibility
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.indexed_map import IndexedMap
 from zkv.core.coordinator.state.replace_plan import (
@@ -28,17 +28,17 @@ from zkv.ids import ReplicaId
 _replica_of = attrgetter("replica")
 
 
-def update_replace_plans(changeset: Changeset, view: NodeView) -> None:
+def update_replace_plans(changeset: Changeset, eligibility: NodeEligibility) -> None:
     """Advance all plans. Add one for each lost voter and each extra member that no plan covers."""
     for plan in changeset.operators():
-        _update_plan(changeset, plan, view)
+        _update_plan(changeset, plan, eligibility)
     covered = {member for plan in changeset.operators() for member in plan.old_replicas}
-    for info in changeset.shards_among(changeset.committed.irregular | view.shards_with_lost_members()):
+    for info in changeset.shards_among(changeset.committed.irregular | eligibility.shards_with_lost_members()):
         if info.state != ShardState.ACTIVE:
             continue
         for voter in info.membership.voters:
-            if voter not in covered and view.is_lost(voter):
-                _replace_voter(changeset, info, voter, view)
+            if voter not in covered and eligibility.is_lost(voter):
+                _replace_voter(changeset, info, voter, eligibility)
         too_many = len(info.membership.voters) > changeset.replicas_of(info)
         if info.membership.learners or too_many:
             plans = tuple(changeset.operators_of(info.shard))
@@ -48,7 +48,7 @@ def update_replace_plans(changeset: Changeset, view: NodeView) -> None:
                 _remove_extra_member(changeset, info, max(info.membership.voters, key=_replica_of))
 
 
-def _update_plan(changeset: Changeset, plan: ReplacePlan, view: NodeView) -> None:
+def _update_plan(changeset: Changeset, plan: ReplacePlan, eligibility: NodeEligibility) -> None:
     """Advance, replace or finish one plan."""
     info = changeset.shard(plan.shard)
     if info is None or info.state != ShardState.ACTIVE:
@@ -61,7 +61,9 @@ def _update_plan(changeset: Changeset, plan: ReplacePlan, view: NodeView) -> Non
     if find(info.membership, plan.new_replica.replica) is not None:
         plan = structs.replace(plan, was_added=True)
     after = (
-        _advance_rollback(changeset, plan, info, view) if plan.rolling_back else _advance(changeset, plan, info, view)
+        _advance_rollback(changeset, plan, info, eligibility)
+        if plan.rolling_back
+        else _advance(changeset, plan, info, eligibility)
     )
     if after is None:
         changeset.finish(plan)
@@ -77,37 +79,39 @@ def _is_achieved(plan: ReplacePlan, info: ShardDescriptor, wanted: int) -> bool:
     return not plan.rolling_back and not any(member in voters for member in plan.old_replicas)
 
 
-def _advance(changeset: Changeset, plan: ReplacePlan, info: ShardDescriptor, view: NodeView) -> ReplacePlan | None:
+def _advance(
+    changeset: Changeset, plan: ReplacePlan, info: ShardDescriptor, eligibility: NodeEligibility
+) -> ReplacePlan | None:
     """Return the plan that continues this one, possibly rolled back or with a new target. None: the plan ends."""
     members = info.membership
-    plan = _with_current_cause(_keep_recovered_voter(plan, members, view), view)
-    plan = _use_voter_on_target_node(plan, members, view)
+    plan = _with_current_cause(_keep_recovered_voter(plan, members, eligibility), eligibility)
+    plan = _use_voter_on_target_node(plan, members, eligibility)
     # A removed replica id is never added again (rule 1). A command older than the plan may have removed it.
     was_removed = plan.was_added and find(members, plan.new_replica.replica) is None
-    if was_removed or view.is_lost(plan.new_replica):
-        return _replace_lost_target(changeset, plan, info, view)
+    if was_removed or eligibility.is_lost(plan.new_replica):
+        return _replace_lost_target(changeset, plan, info, eligibility)
     started = has_begun(plan, members)
-    if not started and not _is_wanted(plan, members, view):
+    if not started and not _is_wanted(plan, members, eligibility):
         return None
     if not plan.cause.is_repair:
-        failed = _other_failed_voter(changeset, plan, members, view)
+        failed = _other_failed_voter(changeset, plan, members, eligibility)
         if failed is not None:
             return retarget(plan, *failed) if started else None
-    if view.is_dead(plan.new_replica.node) or (not started and not view.receives(plan.new_replica.node)):
-        return _pick_other_target(changeset, plan, info, view, started=started)
-    if not _is_wanted(plan, members, view):
+    if eligibility.is_dead(plan.new_replica.node) or (not started and not eligibility.receives(plan.new_replica.node)):
+        return _pick_other_target(changeset, plan, info, eligibility, started=started)
+    if not _is_wanted(plan, members, eligibility):
         return _cancel_started(plan, members)
     return plan
 
 
 def _advance_rollback(
-    changeset: Changeset, plan: ReplacePlan, info: ShardDescriptor, view: NodeView
+    changeset: Changeset, plan: ReplacePlan, info: ShardDescriptor, eligibility: NodeEligibility
 ) -> ReplacePlan | None:
     """Advance a plan that is being rolled back. If the old replica has failed meanwhile, keep the new one instead."""
     target = plan.target
-    removal = view.removal_cause(target)  # a replica on a draining node is usable until it is replaced
+    removal = eligibility.removal_cause(target)  # a replica on a draining node is usable until it is replaced
     is_usable = find(info.membership, target.replica) is not None and (removal is None or not removal.cause.is_repair)
-    failed = _other_failed_voter(changeset, plan, info.membership, view)
+    failed = _other_failed_voter(changeset, plan, info.membership, eligibility)
     if failed is None or not is_usable:
         return plan
     # A node holds one replica of a shard, so a learner beside a remaining voter would never catch up.
@@ -115,7 +119,7 @@ def _advance_rollback(
     return plan if target.node in others else retarget(plan, *failed)
 
 
-def _keep_recovered_voter(plan: ReplacePlan, members: Membership, view: NodeView) -> ReplacePlan:
+def _keep_recovered_voter(plan: ReplacePlan, members: Membership, eligibility: NodeEligibility) -> ReplacePlan:
     """Keep a voter that was wrongly reported as lost by a late message, and drop its replacement.
 
     A node cannot hold two replicas of a shard, so the replacement would never catch up.
@@ -123,11 +127,11 @@ def _keep_recovered_voter(plan: ReplacePlan, members: Membership, view: NodeView
     if plan.cause != Cause.LOST or plan.new_replica in members.voters:
         return plan
     voters = [old for old in plan.old_replicas if old in members.voters]
-    found = [voter for voter in voters if not view.is_lost(voter) and not view.is_dead(voter.node)]
+    found = [voter for voter in voters if not eligibility.is_lost(voter) and not eligibility.is_dead(voter.node)]
     return keep_recovered(plan, found[-1]) if found and len(found) < len(voters) else plan
 
 
-def _use_voter_on_target_node(plan: ReplacePlan, members: Membership, view: NodeView) -> ReplacePlan:
+def _use_voter_on_target_node(plan: ReplacePlan, members: Membership, eligibility: NodeEligibility) -> ReplacePlan:
     """Let a repair end with the voter that its target node has already: a plan that was lost with the map has added it.
 
     A node cannot hold two replicas of a shard, so the plan's own new replica would never catch up.
@@ -135,36 +139,38 @@ def _use_voter_on_target_node(plan: ReplacePlan, members: Membership, view: Node
     if not plan.cause.is_repair or plan.new_replica in members.voters:
         return plan
     for voter in members.voters:
-        if voter.node == plan.new_replica.node and voter not in plan.old_replicas and not view.is_lost(voter):
+        if voter.node == plan.new_replica.node and voter not in plan.old_replicas and not eligibility.is_lost(voter):
             return structs.replace(with_new_target(plan, voter), was_added=True)
     return plan
 
 
-def _with_current_cause(plan: ReplacePlan, view: NodeView) -> ReplacePlan:
+def _with_current_cause(plan: ReplacePlan, eligibility: NodeEligibility) -> ReplacePlan:
     """Return the plan with its current cause: a draining node may have failed meanwhile."""
-    removal = view.removal_cause(plan.source)
+    removal = eligibility.removal_cause(plan.source)
     if removal is None or removal.cause == plan.cause or plan.cause in (Cause.LOST, Cause.ORPHAN, Cause.GROW):
         return plan
     return structs.replace(plan, cause=removal.cause, why=removal.why)
 
 
-def _is_wanted(plan: ReplacePlan, members: Membership, view: NodeView) -> bool:
+def _is_wanted(plan: ReplacePlan, members: Membership, eligibility: NodeEligibility) -> bool:
     """Whether the cause of the plan still exists."""
     match plan.cause:
         case Cause.LOST:  # false if a late message had wrongly reported the voter as lost
             return any(
-                view.removal_cause(member) is not None for member in plan.old_replicas if member in members.voters
+                eligibility.removal_cause(member) is not None
+                for member in plan.old_replicas
+                if member in members.voters
             )
         case Cause.DEAD | Cause.DRAIN:
-            return view.removal_cause(plan.source) is not None
+            return eligibility.removal_cause(plan.source) is not None
         case Cause.BALANCE:
-            return view.changeset.tuning.balance
+            return eligibility.changeset.tuning.balance
         case Cause.ORPHAN | Cause.GROW | Cause.REQUESTED:
             return True
 
 
 def _other_failed_voter(
-    changeset: Changeset, plan: ReplacePlan, members: Membership, view: NodeView
+    changeset: Changeset, plan: ReplacePlan, members: Membership, eligibility: NodeEligibility
 ) -> tuple[Member, Cause, str] | None:
     """Return a permanently failed voter that no plan covers, with the cause."""
     others = (
@@ -176,7 +182,7 @@ def _other_failed_voter(
     for voter in members.voters:
         if voter in plan.old_replicas or voter == plan.target or voter in covered:
             continue
-        removal = view.removal_cause(voter)
+        removal = eligibility.removal_cause(voter)
         if removal is not None and removal.cause.is_repair:
             return voter, removal.cause, removal.why
     return None
@@ -190,29 +196,29 @@ def _cancel_started(plan: ReplacePlan, members: Membership) -> ReplacePlan | Non
 
 
 def _replace_lost_target(
-    changeset: Changeset, plan: ReplacePlan, info: ShardDescriptor, view: NodeView
+    changeset: Changeset, plan: ReplacePlan, info: ShardDescriptor, eligibility: NodeEligibility
 ) -> ReplacePlan | None:
     """Replace a lost new replica on the same node or on another one, or roll back."""
     if not plan.cause.is_repair:
         return roll_back(plan, info.membership) or plan
     node = changeset.node(plan.new_replica.node)
-    if node is not None and view.keeps_replicas(node):
+    if node is not None and eligibility.keeps_replicas(node):
         return with_new_target(plan, changeset.new_member(node))
-    return _pick_other_target(changeset, plan, info, view, started=True)
+    return _pick_other_target(changeset, plan, info, eligibility, started=True)
 
 
 def _pick_other_target(
-    changeset: Changeset, plan: ReplacePlan, info: ShardDescriptor, view: NodeView, *, started: bool
+    changeset: Changeset, plan: ReplacePlan, info: ShardDescriptor, eligibility: NodeEligibility, *, started: bool
 ) -> ReplacePlan | None:
     """Choose another node for the new replica, or roll back."""
     if not started:
         # A node that came back empty and failed again gets its replica if it returns within the grace period.
         node = changeset.node(plan.new_replica.node)
-        return plan if plan.cause.is_repair and node is not None and view.keeps_replicas(node) else None
+        return plan if plan.cause.is_repair and node is not None and eligibility.keeps_replicas(node) else None
     if not plan.cause.is_repair:
         return roll_back(plan, info.membership) or plan
     # Each plan needs a node of its own: nodes that other plans of the shard have chosen are excluded.
-    target = view.pick_target(
+    target = eligibility.pick_target(
         info,
         [other_plan.new_replica.node for other_plan in changeset.operators_of(plan.shard) if other_plan.id != plan.id],
     )
@@ -221,13 +227,13 @@ def _pick_other_target(
     return plan if plan.new_replica in info.membership.voters else None
 
 
-def _replace_voter(changeset: Changeset, info: ShardDescriptor, voter: Member, view: NodeView) -> None:
+def _replace_voter(changeset: Changeset, info: ShardDescriptor, voter: Member, eligibility: NodeEligibility) -> None:
     """Replace a voter with a lost disk on its own node, unless the node is leaving.
 
     `replica_targets` handles that case.
     """
     node = changeset.node(voter.node)
-    if node is None or not view.keeps_replicas(node):
+    if node is None or not eligibility.keeps_replicas(node):
         return
     same_disk = node.incarnation == voter.incarnation
     why = "the node came back without the replica" if same_disk else "the node came back with a new data directory"
@@ -242,17 +248,25 @@ def _remove_extra_member(changeset: Changeset, info: ShardDescriptor, member: Me
 
 
 def update_creating_shards(
-    changeset: Changeset, shard_map: IndexedMap, view: NodeView, is_reported: Callable[[Member], bool], skipped: int
+    changeset: Changeset,
+    shard_map: IndexedMap,
+    eligibility: NodeEligibility,
+    is_reported: Callable[[Member], bool],
+    skipped: int,
 ) -> None:
     """Update each shard that is being created. See `update_creating_shard`."""
     for info in shard_map.in_state(ShardState.CREATING):
         current = changeset.shard(info.shard)
         assert current is not None, "a shard that is being created is in the map"
-        update_creating_shard(changeset, current, view, is_reported, skipped)
+        update_creating_shard(changeset, current, eligibility, is_reported, skipped)
 
 
 def update_creating_shard(
-    changeset: Changeset, info: ShardDescriptor, view: NodeView, has_reported: Callable[[Member], bool], skipped: int
+    changeset: Changeset,
+    info: ShardDescriptor,
+    eligibility: NodeEligibility,
+    has_reported: Callable[[Member], bool],
+    skipped: int,
 ) -> None:
     """Make a CREATING shard ACTIVE once every voter is created, or a majority is and the others are declared dead.
 
@@ -264,17 +278,17 @@ def update_creating_shard(
     `skipped`: how many versions a recreated shard skips, because the lost one may have given them (rule 37).
     """
     voters = info.membership.voters
-    failed = [voter for voter in voters if view.is_permanently_lost(voter)]
+    failed = [voter for voter in voters if eligibility.is_permanently_lost(voter)]
     if len(voters) - len(failed) < majority(len(voters)):
-        _recreate_shard(changeset, structs.replace(info, range_version=info.range_version + skipped), view)
+        _recreate_shard(changeset, structs.replace(info, range_version=info.range_version + skipped), eligibility)
         return
     created = [voter for voter in voters if voter not in failed and has_reported(voter)]
-    unavailable = [voter for voter in voters if view.is_lost(voter) or view.is_dead(voter.node)]
+    unavailable = [voter for voter in voters if eligibility.is_lost(voter) or eligibility.is_dead(voter.node)]
     if len(created) >= majority(len(voters)) and all(voter in created or voter in unavailable for voter in voters):
         changeset.put_shard(structs.replace(info, state=ShardState.ACTIVE))
 
 
-def _recreate_shard(changeset: Changeset, info: ShardDescriptor, view: NodeView) -> None:
+def _recreate_shard(changeset: Changeset, info: ShardDescriptor, eligibility: NodeEligibility) -> None:
     """Replace the shard by one with a new id and new replicas, once there are enough nodes.
 
     Leftover replicas of the old shard are deleted when they are reported.

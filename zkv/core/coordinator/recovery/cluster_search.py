@@ -13,7 +13,7 @@ from msgspec import structs
 
 from zkv import limits
 from zkv.core.access.rules import AccessPolicy
-from zkv.core.coordinator.incoming import AdmittedMessage, RecoveryMessage
+from zkv.core.coordinator.incoming_messages import AdmittedMessage, RecoveryMessage
 from zkv.core.coordinator.nodes.registry import reject_reason
 from zkv.core.coordinator.recovery.rebuilt_map import RebuiltMap, rebuild
 from zkv.core.coordinator.state.state import Counters, MapCommand, TableSettings

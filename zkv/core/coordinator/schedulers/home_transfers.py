@@ -1,4 +1,4 @@
-"""Transfers leaders to the home of their machine, see `gathering`.
+"""Transfers leaders to the home of their machine, see `leader_gathering`.
 
 A shard that is not led by its home may show that the home has just stopped or died, and a transfer to such a node
 pauses the shard. So a transfer waits for a heartbeat that the home has sent after the shard was found.
@@ -10,10 +10,10 @@ from typing import Final
 
 from zkv import limits
 from zkv.core.coordinator.nodes.liveness import Liveness
-from zkv.core.coordinator.schedulers.gathering import Homes
+from zkv.core.coordinator.schedulers.leader_gathering import Homes
 from zkv.core.coordinator.schedulers.leaders import Transfer, movable_leader
 from zkv.core.coordinator.state.indexed_map import IndexedMap
-from zkv.core.placement.slices import SlicedWork, Steps, in_slices
+from zkv.core.placement.sliced_work import SlicedWork, Steps, in_slices
 from zkv.core.protocol.messages import TransferLeader
 from zkv.core.shard.descriptor import ShardDescriptor, leader_of
 from zkv.ids import NodeId, ShardId

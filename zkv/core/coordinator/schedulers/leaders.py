@@ -2,7 +2,7 @@
 
 Leaders of range tables and of busy shards of hash tables are balanced by requests, see `range_balance`. The others are
 balanced by count, and so are all if balancing is off. A node that leads nothing gets a shard of a hash table first.
-No node gets a shard that the home of its machine could lead, see `gathering`.
+No node gets a shard that the home of its machine could lead, see `leader_gathering`.
 """
 
 from collections import Counter, deque
@@ -10,9 +10,9 @@ from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from zkv.core.coordinator.schedulers.gathering import Homes, barred_leaders
+from zkv.core.coordinator.schedulers.leader_gathering import Homes, barred_leaders
 from zkv.core.placement.range_balancer import ReplicaMove
-from zkv.core.placement.slices import SlicedWork, Steps, in_slices
+from zkv.core.placement.sliced_work import SlicedWork, Steps, in_slices
 from zkv.core.protocol.messages import TransferLeader
 from zkv.core.raft.messages import Member
 from zkv.core.raft.quorum import majority

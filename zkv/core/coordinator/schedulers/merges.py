@@ -15,7 +15,7 @@ from zkv.core.coordinator.schedulers.hash_borders import HashBorders, serving_no
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.placement.shard_counts import spread_size
-from zkv.core.placement.slices import SlicedWork, Steps, in_slices
+from zkv.core.placement.sliced_work import SlicedWork, Steps, in_slices
 from zkv.core.protocol.messages import ShardStats
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shardmap.messages import Partitioner, TableInfo

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from typing import Final
 
-from zkv.core.coordinator.nodes.node_view import NodeView
+from zkv.core.coordinator.nodes.node_eligibility import NodeEligibility
 from zkv.core.coordinator.operators.split import can_split, plan_split
 from zkv.core.coordinator.schedulers.hash_borders import HashBorders, serving_nodes
 from zkv.core.coordinator.schedulers.replica_index import ReplicaIndex
@@ -30,12 +30,12 @@ class NodeSplits:
         """Plan no more splits until the next `find`."""
         self._wanted = []
 
-    def find(self, view: NodeView, is_excluded: Callable[[ShardId], bool]) -> set[int]:
+    def find(self, eligibility: NodeEligibility, is_excluded: Callable[[ShardId], bool]) -> set[int]:
         """Find the shards to halve. Return all shards of their tables: these wait with their balancing.
 
         A shard that cannot split now does not count, so it keeps no other shard from moving.
         """
-        changeset, index, waiting = view.changeset, self._index, set[int]()
+        changeset, index, waiting = eligibility.changeset, self._index, set[int]()
         nodes, self._wanted = serving_nodes(changeset.nodes()), []
         for table in changeset.tables():
             loads = index.tables.get(table.table)
@@ -45,7 +45,7 @@ class NodeSplits:
             if max(loads.sizes) <= slots_max:
                 continue
             wide = [index.shards[ShardId(shard)] for shard, placed in loads.shards.items() if placed.size > slots_max]
-            ready = [info for info in wide if _is_ready(info, view) and not is_excluded(info.shard)]
+            ready = [info for info in wide if _is_ready(info, eligibility) and not is_excluded(info.shard)]
             if ready and changeset.has_room():
                 self._wanted += sorted(ready, key=lambda info: info.start)
                 waiting.update(loads.shards)
@@ -65,7 +65,9 @@ class NodeSplits:
             room -= plan_split(changeset, info, slot_start(slots[len(slots) // 2]), _WHY) is not None
 
 
-def _is_ready(info: ShardDescriptor, view: NodeView) -> bool:
+def _is_ready(info: ShardDescriptor, eligibility: NodeEligibility) -> bool:
     """Whether a split can finish: it waits until each voter has applied it."""
     voters = info.membership.voters
-    return can_split(view.changeset, info) and all(view.is_up(one.node) and not view.is_lost(one) for one in voters)
+    return can_split(eligibility.changeset, info) and all(
+        eligibility.is_up(one.node) and not eligibility.is_lost(one) for one in voters
+    )

@@ -12,8 +12,8 @@ from dataclasses import replace
 from typing import Final
 
 from zkv import limits
-from zkv.core.coordinator.nodes.node_view import NodeView, zone_of_node
-from zkv.core.coordinator.schedulers.gathering import Homes, barred_leaders
+from zkv.core.coordinator.nodes.node_eligibility import NodeEligibility, zone_of_node
+from zkv.core.coordinator.schedulers.leader_gathering import Homes, barred_leaders
 from zkv.core.coordinator.schedulers.replica_targets import Move
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.replace_plan import Cause, ReplacePlan
@@ -27,7 +27,7 @@ from zkv.core.placement.range_balancer import (
     ReplicaMove,
     ShareLoad,
 )
-from zkv.core.placement.slices import SlicedWork, Steps, in_slices
+from zkv.core.placement.sliced_work import SlicedWork, Steps, in_slices
 from zkv.core.protocol.messages import ShardStats
 from zkv.core.raft.messages import Member
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState
@@ -89,7 +89,7 @@ class RangeBalanceScheduler:
     def schedule(
         self,
         changeset: Changeset,
-        view: NodeView,
+        eligibility: NodeEligibility,
         is_excluded: Callable[[ShardId], bool],
         now_ms: int,
         *,
@@ -104,7 +104,7 @@ class RangeBalanceScheduler:
             return
         if now_ms >= self._next_ms and self._deciding.steps is None:
             self._next_ms = now_ms + self.every_ms
-            self._deciding.steps = self._decide(changeset, view, is_excluded, now_ms)
+            self._deciding.steps = self._decide(changeset, eligibility, is_excluded, now_ms)
         if not may_plan:
             self._loads.average(now_ms)
             self._deciding.steps = None
@@ -117,12 +117,12 @@ class RangeBalanceScheduler:
                     _add_plan(changeset, move)
 
     def _decide(
-        self, changeset: Changeset, view: NodeView, is_excluded: Callable[[ShardId], bool], now_ms: int
+        self, changeset: Changeset, eligibility: NodeEligibility, is_excluded: Callable[[ShardId], bool], now_ms: int
     ) -> Steps[tuple[BalanceDecision, dict[ShardId, ShardDescriptor]]]:
         """Return the decision, and the shards that it is based on. Only the first step reads the changeset."""
         self.balancer.settings = replace(self.bounds, moves_per_node=changeset.tuning.moves_per_node)
-        nodes, (_, busy), replicas = _balancer_nodes(changeset, view), _plans(changeset), _replicas(changeset)
-        seen, converting = changeset.shards_by_id(), self._balancer_shards(changeset, view, is_excluded)
+        nodes, (_, busy), replicas = _balancer_nodes(changeset, eligibility), _plans(changeset), _replicas(changeset)
+        seen, converting = changeset.shards_by_id(), self._balancer_shards(changeset, eligibility, is_excluded)
         self._loads.retain(seen)
         yield len(seen)
         self._loads.average(now_ms)
@@ -131,12 +131,12 @@ class RangeBalanceScheduler:
         self.busy_hash_shards = frozenset([own.shard for own in shards if own.is_on_ring])
         return (yield from self.balancer.decide_in_steps(nodes, shards, busy, replicas, now_ms)), seen
 
-    def preview(self, changeset: Changeset, view: NodeView) -> Steps[list[Move]]:
+    def preview(self, changeset: Changeset, eligibility: NodeEligibility) -> Steps[list[Move]]:
         """Return the moves that the next decisions would make, by size only. Leader positions are ignored."""
         balancer = RangeBalancer(replace(self.bounds, moves_per_node=limits.SHARDS_PER_TABLE_MAX))
-        nodes, replicas = _balancer_nodes(changeset, view), _replicas(changeset)
+        nodes, replicas = _balancer_nodes(changeset, eligibility), _replicas(changeset)
         descriptors = changeset.shards_by_id()
-        seen = yield from self._balancer_shards(changeset, view, lambda shard: False)
+        seen = yield from self._balancer_shards(changeset, eligibility, lambda shard: False)
         shards = dict((yield from in_slices(seen, _without_leaders)))
         found: list[Move] = []
         for _ in range(_PREVIEWED):
@@ -150,7 +150,7 @@ class RangeBalanceScheduler:
         return found
 
     def _balancer_shards(
-        self, changeset: Changeset, view: NodeView, is_excluded: Callable[[ShardId], bool]
+        self, changeset: Changeset, eligibility: NodeEligibility, is_excluded: Callable[[ShardId], bool]
     ) -> Steps[list[BalancerShard]]:
         """Return the shards of range tables and the busy ones of hash tables, with all plans applied."""
         range_tables = {table.table for table in changeset.tables() if table.partitioner == Partitioner.RANGE}
@@ -166,7 +166,7 @@ class RangeBalanceScheduler:
                     continue
                 shard_plans = plans.get(info.shard, [])
                 is_free = not shard_plans and info.shard not in splitting and not is_excluded(info.shard)
-                is_free = is_free and _is_healthy(info, incarnations, view)
+                is_free = is_free and _is_healthy(info, incarnations, eligibility)
                 yield self._balancer_shard(info, shard_plans, is_free=is_free, is_on_ring=is_on_ring)
 
         return in_slices(changeset.shards(), convert)
@@ -228,8 +228,8 @@ def _replicas(changeset: Changeset) -> int:
     return counts.most_common(1)[0][0] if counts else 1
 
 
-def _balancer_nodes(changeset: Changeset, view: NodeView) -> list[BalancerNode]:
-    nodes = sorted((node for node in changeset.nodes() if view.keeps_replicas(node)), key=lambda node: node.node)
+def _balancer_nodes(changeset: Changeset, eligibility: NodeEligibility) -> list[BalancerNode]:
+    nodes = sorted((node for node in changeset.nodes() if eligibility.keeps_replicas(node)), key=lambda node: node.node)
     return [BalancerNode(node.node, node.weight, zone_of_node(node), node.accepts_replicas) for node in nodes]
 
 
@@ -243,7 +243,7 @@ def _plans(changeset: Changeset) -> tuple[dict[ShardId, list[ReplacePlan]], Coun
     return by_shard, busy
 
 
-def _is_healthy(info: ShardDescriptor, incarnations: dict[NodeId, int], view: NodeView) -> bool:
+def _is_healthy(info: ShardDescriptor, incarnations: dict[NodeId, int], eligibility: NodeEligibility) -> bool:
     """Whether the shard is active, has a leader, and all its voters are up on nodes that stay.
 
     `incarnations`: those of the nodes that accept replicas.
@@ -251,7 +251,7 @@ def _is_healthy(info: ShardDescriptor, incarnations: dict[NodeId, int], view: No
     voters = info.membership.voters
     is_led = info.state == ShardState.ACTIVE and info.leader_member() is not None and not info.membership.learners
     return is_led and all(
-        incarnations.get(voter.node) == voter.incarnation and voter.replica not in view.lost_replicas
+        incarnations.get(voter.node) == voter.incarnation and voter.replica not in eligibility.lost_replicas
         for voter in voters
     )
 

@@ -7,7 +7,7 @@ what exceeds the bounds of fair shares (`Assignment`). Started plans count as do
 from collections.abc import Collection, Mapping, Sequence
 from typing import Final, NamedTuple
 
-from zkv.core.coordinator.nodes.node_view import NodeView, RemovalCause
+from zkv.core.coordinator.nodes.node_eligibility import NodeEligibility, RemovalCause
 from zkv.core.coordinator.schedulers.replica_index import ReplicaIndex
 from zkv.core.coordinator.state.replace_plan import Cause, ReplacePlan, has_begun
 from zkv.core.placement.assignment import Assignment
@@ -43,31 +43,33 @@ class ShardReplicas(NamedTuple):
     is_free: bool  # the shard is active and has no plan
 
 
-def wanted_moves(index: ReplicaIndex, view: NodeView, *, balance: bool, pinned: Collection[int] = ()) -> list[Move]:
-    """Return the wanted moves, most urgent first. `index` has the shards of the view's changeset.
+def wanted_moves(
+    index: ReplicaIndex, eligibility: NodeEligibility, *, balance: bool, pinned: Collection[int] = ()
+) -> list[Move]:
+    """Return the wanted moves, most urgent first. `index` has the shards of the eligibility's changeset.
 
     `balance`: nodes below their fair share of a hash table get more replicas, but not those of the `pinned` shards.
     Range tables are balanced by size and requests: see `range_balance`.
     """
-    staying = [node for node in view.changeset.nodes() if view.keeps_replicas(node)]
+    staying = [node for node in eligibility.changeset.nodes() if eligibility.keeps_replicas(node)]
     if not staying:
         return []
-    planner = _Planner(index, view, ring_of(staying), balance=balance)
-    moves = [move for table in view.changeset.tables() for move in planner.moves_of(table, pinned)]
+    planner = _Planner(index, eligibility, ring_of(staying), balance=balance)
+    moves = [move for table in eligibility.changeset.tables() for move in planner.moves_of(table, pinned)]
     return sorted(moves, key=lambda move: (move.cause.rank, move.shard))
 
 
 class _Planner:
     """One computation of moves. It looks closely only at the shards that are affected by a change."""
 
-    def __init__(self, index: ReplicaIndex, view: NodeView, ring: Ring, *, balance: bool) -> None:
+    def __init__(self, index: ReplicaIndex, eligibility: NodeEligibility, ring: Ring, *, balance: bool) -> None:
         self._index = index
-        self._view = view
+        self._eligibility = eligibility
         self._ring = ring
         self._balance = balance
         self._moves_left = BALANCE_MOVES_MAX
         self._plans: dict[ShardId, list[ReplacePlan]] = {}  # without those that may still be replaced by others
-        for plan in view.changeset.operators():
+        for plan in eligibility.changeset.operators():
             info = index.shards.get(plan.shard)
             if info is not None and not is_not_started(plan, info):
                 self._plans.setdefault(plan.shard, []).append(plan)
@@ -84,7 +86,7 @@ class _Planner:
         assignment = Assignment(self._ring, loads, table.replicas)
         for shard in affected:
             planned, causes = self._planned(shard)
-            kept = _kept_nodes(planned, causes, self._view)
+            kept = _kept_nodes(planned, causes, self._eligibility)
             is_spread = planned.is_free and self._spreads(table.replicas)
             assignment.put(shard, _one_per_zone(kept, self._ring.zones) if is_spread else kept)
         assignment.fill(affected)
@@ -93,7 +95,7 @@ class _Planner:
         moves: list[Move] = []
         for number, nodes in assignment.changed.items():
             planned, causes = self._planned(ShardId(number))
-            moves += _moves_in(planned, causes, tuple(map(NodeId, nodes)), self._view) if planned.is_free else []
+            moves += _moves_in(planned, causes, tuple(map(NodeId, nodes)), self._eligibility) if planned.is_free else []
         return moves
 
     def _spreads(self, replicas: int) -> bool:
@@ -102,12 +104,12 @@ class _Planner:
 
     def _irregular_shards(self) -> list[ShardId]:
         """Return the shards with a voter that must leave, with too few voters, or with two in one zone."""
-        changeset, ring, lost = self._view.changeset, self._ring, self._view.lost_replicas
+        changeset, ring, lost = self._eligibility.changeset, self._ring, self._eligibility.lost_replicas
         disks = {node.node: node.incarnation for node in changeset.nodes() if node.node in ring.nodes}
         wanted = {table.table: min(table.replicas, len(disks)) for table in changeset.tables()}
         committed, zones = changeset.committed, ring.zones
         leaving = [info.shard for name in committed.nodes if name not in disks for info in committed.shards_on(name)]
-        candidates = committed.irregular | self._view.shards_with_lost_members() | set(leaving)
+        candidates = committed.irregular | self._eligibility.shards_with_lost_members() | set(leaving)
         shards = [info for info in changeset.shards_among(candidates) if info.shard in self._index.shards]
         found = [
             info.shard
@@ -125,7 +127,9 @@ class _Planner:
     def _planned(self, shard: ShardId) -> tuple[ShardReplicas, dict[Member, RemovalCause]]:
         """Return the replicas of the shard once its plans are done, and why some of them must leave."""
         planned = _planned_replicas(self._index.shards[shard], self._plans.get(shard, ()))
-        return planned, {member: cause for member in planned.members if (cause := self._view.removal_cause(member))}
+        return planned, {
+            member: cause for member in planned.members if (cause := self._eligibility.removal_cause(member))
+        }
 
 
 def is_not_started(plan: ReplacePlan, info: ShardDescriptor) -> bool:
@@ -142,13 +146,15 @@ def _planned_replicas(info: ShardDescriptor, plans: Sequence[ReplacePlan]) -> Sh
     return ShardReplicas(info, tuple(members), is_free=not plans and info.state == ShardState.ACTIVE)
 
 
-def _kept_nodes(planned: ShardReplicas, causes: Mapping[Member, RemovalCause], view: NodeView) -> tuple[NodeId, ...]:
+def _kept_nodes(
+    planned: ShardReplicas, causes: Mapping[Member, RemovalCause], eligibility: NodeEligibility
+) -> tuple[NodeId, ...]:
     """Return the nodes that keep the shard. The replacement of a leaving node takes its place."""
     nodes: list[NodeId] = [member.node for member in planned.members if member not in causes]
     for member, cause in causes.items():
-        node = view.changeset.node(member.node)
+        node = eligibility.changeset.node(member.node)
         replacement = node.replacement if node is not None and cause.cause != Cause.LOST else NodeId("")
-        if replacement and view.receives(replacement) and replacement not in nodes:
+        if replacement and eligibility.receives(replacement) and replacement not in nodes:
             nodes.append(replacement)
     return tuple(nodes)
 
@@ -162,7 +168,10 @@ def _one_per_zone(nodes: tuple[NodeId, ...], zones: Mapping[str, str]) -> tuple[
 
 
 def _moves_in(
-    planned: ShardReplicas, causes: Mapping[Member, RemovalCause], wanted: tuple[NodeId, ...], view: NodeView
+    planned: ShardReplicas,
+    causes: Mapping[Member, RemovalCause],
+    wanted: tuple[NodeId, ...],
+    eligibility: NodeEligibility,
 ) -> list[Move]:
     """Return the moves within one shard, most urgent first. They run one by one."""
     occupied = {member.node for member in planned.members}
@@ -171,7 +180,7 @@ def _moves_in(
     leaving.sort(key=lambda member: causes[member].cause if member in causes else Cause.BALANCE)
     moves: list[Move] = []
     for source in leaving:
-        node = view.changeset.node(source.node)
+        node = eligibility.changeset.node(source.node)
         replacement = node.replacement if node is not None else NodeId("")
         target = replacement if replacement in targets else next(iter(targets), None)
         cause, why = causes.get(source) or RemovalCause(Cause.BALANCE, f"{target} has less than its fair share")
@@ -183,8 +192,8 @@ def _moves_in(
     return moves + [Move(planned.info.shard, planned.members[0], target, Cause.GROW, why) for target in targets]
 
 
-def is_possible(move: Move, info: ShardDescriptor, view: NodeView) -> bool:
+def is_possible(move: Move, info: ShardDescriptor, eligibility: NodeEligibility) -> bool:
     """Whether the move may start: its target accepts replicas and, unless it is a repair, all voters are up."""
-    if move.target is None or not view.receives(move.target):
+    if move.target is None or not eligibility.receives(move.target):
         return False
-    return move.cause.is_repair or all(view.is_up(voter.node) for voter in info.membership.voters)
+    return move.cause.is_repair or all(eligibility.is_up(voter.node) for voter in info.membership.voters)

@@ -11,7 +11,7 @@ from msgspec import structs
 
 from zkv import limits
 from zkv.core.coordinator.nodes.liveness import Liveness
-from zkv.core.coordinator.nodes.node_view import NodeView
+from zkv.core.coordinator.nodes.node_eligibility import NodeEligibility
 from zkv.core.coordinator.operators.replace import update_replace_plans
 from zkv.core.coordinator.schedulers.node_splits import NodeSplits
 from zkv.core.coordinator.schedulers.range_balance import RangeBalanceScheduler
@@ -20,7 +20,7 @@ from zkv.core.coordinator.schedulers.replica_targets import Move, is_not_started
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.replace_plan import Cause, ReplacePlan, has_begun, roll_back
 from zkv.core.coordinator.state.state import CoordinatorState
-from zkv.core.placement.slices import Steps
+from zkv.core.placement.sliced_work import Steps
 from zkv.core.raft.quorum import majority
 from zkv.core.shard.descriptor import ShardState
 from zkv.core.shardmap.messages import NodeAdminState, NodeInfo, NodeState, Partitioner
@@ -92,28 +92,32 @@ class ReplicaScheduler:
             len(self._pinned_until_ms),
         )
 
-    def schedule(self, changeset: Changeset, view: NodeView) -> None:
+    def schedule(self, changeset: Changeset, eligibility: NodeEligibility) -> None:
         """Advance the plans, create and cancel moves, and drop removed nodes that hold no replicas."""
-        update_replace_plans(changeset, view)
-        moves = self.moves(changeset, view)
+        update_replace_plans(changeset, eligibility)
+        moves = self.moves(changeset, eligibility)
         if moves is not None:
-            self._plan(changeset, view, moves)
+            self._plan(changeset, eligibility, moves)
         self._node_splits.schedule(changeset, self.is_excluded)
         self.range_balance.schedule(
-            changeset, view, self.is_excluded, self._liveness.now_ms, may_plan=self._may_balance(changeset, view)
+            changeset,
+            eligibility,
+            self.is_excluded,
+            self._liveness.now_ms,
+            may_plan=self._may_balance(changeset, eligibility),
         )
         for node in changeset.nodes():
             if node.admin_state == NodeAdminState.REMOVED and not _is_referenced(changeset, node.node):
                 changeset.drop_node(node.node)
 
-    def moves(self, changeset: Changeset, view: NodeView) -> list[Move] | None:
+    def moves(self, changeset: Changeset, eligibility: NodeEligibility) -> list[Move] | None:
         """Return the wanted moves. None: none are possible, or the last computation is too recent.
 
         The result is cached until one of its inputs changes. Leaders change often and are no input.
         """
         nodes = tuple(changeset.nodes())
         is_complete = self._index.update(changeset)
-        lost, held_back = frozenset(view.lost_replicas), (*self._pinned_until_ms, None, *self._excluded_until_ms)
+        lost, held_back = frozenset(eligibility.lost_replicas), (*self._pinned_until_ms, None, *self._excluded_until_ms)
         conditions = (self._is_stable, changeset.tuning.balance, self.dead, lost, held_back)
         basis = (nodes, conditions, self._index.version, changeset.tables(), changeset.operators())
         if is_complete and basis == self._planned_moves[0]:
@@ -123,33 +127,33 @@ class ReplicaScheduler:
             self._is_due = True
             return None
         self._next_ms = now_ms + len(self._index.shards) // PLAN_PAUSE_SHARDS * PLAN_PAUSE_MS
-        self._planned_moves = (basis, self._plan_moves(changeset, view))
+        self._planned_moves = (basis, self._plan_moves(changeset, eligibility))
         return self._planned_moves[1]
 
-    def preview(self, new_view: Callable[[], NodeView], *, balance: bool) -> Steps[list[Move]]:
+    def preview(self, new_eligibility: Callable[[], NodeEligibility], *, balance: bool) -> Steps[list[Move]]:
         """Return the moves for a changeset that will not be committed."""
-        while not self._index.update((view := new_view()).changeset):
+        while not self._index.update((eligibility := new_eligibility()).changeset):
             yield limits.SHARDS_PER_TURN
-        moves = wanted_moves(self._index, view, balance=balance)
+        moves = wanted_moves(self._index, eligibility, balance=balance)
         yield len(self._index.shards)
         return moves
 
-    def _plan_moves(self, changeset: Changeset, view: NodeView) -> list[Move] | None:
+    def _plan_moves(self, changeset: Changeset, eligibility: NodeEligibility) -> list[Move] | None:
         """Compute the moves: first from leaving nodes and to short shards, and only then for balance.
 
         A hash table that needs more shards for the nodes gets them first, so that no large shard moves in vain.
         """
         self._node_splits.clear()
-        if any(not view.keeps_replicas(node) for node in changeset.nodes()) or (
+        if any(not eligibility.keeps_replicas(node) for node in changeset.nodes()) or (
             self._is_stable and _is_short(changeset)
         ):
-            moves = wanted_moves(self._index, view, balance=False)
+            moves = wanted_moves(self._index, eligibility, balance=False)
             if any(move.target is not None for move in moves):
                 return moves
-        if not self._may_balance(changeset, view):
+        if not self._may_balance(changeset, eligibility):
             return None
-        waiting = self._node_splits.find(view, self.is_excluded)
-        return wanted_moves(self._index, view, balance=True, pinned=waiting.union(self._pinned_until_ms))
+        waiting = self._node_splits.find(eligibility, self.is_excluded)
+        return wanted_moves(self._index, eligibility, balance=True, pinned=waiting.union(self._pinned_until_ms))
 
     def cancel(self, changeset: Changeset, plan: ReplacePlan) -> None:
         """Cancel a plan, undo its changes and exclude its shard for EXCLUDE_MS. See `may_cancel`."""
@@ -197,7 +201,7 @@ class ReplicaScheduler:
         is_late = self._liveness.now_ms - self._silent_since_ms[info.node] >= grace_ms
         return is_late and self._liveness.silent_ms(info.node) >= min(grace_ms, limits.NODE_DOWN_MS)
 
-    def _may_balance(self, changeset: Changeset, view: NodeView) -> bool:
+    def _may_balance(self, changeset: Changeset, eligibility: NodeEligibility) -> bool:
         """Whether balancing may run: it is enabled, all nodes that stay are up, and no repair or drain is running.
 
         Plans of shards without a majority are ignored. They cannot finish and would keep new nodes empty forever.
@@ -211,11 +215,11 @@ class ReplicaScheduler:
             if node.admin_state == NodeAdminState.SERVING and node.node not in self.dead
         )
         return all(node.state == NodeState.UP for node in staying) and not any(
-            (plan.cause.is_repair or plan.cause == Cause.DRAIN) and _has_majority(changeset, plan.shard, view)
+            (plan.cause.is_repair or plan.cause == Cause.DRAIN) and _has_majority(changeset, plan.shard, eligibility)
             for plan in changeset.operators()
         )
 
-    def _plan(self, changeset: Changeset, view: NodeView, moves: list[Move]) -> None:
+    def _plan(self, changeset: Changeset, eligibility: NodeEligibility, moves: list[Move]) -> None:
         """Create plans for the moves, and cancel balancing plans that are not wanted any more."""
         wanted = {(move.source, move.target): move for move in moves}
         moving = {move.shard for move in moves}
@@ -232,7 +236,7 @@ class ReplicaScheduler:
             node = changeset.node(move.target) if move.target is not None else None
             if info is None or info.state != ShardState.ACTIVE or node is None or self.is_excluded(move.shard):
                 continue
-            if is_possible(move, info, view):
+            if is_possible(move, info, eligibility):
                 number, new_replica = changeset.new_operator(), changeset.new_member(node)
                 old = () if move.cause == Cause.GROW else (move.source,)
                 changeset.put_operator(ReplacePlan(number, move.shard, old, new_replica, move.why, move.cause))
@@ -252,11 +256,11 @@ def _is_short(changeset: Changeset) -> bool:
     )
 
 
-def _has_majority(changeset: Changeset, shard: ShardId, view: NodeView) -> bool:
+def _has_majority(changeset: Changeset, shard: ShardId, eligibility: NodeEligibility) -> bool:
     """Whether a majority of the shard's voters is up."""
     info = changeset.shard(shard)
     voters = info.membership.voters if info is not None else ()
-    available = [voter for voter in voters if view.is_up(voter.node) and not view.is_lost(voter)]
+    available = [voter for voter in voters if eligibility.is_up(voter.node) and not eligibility.is_lost(voter)]
     return len(available) >= majority(len(voters))
 
 

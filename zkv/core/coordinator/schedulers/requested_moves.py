@@ -1,6 +1,6 @@
 """Decides whether one replica, or the leadership of a shard, can move to the node that an administrator names."""
 
-from zkv.core.coordinator.nodes.node_view import NodeView, zone_of_node
+from zkv.core.coordinator.nodes.node_eligibility import NodeEligibility, zone_of_node
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.merge_plan import shards_in_merge
 from zkv.core.coordinator.state.replace_plan import Cause, ReplacePlan
@@ -41,33 +41,37 @@ def plan_move(changeset: Changeset, request: MoveReplica) -> None:
     changeset.put_operator(ReplacePlan(number, request.shard, (source,), new_replica, _WHY, Cause.REQUESTED))
 
 
-def move_reject_reason(view: NodeView, request: MoveReplica) -> str:
+def move_reject_reason(eligibility: NodeEligibility, request: MoveReplica) -> str:
     """Return why the replica cannot move. Empty: it can."""
-    info = view.changeset.shard(request.shard)
+    info = eligibility.changeset.shard(request.shard)
     if info is None:
         return f"there is no shard {request.shard}"
-    if reason := _source_reason(view, info, request.source) or _target_reason(view, request.target):
+    if reason := _source_reason(eligibility, info, request.source) or _target_reason(eligibility, request.target):
         return reason
     if voter_on(info, request.target) is not None:
         return f"{request.target} already has a replica of shard {info.shard}"
-    return _busy_reason(view.changeset, info) or _voters_reason(view, info) or _zone_reason(view, info, request)
-
-
-def leadership_reject_reason(view: NodeView, request: MoveLeadership) -> str:
-    """Return why the node cannot get the leadership of the shard. Empty: it can."""
-    info = view.changeset.shard(request.shard)
-    if info is None:
-        return f"there is no shard {request.shard}"
     return (
-        _source_reason(view, info, request.target)
-        or _target_reason(view, request.target)
-        or _busy_reason(view.changeset, info)
+        _busy_reason(eligibility.changeset, info)
+        or _voters_reason(eligibility, info)
+        or _zone_reason(eligibility, info, request)
     )
 
 
-def _source_reason(view: NodeView, info: ShardDescriptor, node: NodeId) -> str:
+def leadership_reject_reason(eligibility: NodeEligibility, request: MoveLeadership) -> str:
+    """Return why the node cannot get the leadership of the shard. Empty: it can."""
+    info = eligibility.changeset.shard(request.shard)
+    if info is None:
+        return f"there is no shard {request.shard}"
+    return (
+        _source_reason(eligibility, info, request.target)
+        or _target_reason(eligibility, request.target)
+        or _busy_reason(eligibility.changeset, info)
+    )
+
+
+def _source_reason(eligibility: NodeEligibility, info: ShardDescriptor, node: NodeId) -> str:
     """Return why the node has no replica of the shard that can move or lead."""
-    if view.changeset.node(node) is None:
+    if eligibility.changeset.node(node) is None:
         return f"there is no node {node}"
     if voter_on(info, node) is None:
         names = ", ".join(sorted(voter.node for voter in info.membership.voters))
@@ -75,8 +79,8 @@ def _source_reason(view: NodeView, info: ShardDescriptor, node: NodeId) -> str:
     return ""
 
 
-def _target_reason(view: NodeView, name: NodeId) -> str:
-    node = view.changeset.node(name)
+def _target_reason(eligibility: NodeEligibility, name: NodeId) -> str:
+    node = eligibility.changeset.node(name)
     if node is None:
         return f"there is no node {name}"
     if node.admin_state == NodeAdminState.REMOVED:
@@ -85,7 +89,7 @@ def _target_reason(view: NodeView, name: NodeId) -> str:
         return f"{name} is being drained: run `zkv nodes undrain {name}` first"
     if node.state != NodeState.UP:
         return f"{name} is down: start it first"
-    return "" if view.receives(name) else f"{name} runs an older version than other nodes: upgrade it first"
+    return "" if eligibility.receives(name) else f"{name} runs an older version than other nodes: upgrade it first"
 
 
 def _busy_reason(changeset: Changeset, info: ShardDescriptor) -> str:
@@ -100,16 +104,16 @@ def _busy_reason(changeset: Changeset, info: ShardDescriptor) -> str:
     return ""
 
 
-def _voters_reason(view: NodeView, info: ShardDescriptor) -> str:
+def _voters_reason(eligibility: NodeEligibility, info: ShardDescriptor) -> str:
     """Return which replica is missing. A move needs all of them, because it removes a healthy one."""
     voters = info.membership.voters
-    missing = [voter.node for voter in voters if not view.is_up(voter.node) or _is_failed(view, voter)]
+    missing = [voter.node for voter in voters if not eligibility.is_up(voter.node) or _is_failed(eligibility, voter)]
     return f"the replica of shard {info.shard} on {missing[0]} is down: a move needs all of them" if missing else ""
 
 
-def _zone_reason(view: NodeView, info: ShardDescriptor, request: MoveReplica) -> str:
+def _zone_reason(eligibility: NodeEligibility, info: ShardDescriptor, request: MoveReplica) -> str:
     """Return whether the shard would have fewer zones after the move."""
-    zones = {node.node: zone_of_node(node) for node in view.changeset.nodes()}
+    zones = {node.node: zone_of_node(node) for node in eligibility.changeset.nodes()}
     others = {zones[voter.node]: voter.node for voter in info.membership.voters if voter.node != request.source}
     zone = zones[request.target]
     if zone not in others or zones[request.source] in others:
@@ -117,7 +121,7 @@ def _zone_reason(view: NodeView, info: ShardDescriptor, request: MoveReplica) ->
     return f"{request.target} is in zone {zone}, like the replica of shard {info.shard} on {others[zone]}"
 
 
-def _is_failed(view: NodeView, voter: Member) -> bool:
+def _is_failed(eligibility: NodeEligibility, voter: Member) -> bool:
     """Whether a repair replaces the replica."""
-    removal = view.removal_cause(voter)
+    removal = eligibility.removal_cause(voter)
     return removal is not None and removal.cause.is_repair

@@ -23,7 +23,7 @@ from typing import Final
 
 from zkv import limits
 from zkv.core.coordinator.operators.split import plan_split
-from zkv.core.coordinator.schedulers.gathering import Homes
+from zkv.core.coordinator.schedulers.leader_gathering import Homes
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.indexed_map import IndexedMap, MapCursor
 from zkv.core.coordinator.state.merge_plan import shards_in_merge

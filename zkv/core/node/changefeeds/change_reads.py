@@ -14,9 +14,9 @@ from zkv.core.shard.changefeed.messages import Changes, ReadChanges
 from zkv.core.shard.changefeed.page import common_range, read_changes
 from zkv.core.shard.changefeed.records import has_all, position_of
 from zkv.core.shard.commands import EFFECT_NONE, Reason, Rejected
-from zkv.core.shard.groups import GroupReply
 from zkv.core.shard.large_values.messages import LargeValue
 from zkv.core.shard.large_values.read_groups import KnowsHeaders, in_pieces
+from zkv.core.shard.request_groups import GroupReply
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.ids import ShardId
 

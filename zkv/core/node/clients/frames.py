@@ -10,8 +10,8 @@ from zkv.core.node.request_service import RequestService
 from zkv.core.protocol.access_messages import ClientRequest, Login, UserRequest
 from zkv.core.protocol.frames import Forward, RequestFrame, UserForward
 from zkv.core.shard.commands import ReadGroup, Values
-from zkv.core.shard.groups import Group
-from zkv.core.shardmap.follower import MapFollower
+from zkv.core.shard.request_groups import Group
+from zkv.core.shardmap.map_follower import MapFollower
 from zkv.ids import NodeId
 
 _THIS_NODE = NodeId("")
@@ -39,11 +39,11 @@ class ClientFrames:
         for group in frame.groups:
             self._submit(group, route, forward=frame.forwarding)
 
-    def read_steadily(self, frame: RequestFrame, group: ReadGroup, origin: bytes, cluster: int) -> Values | None:
+    def read_by_shortcut(self, frame: RequestFrame, group: ReadGroup, origin: bytes, cluster: int) -> Values | None:
         """The usual case of `submit`, for the only group of the frame. None: it is another case."""
         if frame_refusal(frame, cluster, backlogged=origin in self._backlogged) is not None:
             return None
-        return self._service.read_steadily(group)
+        return self._service.read_by_shortcut(group)
 
     def submit_for_user(
         self, message: Login | UserRequest, origin: bytes, cluster: int

@@ -14,10 +14,10 @@ from zkv.core.protocol.client_access import LOGIN_ENDED, NO_LOGIN, ClientAccess,
 from zkv.core.protocol.required_rights import right_for
 from zkv.core.raft.ready import Rng
 from zkv.core.shard.commands import Reason
-from zkv.core.shard.groups import Group
 from zkv.core.shard.key_layout import KvReader, WriteBatch
+from zkv.core.shard.request_groups import Group
 from zkv.core.shard.state_machine import ShardStateMachine
-from zkv.core.shardmap.follower import MapFollower
+from zkv.core.shardmap.map_follower import MapFollower
 
 _POLICY_ROW: Final = b"u"
 _RETRY_MS: Final = 50

@@ -9,7 +9,7 @@ from typing import Final
 
 from zkv import limits
 from zkv.core.node.expiry.expiry_heap import ExpiryHeap
-from zkv.core.shard.expiry.view import NEVER_MS
+from zkv.core.shard.expiry.visibility import NEVER_MS
 from zkv.core.shard.key_layout import FLAGS_AT, HAS_EXPIRY, SPACE_BYTES, expiry_of
 from zkv.core.shard.resumable_scan import ResumableScan
 from zkv.core.shard.state_machine import ShardStateMachine

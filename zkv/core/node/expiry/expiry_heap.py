@@ -3,7 +3,7 @@
 from heapq import heappop, heappush
 from typing import Final
 
-from zkv.core.shard.expiry.view import NEVER_MS
+from zkv.core.shard.expiry.visibility import NEVER_MS
 
 _KEY_BYTES: Final = 128  # a key counts once more for each so many bytes
 

@@ -7,7 +7,7 @@ from zkv import limits
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node.expiry.due_rows import DueRows
 from zkv.core.raft.replica import Role
-from zkv.core.shard.expiry.view import NEVER_MS
+from zkv.core.shard.expiry.visibility import NEVER_MS
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.ids import ShardId
 

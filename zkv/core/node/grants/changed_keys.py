@@ -14,9 +14,9 @@ from zkv.core.shard.atomic_batch import (
     ReleaseLocks,
 )
 from zkv.core.shard.eviction import named_keys
-from zkv.core.shard.groups import WritingGroup
 from zkv.core.shard.key_layout import VERSION_BYTES
 from zkv.core.shard.records import decode_batch
+from zkv.core.shard.request_groups import WritingGroup
 
 _WITHOUT_CHANGE: Final = (CheckVersion, CheckRange, ReleaseLocks, RaiseVersion, PutPiece, EndUpload)
 NAMING_KEYS: Final = frozenset({EntryKind.BATCH, EntryKind.EVICT_ROWS})

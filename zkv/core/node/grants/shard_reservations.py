@@ -19,8 +19,8 @@ from zkv.core.node.pending_requests import PendingWrite, ReplyRoute
 from zkv.core.raft.election import FOREVER_MS
 from zkv.core.shard.atomic_batch import AtomicGroup, CheckRange, CheckVersion, ExtendTtl, PartGroup
 from zkv.core.shard.grants.reservations import RESERVED, EndReservation, Reserve, Reserved, shown_key
-from zkv.core.shard.groups import GroupReply, WritingGroup
 from zkv.core.shard.key_layout import WriteBatch
+from zkv.core.shard.request_groups import GroupReply, WritingGroup
 from zkv.core.shard.state_machine import ShardStateMachine
 
 _LOCKS_MS: Final = 100  # for which a reply waits for locks; their transaction may itself wait for this holder

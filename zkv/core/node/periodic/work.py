@@ -16,7 +16,7 @@ from zkv.core.node.stats.row_counter import RowCounter
 from zkv.core.protocol import messages as m
 from zkv.core.raft.replica import Role
 from zkv.core.shard.state_machine import ShardStateMachine
-from zkv.core.shardmap.follower import MapFollower
+from zkv.core.shardmap.map_follower import MapFollower
 from zkv.ids import NodeId
 
 _PERIOD_MS: Final = 5

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import Final
 
 from zkv import limits
-from zkv.core.node.quotas.candidates import Candidates
+from zkv.core.node.quotas.eviction_candidates import Candidates
 from zkv.core.node.quotas.shard_size import ShardSize, value_of
 from zkv.core.shard.eviction import EvictRows
 from zkv.core.shard.key_layout import SPACE_BYTES, VERSION_BYTES
@@ -17,8 +17,8 @@ from zkv.core.shard.large_values.messages import decode_header
 from zkv.core.shard.large_values.rows import has_header
 from zkv.core.shard.space_map import read_slice, scan
 from zkv.core.shard.state_machine import ShardStateMachine
-from zkv.core.shardmap.known_tables import Layout
 from zkv.core.shardmap.partitioner import after_prefix
+from zkv.core.shardmap.table_layouts import Layout
 
 _ENTRY_KEY_BYTES: Final = 256 * 1024
 _ENTRIES_MAX: Final = 4  # that are not applied yet

@@ -8,9 +8,9 @@ from collections.abc import Sequence
 from typing import Final
 
 from zkv import limits
-from zkv.core.node.admission import needs_no_space
 from zkv.core.node.quotas.full_table import batches_of, live_row
 from zkv.core.node.quotas.shard_size import piece_bytes, value_of
+from zkv.core.node.write_admission import needs_no_space
 from zkv.core.shard.atomic_batch import (
     Append,
     AtomicOperation,
@@ -22,10 +22,10 @@ from zkv.core.shard.atomic_batch import (
     ReleaseLocks,
 )
 from zkv.core.shard.commands import Delete, Increment, Put, PutIf
-from zkv.core.shard.groups import WritingGroup
+from zkv.core.shard.request_groups import WritingGroup
 from zkv.core.shard.state_machine import ShardStateMachine
-from zkv.core.shardmap.follower import MapFollower
-from zkv.core.shardmap.known_tables import Layout, layout_of
+from zkv.core.shardmap.map_follower import MapFollower
+from zkv.core.shardmap.table_layouts import Layout, layout_of
 from zkv.ids import ShardId
 
 _WRITE_BYTES: Final = 64  # of an operation in the log and the engine, beside its key and value

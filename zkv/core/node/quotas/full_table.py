@@ -21,10 +21,10 @@ from zkv.core.shard.atomic_batch import (
     appended_key,
 )
 from zkv.core.shard.commands import Delete, Increment, PutIf
-from zkv.core.shard.groups import WritingGroup
 from zkv.core.shard.key_layout import VERSION_BYTES
+from zkv.core.shard.request_groups import WritingGroup
 from zkv.core.shard.state_machine import ShardStateMachine
-from zkv.core.shardmap.known_tables import Layout, Weight
+from zkv.core.shardmap.table_layouts import Layout, Weight
 
 _CREDIT_BYTES: Final = 64 * 1024
 

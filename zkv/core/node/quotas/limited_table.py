@@ -9,9 +9,9 @@ from zkv.core.node.quotas.shard_size import ShardSize
 from zkv.core.node.refusals import Refusal
 from zkv.core.protocol.quotas import Quota, ShardUse, TableUse
 from zkv.core.shard.commands import ABOVE_QUOTA, Reason
-from zkv.core.shard.groups import WritingGroup
+from zkv.core.shard.request_groups import WritingGroup
 from zkv.core.shard.state_machine import ShardStateMachine
-from zkv.core.shardmap.known_tables import layout_of
+from zkv.core.shardmap.table_layouts import layout_of
 from zkv.ids import ShardId
 
 _SLOWED_ABOVE: Final = 1.05  # of the quota: writes then wait for evictions

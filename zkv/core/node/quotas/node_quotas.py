@@ -23,7 +23,7 @@ from zkv.core.raft.replica import Role
 from zkv.core.shard.eviction import EvictRows, encode
 from zkv.core.shard.key_layout import KvReader, WriteBatch
 from zkv.core.shard.state_machine import ShardStateMachine
-from zkv.core.shardmap.follower import MapFollower
+from zkv.core.shardmap.map_follower import MapFollower
 from zkv.core.shardmap.messages import TableInfo
 from zkv.ids import NodeId, TableId
 

@@ -24,8 +24,8 @@ from zkv.core.shard.key_layout import (
 from zkv.core.shard.large_values.messages import decode_header
 from zkv.core.shard.space_map import read_slice
 from zkv.core.shard.state_machine import ShardStateMachine
-from zkv.core.shardmap.known_tables import Layout, Weight
 from zkv.core.shardmap.partitioner import after_prefix
+from zkv.core.shardmap.table_layouts import Layout, Weight
 
 SLICE_ROWS: Final = 1_000
 _LOCK_VALUE_BYTES: Final = 1_024  # a row with a longer value is data

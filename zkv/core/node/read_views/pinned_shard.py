@@ -5,7 +5,7 @@ from typing import Final
 
 from zkv import limits
 from zkv.core.raft.ready import EntryId
-from zkv.core.shard.expiry.view import ExpiryView
+from zkv.core.shard.expiry.visibility import ExpiryFilter
 from zkv.core.shard.key_layout import (
     FLAGS_AT,
     HAS_EXPIRY,
@@ -42,10 +42,10 @@ class PinnedShard:
         self._applying = [one for one, is_committed in machine.transactions.decided.items() if is_committed]
         self._user = machine.user
         self.clock_ms = machine.expirations.clock_ms
-        self._view: ExpiryView | None = None
+        self._expiry_filter: ExpiryFilter | None = None
         if machine.expirations.has_ttls:
             old = dict(machine.expirations.old.by_key)
-            self._view = ExpiryView(self.clock_ms, old, machine.transactions.kept_rows())
+            self._expiry_filter = ExpiryFilter(self.clock_ms, old, machine.transactions.kept_rows())
         self._ttls: dict[bytes, int] = {}  # as committed transactions change them
         # Open all iterators now, so that they show the same state.
         self._scans = self._open_scans(machine, rows)
@@ -81,7 +81,7 @@ class PinnedShard:
         rows: list[tuple[bytes, bytes]] = []
         size = 0
         for key, stored in self._rows:
-            row = self._with_ttl(key, stored) if self._view is not None or self._ttls else stored
+            row = self._with_ttl(key, stored) if self._expiry_filter is not None or self._ttls else stored
             size += len(key) + len(stored)
             if row is not None and not is_piece(key):
                 rows.append((self._user(key), row))
@@ -95,11 +95,11 @@ class PinnedShard:
         """The row with its remaining time, which is at least 1 ms. None: it is gone."""
         if key in self._ttls:
             return with_expiry(stored, self._ttls[key] or None)
-        if self._view is None:
+        if self._expiry_filter is None:
             return stored
-        if not self._view.shows(key, stored):
+        if not self._expiry_filter.shows(key, stored):
             return None
-        expires_at = self._view.expiry(key, stored)
+        expires_at = self._expiry_filter.expiry(key, stored)
         return stored if expires_at is None else with_expiry(stored, max(1, expires_at - self.clock_ms))
 
 

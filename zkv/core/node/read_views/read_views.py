@@ -20,7 +20,6 @@ from zkv.core.node.refusals import reject_reason
 from zkv.core.raft.ready import EntryId
 from zkv.core.raft.replica import ReadState, ReadTicket, Role
 from zkv.core.shard.commands import EFFECT_NONE, REPLY_LIMIT, Reason, Rejected
-from zkv.core.shard.groups import GroupReply
 from zkv.core.shard.large_values.read_groups import KnowsHeaders, in_pieces
 from zkv.core.shard.large_values.rows import has_header
 from zkv.core.shard.read_views.messages import (
@@ -38,6 +37,7 @@ from zkv.core.shard.read_views.messages import (
     WritesPaused,
     WritesResumed,
 )
+from zkv.core.shard.request_groups import GroupReply
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.ids import NodeId, ShardId, TableId
 

@@ -15,7 +15,7 @@ from zkv.core.shard.key_layout import FLAGS_AT, HAS_EXPIRY, ROW_HEADER_BYTES, SP
 from zkv.core.shard.large_values.rows import USER_ENGINE_KEY_BYTES_MAX
 from zkv.core.shard.resumable_scan import ResumableScan
 from zkv.core.shard.state_machine import ShardStateMachine
-from zkv.core.shardmap.known_tables import is_redis_key
+from zkv.core.shardmap.table_layouts import is_redis_key
 from zkv.ids import ShardId
 
 _KEPT_MS: Final = 3_600_000  # after the last request

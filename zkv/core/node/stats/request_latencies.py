@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 from zkv.core.latency_histogram import RecentLatencies
 from zkv.core.shard.commands import Reason, Rejected
-from zkv.core.shard.groups import Group, GroupReply
+from zkv.core.shard.request_groups import Group, GroupReply
 
 _SLOW_MAX: Final = 1_000  # kept until the process takes them
 

@@ -20,8 +20,8 @@ from zkv.core.shard.atomic_batch import (
     PutWithTtl,
 )
 from zkv.core.shard.commands import Delete, Increment, Put, PutIf, ReadGroup, ScanGroup, WriteGroup
-from zkv.core.shard.groups import LeaderGroup
 from zkv.core.shard.key_layout import ROW_HEADER_BYTES, VERSION_BYTES
+from zkv.core.shard.request_groups import LeaderGroup
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.ids import ShardId
 

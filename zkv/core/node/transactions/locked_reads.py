@@ -16,8 +16,8 @@ from zkv.core.node import refusals
 from zkv.core.node.pending_requests import ReplyRoute
 from zkv.core.raft.replica import ReadState, ReadTicket, Role
 from zkv.core.shard.commands import EFFECT_NONE, ReadGroup, Reason, Rejected, ScanGroup
-from zkv.core.shard.groups import GroupReply
 from zkv.core.shard.key_counts import CountKeys
+from zkv.core.shard.request_groups import GroupReply
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shard.transactions.records import TransactionId
 from zkv.ids import ShardId

@@ -15,10 +15,10 @@ from zkv.core.node.shard_clocks import ShardClocks
 from zkv.core.raft.replica import Role
 from zkv.core.shard.atomic_batch import CheckVersion
 from zkv.core.shard.commands import EFFECT_NONE, Reason, Rejected
-from zkv.core.shard.expiry.view import NEVER_MS, ExpiryView
-from zkv.core.shard.groups import GroupReply
+from zkv.core.shard.expiry.visibility import NEVER_MS, ExpiryFilter
 from zkv.core.shard.key_layout import VERSION_BYTES, WriteBatch
 from zkv.core.shard.large_values.rows import USER_ENGINE_KEY_BYTES_MAX
+from zkv.core.shard.request_groups import GroupReply
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shard.waiting.messages import Changed, WaitForChange
 from zkv.ids import ShardId
@@ -170,19 +170,19 @@ class ChangeWaiters:
         return waiter
 
 
-def first_to_expire(machine: ShardStateMachine, group: WaitForChange, changes: WriteBatch) -> ExpiryView:
-    """A view that has seen the rows of the conditions; of a range, as many as its check reads."""
-    view = machine.rows.view()
+def first_to_expire(machine: ShardStateMachine, group: WaitForChange, changes: WriteBatch) -> ExpiryFilter:
+    """A expiry_filter that has seen the rows of the conditions; of a range, as many as its check reads."""
+    expiry_filter = machine.rows.expiry_filter()
     for condition in group.conditions:
         if isinstance(condition, CheckVersion):
             key = machine.partition(condition.key)
             if (stored := machine.rows.stored(changes, key)) is not None:
-                view.shows(key, stored)
+                expiry_filter.shows(key, stored)
             continue
         rows = machine.rows.in_range(changes, condition.start, condition.end)
         for key, stored in islice(rows, min(condition.rows, 2**31) + 1 + limits.GONE_ROWS_MAX):
-            view.shows(key, stored)
-    return view
+            expiry_filter.shows(key, stored)
+    return expiry_filter
 
 
 def _discard(index: dict[Place, Numbers], place: Place, number: int) -> None:

@@ -7,7 +7,7 @@ from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.eviction import is_lock_owner
 from zkv.core.shard.expiry.expirations import Expirations
 from zkv.core.shard.expiry.records import Expire
-from zkv.core.shard.expiry.view import is_gone
+from zkv.core.shard.expiry.visibility import is_gone
 from zkv.core.shard.key_layout import FLAGS_AT, HAS_EXPIRY, NEVER_EVICTED, ROW_HEADER_BYTES, WriteBatch, expiry_of
 from zkv.core.shard.shard_rows import KEEP_TTL, SAME_ROW, ShardRows
 from zkv.core.shard.transactions.records import PreparedWrites

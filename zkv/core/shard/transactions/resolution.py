@@ -2,7 +2,7 @@
 
 from zkv.core.shard.atomic_batch import AtomicGroup
 from zkv.core.shard.commands import ConditionError, Failed
-from zkv.core.shard.groups import WritingGroup, sequences_of
+from zkv.core.shard.request_groups import WritingGroup, sequences_of
 from zkv.core.shard.sessions import Sessions
 from zkv.core.shard.transactions.locks import TransactionTable
 from zkv.core.shard.transactions.records import Outcome, TransactionId

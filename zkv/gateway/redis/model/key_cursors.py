@@ -16,7 +16,7 @@ from collections.abc import Sequence
 from hashlib import blake2b
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from zkv.core.shardmap.known_tables import is_same_redis_slot
+from zkv.core.shardmap.table_layouts import is_same_redis_slot
 from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.model.key_heads import ALL_NAMES, Head, HeadList, Names, last_row_key, read_heads
 from zkv.gateway.redis.protocol import limits

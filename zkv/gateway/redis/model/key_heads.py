@@ -8,8 +8,8 @@ from bisect import bisect, bisect_left
 from collections.abc import AsyncIterator, Iterable
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from zkv.core.shardmap.known_tables import is_same_redis_slot
 from zkv.core.shardmap.partitioner import after_prefix
+from zkv.core.shardmap.table_layouts import is_same_redis_slot
 from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.patterns import Glob

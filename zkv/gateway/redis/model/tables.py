@@ -16,7 +16,7 @@ from zkv.core.client.scan import Scan, ScanPage, ScanWindow, encode_cursor
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion
 from zkv.core.shard.commands import OPERATION_BYTES
 from zkv.core.shard.large_values.messages import LargeValue, StoredValue
-from zkv.core.shardmap.known_tables import is_redis_database
+from zkv.core.shardmap.table_layouts import is_redis_database
 from zkv.errors import AccessDeniedError, NoSuchTable, ZkvError
 from zkv.gateway.redis.model.rows import is_head
 from zkv.gateway.redis.protocol import limits

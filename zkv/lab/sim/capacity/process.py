@@ -8,7 +8,7 @@ import msgspec
 
 from zkv import limits
 from zkv.core.coordinator.coordinator import Coordinator
-from zkv.core.coordinator.incoming import IncomingMessage
+from zkv.core.coordinator.incoming_messages import IncomingMessage
 from zkv.core.coordinator.state.state import MapCommand
 from zkv.core.message import Message
 from zkv.core.multiraft.turn_state import Effects, PeerAddress
@@ -108,7 +108,7 @@ class MemoryCoordinator:
         for message in messages:
             codec.encode(message)
 
-    def send_to_peers(self, messages: Mapping[PeerAddress, list[PeerMessage]], lane: int) -> None:
+    def send_to_peers(self, messages: Mapping[PeerAddress, list[PeerMessage]], link: int) -> None:
         """There is no other coordinator."""
 
     def send_to_group(self, messages: Sequence[tuple[NodeId, GroupMessage]]) -> None:

@@ -8,8 +8,8 @@ from zkv.core.multiraft.multiraft import LocalReplica
 from zkv.core.multiraft.turn_state import M
 from zkv.core.raft.messages import Entry, EntryKind
 from zkv.core.shard.commands import Result
-from zkv.core.shard.groups import sequences_of
 from zkv.core.shard.records import decode_batch
+from zkv.core.shard.request_groups import sequences_of
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.ids import ClientId, ShardId
 from zkv.lab.sim.environment.world import InvariantViolation

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 
 from zkv import limits
 from zkv.core.coordinator.placement_driver import PlacementDriver
-from zkv.core.coordinator.schedulers.gathering import Homes
+from zkv.core.coordinator.schedulers.leader_gathering import Homes
 from zkv.core.protocol.messages import TransferLeader
 from zkv.ids import NodeId
 from zkv.lab.sim.environment.world import InvariantViolation

@@ -1,8 +1,8 @@
 """A simulated network that can delay, lose, duplicate and reorder messages, and cut links in either direction.
 
-Frames are bytes from the real codec. Each lane (messages, bulk, broadcast, ...) between two endpoints is a connection
-of its own. It delivers in order, unless `Weather.ordered` is false. A cut link drops frames, or holds them and delivers
-them late after the repair, as TCP does.
+Frames are bytes from the real codec. Each channel (messages, bulk, broadcast, ...) between two endpoints is a
+connection of its own. It delivers in order, unless `NetworkConditions.ordered` is false. A cut link drops frames, or
+holds them and delivers them late after the repair, as TCP does.
 """
 
 from collections.abc import Callable, Iterable
@@ -19,7 +19,7 @@ from zkv.lab.sim.environment.world import World
 class ReceivedFrame(NamedTuple):
     """One frame, as its target receives it."""
 
-    lane: str
+    channel: str
     sender: bytes  # the routing id that the target's socket would show
     body: bytes
 
@@ -122,18 +122,18 @@ class Network:
         if self._slow:
             at_us += self._slow.get((source, target), 0)
         if weather.ordered:
-            lane = (source, target, arrival.lane)
-            last_us = self._last_us.get(lane, 0)
+            channel = (source, target, arrival.channel)
+            last_us = self._last_us.get(channel, 0)
             if at_us <= last_us:
                 at_us = last_us + 1
-            self._last_us[lane] = at_us
+            self._last_us[channel] = at_us
         world.at(at_us, partial(self._deliver, source, target, arrival, world.now_us))
 
     def _deliver(self, source: str, target: str, arrival: ReceivedFrame, sent_us: int) -> None:
         if self._broken and self._broken.get((source, target), -1) >= sent_us:
             self.lost += 1
             return
-        self._world.trace(f"{source}>{target} {arrival.lane} {crc32(arrival.body)}".encode())
+        self._world.trace(f"{source}>{target} {arrival.channel} {crc32(arrival.body)}".encode())
         self._ends[target](arrival)
 
 

@@ -133,7 +133,7 @@ class SimClient(Process):
 
     def _deliver_late(self, arrival: ReceivedFrame) -> None:
         """Deliver broadcasts. Replies to the ended process are lost."""
-        if arrival.lane == BROADCAST:
+        if arrival.channel == BROADCAST:
             self.deliver(arrival)
 
     def submit(self, call: RecordedCall, deadline_ms: int) -> None:
@@ -242,7 +242,7 @@ class SimClient(Process):
         self._connect(now_ms)
         short, ended = self._short, list[Finished]()
         for arrival in arrivals:
-            if arrival.lane == BROADCAST:
+            if arrival.channel == BROADCAST:
                 router.on_broadcast(codec.decode_broadcast(arrival.body), now_ms)
             elif not short.open:
                 self._lanes.receive(arrival.sender.decode(), codec.decode_to_client(arrival.body), now_ms)
@@ -269,7 +269,7 @@ class SimClient(Process):
     def handle_idle_frames(self, arrivals: list[ReceivedFrame], now_ms: int) -> bool:
         """Ignore broadcasts of the map version that the client has."""
         current = self.router.map_cache.map
-        return all(arrival.lane == BROADCAST and known_version(arrival, current) for arrival in arrivals)
+        return all(arrival.channel == BROADCAST and known_version(arrival, current) for arrival in arrivals)
 
     def next_ms(self) -> int:
         """Return the router's next deadline."""

@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from zkv.core.coordinator.coordinator import Coordinator
 from zkv.core.coordinator.group.map_state_machine import MapStateMachine
-from zkv.core.coordinator.incoming import IncomingMessage
+from zkv.core.coordinator.incoming_messages import IncomingMessage
 from zkv.core.coordinator.schedulers.range_balance import EVERY_MS, RangeBalanceScheduler
 from zkv.core.coordinator.turn import run_turn
 from zkv.core.message import Message
@@ -22,7 +22,7 @@ from zkv.lab.sim.environment.world import Clock, InvariantViolation, World
 from zkv.lab.sim.processes.durability import check_durable
 from zkv.lab.sim.processes.process import (
     BROADCAST,
-    LANES,
+    CHANNEL_OF_LINK,
     REPLIES,
     WORDS,
     HostMachine,
@@ -175,7 +175,7 @@ class SimCoordinator(StatefulProcess):
         target = peer.decode().partition("#")[0]
         self.network.send(self.name, target, ReceivedFrame(REPLIES, self.address.encode(), codec.encode(message)))
 
-    def send_to_peers(self, messages: Mapping[PeerAddress, list[PeerMessage]], lane: int) -> None:
+    def send_to_peers(self, messages: Mapping[PeerAddress, list[PeerMessage]], link: int) -> None:
         """Send one frame to each coordinator. Raises InvariantViolation if a message had to wait for a flush."""
         for (name, incarnation), batch in messages.items():
             check_durable(batch, self.machine.data_dir)
@@ -183,7 +183,7 @@ class SimCoordinator(StatefulProcess):
             if known is not None:
                 protocol = versions.PROTOCOL_VERSION
                 frame = PeerFrame(0, NodeId(self.name), incarnation or known[1], tuple(batch), protocol=protocol)
-                self.network.send(self.name, name, ReceivedFrame(LANES[lane], b"", codec.encode(frame)))
+                self.network.send(self.name, name, ReceivedFrame(CHANNEL_OF_LINK[link], b"", codec.encode(frame)))
 
     def send_to_group(self, messages: Sequence[tuple[NodeId, GroupMessage]]) -> None:
         """Send messages about the coordinator group to other coordinators."""

@@ -12,7 +12,7 @@ def idle_frame(
     frame: ReceivedFrame, current: ShardMap | None
 ) -> PeerFrame | HeartbeatAck | MapVersion | CoordinatorAddresses | None:
     """Return the message in the frame if it only shows that its sender is alive."""
-    match frame.lane:
+    match frame.channel:
         case "router":
             message = codec.decode_to_node(frame.body)
             return message if isinstance(message, PeerFrame) and not message.messages else None

@@ -11,7 +11,7 @@ from zkv.core.client.router import Router, ToClient
 from zkv.core.client.short_path import LOOK_MS, UNUSUAL, Handover, ShortPath
 from zkv.core.message import Message
 from zkv.core.protocol.frames import ReplyFrame
-from zkv.core.shard.groups import GroupReply
+from zkv.core.shard.request_groups import GroupReply
 
 _PATHS: Final = 3
 _SHARES: Final = [0.0, 0.5, 1.0]  # compiled code cannot read a Final tuple of floats

@@ -7,13 +7,13 @@ from random import Random
 from zkv.core.message import Message
 from zkv.core.multiraft.interfaces import RecoveredReplica
 from zkv.core.multiraft.multiraft import LostStateError, MultiRaft, PeerAddress
-from zkv.core.node.conditions import NodeConditions
 from zkv.core.node.node import CoordinatorMessage, Node
 from zkv.core.node.node_io import NodeIo, Received
 from zkv.core.node.registration import NodeIdentity
+from zkv.core.node.shortcuts import NodeShortcuts
 from zkv.core.node.stats.cpu_reporter import CpuTimes
-from zkv.core.node.steady import SteadyTurns
 from zkv.core.node.turn import run_turn
+from zkv.core.node.turn_contract import NodeConditions
 from zkv.core.protocol import versions
 from zkv.core.protocol.coordinator_group import NotLeader
 from zkv.core.protocol.coordinator_selector import CoordinatorSelector
@@ -28,7 +28,7 @@ from zkv.lab.sim.processes.durability import check_durable
 from zkv.lab.sim.processes.heartbeats import idle_frame
 from zkv.lab.sim.processes.process import (
     BROADCAST,
-    LANES,
+    CHANNEL_OF_LINK,
     REPLIES,
     ROUTER,
     HostMachine,
@@ -54,7 +54,7 @@ class SimNode(StatefulProcess):
     """A simulated node. `join` returns the coordinators that it gets at its start. `has_twin`: see `twin.py`."""
 
     node: Node
-    steady: SteadyTurns
+    shortcuts: NodeShortcuts
     choice: CoordinatorSelector
 
     def __init__(
@@ -108,7 +108,7 @@ class SimNode(StatefulProcess):
             engine, recovered = data_dir.copies()
             self._twin = twin = Twin(self, self.store, self.node, self._load(engine, recovered, twins_rng), engine)
             self._io = twin.recorder
-        self.steady = SteadyTurns(self.node, self._io)
+        self.shortcuts = NodeShortcuts(self.node, self._io)
         self._stopping_ms = None
         self.choice, self._coordinators = CoordinatorSelector(self._join()), ()
         self.began()
@@ -150,13 +150,13 @@ class SimNode(StatefulProcess):
     def turn(self) -> None:
         """Run the same turn as `server/node.py`. End the process after a clean stop."""
         stopping = self._stopping_ms is not None
-        transferred = run_turn(self.node, self._io, self.steady, stopping=stopping)
+        transferred = run_turn(self.node, self._io, self.shortcuts, stopping=stopping)
         if self._twin is not None:
-            self._twin.repeat_turn(stopping=stopping, was_steady=self.steady.count > 0)
+            self._twin.repeat_turn(stopping=stopping, took_shortcut=self.shortcuts.count > 0)
         if self.store.has_flushed:  # the second flush of the turn has ended in it too
             self.wake()
-        self.steady_turns += self.steady.count
-        self.steady.count = 0
+        self.steady_turns += self.shortcuts.count
+        self.shortcuts.count = 0
         if self._stopping_ms is not None and (
             transferred or self.clock.now_ms() - self._stopping_ms > _TRANSFER_TIMEOUT_MS
         ):
@@ -173,7 +173,7 @@ class SimNode(StatefulProcess):
             return False
         for node in (self.node,) if self._twin is None else (self.node, self._twin.node):
             node.host.tick(now_ms)
-            node.is_steady = False
+            node.allows_shortcut = False
             for message in messages:
                 if isinstance(message, PeerFrame):
                     node.from_peer(message)
@@ -202,12 +202,12 @@ class SimNode(StatefulProcess):
         requests: list[ReceivedFrame] = []
         replies: list[ReceivedFrame] = []
         broadcasts: list[ReceivedFrame] = []
-        lanes = {REPLIES: replies, BROADCAST: broadcasts}
+        by_channel = {REPLIES: replies, BROADCAST: broadcasts}
         for arrival in self.drain():
-            lanes.get(arrival.lane, requests).append(arrival)
+            by_channel.get(arrival.channel, requests).append(arrival)
         decoded = [(arrival.sender, codec.decode_to_node(arrival.body)) for arrival in requests]
         return Received(
-            tuple(decoded) if self._has_more else decoded,  # a tuple gets no steady turn, which would not continue
+            tuple(decoded) if self._has_more else decoded,  # a tuple gets no shortcut turn, which would not continue
             self._decode_replies(replies) if replies else (),
             (codec.decode_broadcast(arrival.body) for arrival in broadcasts) if broadcasts else (),
         )
@@ -239,7 +239,7 @@ class SimNode(StatefulProcess):
         answer = ReceivedFrame(REPLIES, self.address.encode(), codec.encode(message))
         self.network.send(self.name, client.decode(), answer, doubled=False)
 
-    def send_to_peers(self, messages: Mapping[PeerAddress, list[PeerMessage]], lane: int) -> None:
+    def send_to_peers(self, messages: Mapping[PeerAddress, list[PeerMessage]], link: int) -> None:
         """Send one frame to each of these nodes. Raises InvariantViolation if a message had to wait for a flush."""
         shard_map = self.node.follower.map
         nodes = shard_map.nodes if shard_map is not None else {}
@@ -255,7 +255,7 @@ class SimNode(StatefulProcess):
                     protocol=versions.PROTOCOL_VERSION,
                 )
                 requests = any(isinstance(message, Forward | ForwardReply) for message in batch)
-                arrival = ReceivedFrame(LANES[lane], b"", codec.encode(frame))
+                arrival = ReceivedFrame(CHANNEL_OF_LINK[link], b"", codec.encode(frame))
                 self.network.send(self.name, node, arrival, doubled=not requests)
 
     def send_to_coordinator(self, messages: Sequence[Message]) -> None:

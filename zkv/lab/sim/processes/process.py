@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import NamedTuple
 
-from zkv.core.multiraft.link_monitor import BULK_LANE, RAFT_LANE
+from zkv.core.multiraft.link_monitor import BULK_LINK, RAFT_LINK
 from zkv.core.raft.ready import Timing
 from zkv.lab.sim.environment.network import Network, ReceivedFrame
 from zkv.lab.sim.environment.storage import DiskSpeed, SimulatedDataDir, SimulatedStore
@@ -19,7 +19,7 @@ from zkv.lab.sim.environment.world import Clock, World
 ROUTER, BULK, REPLIES, BROADCAST, WORDS = "router", "bulk", "replies", "broadcast", "words"
 _TURN_US = (30, 120)  # duration of a turn without messages
 _TURN_BITS = (_TURN_US[1] - _TURN_US[0]).bit_length()
-LANES = {RAFT_LANE: ROUTER, BULK_LANE: BULK}  # from link lane to receiving socket
+CHANNEL_OF_LINK = {RAFT_LINK: ROUTER, BULK_LINK: BULK}  # from the kind of a link to receiving socket
 COORDINATOR = "coordinator"
 
 

@@ -1,7 +1,7 @@
 """The twin of a simulated node: a second `Node` that gets the same inputs, but runs only full turns (rule 60).
 
 The node runs each turn first, and the twin gets the answers that the process has given to it. Both must do the same in
-every turn, in the same order, and must have equal states after each steady turn. The twin changes nothing in the run.
+every turn, in the same order, and must have equal states after each shortcut turn. The twin changes nothing in the run.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -10,11 +10,11 @@ from typing import Protocol, TypeVar
 
 from zkv.core.message import Message
 from zkv.core.multiraft.turn_state import Effects, PeerAddress
-from zkv.core.node.conditions import NodeConditions
 from zkv.core.node.node import Node
 from zkv.core.node.node_io import NodeIo, Received
 from zkv.core.node.stats.cpu_reporter import CpuTimes
 from zkv.core.node.turn import run_turn
+from zkv.core.node.turn_contract import NodeConditions
 from zkv.core.protocol.frames import PeerMessage
 from zkv.core.raft.messages import LogBatch
 from zkv.core.raft.ready import EntryId
@@ -46,10 +46,10 @@ class _Actions:
         if self._process is not None:
             self._process.reply(client, message)
 
-    def send_to_peers(self, messages: Mapping[PeerAddress, list[PeerMessage]], lane: int) -> None:
-        self.done += [("send", peer, lane, tuple(batch)) for peer, batch in messages.items()]
+    def send_to_peers(self, messages: Mapping[PeerAddress, list[PeerMessage]], link: int) -> None:
+        self.done += [("send", peer, link, tuple(batch)) for peer, batch in messages.items()]
         if self._process is not None:
-            self._process.send_to_peers(messages, lane)
+            self._process.send_to_peers(messages, link)
 
     def send_to_coordinator(self, messages: Sequence[Message]) -> None:
         self.done.append(("send to the coordinator", tuple(messages)))
@@ -81,7 +81,7 @@ class _Actions:
 
 
 class _Answers:
-    """What the process has told the node in one turn. The defaults are those of a steady turn, which does not ask."""
+    """What the process has told the node in one turn. The defaults are those of a shortcut turn, which does not ask."""
 
     def __init__(self, *, flushed: bool) -> None:
         self.received = Received((), (), ())
@@ -227,7 +227,7 @@ class _Replay(_Actions):
         return self._recorder.answers.holds_back
 
     def writes_at_once(self, now_ms: int) -> bool:
-        raise AssertionError("only steady turns ask")
+        raise AssertionError("only shortcut turns ask")
 
     def write(self, effects: Effects, now_ms: int) -> None:
         answers = self._recorder.answers
@@ -262,7 +262,7 @@ class Twin:
         self._process, self._original = process, node
         store.on_drop = engine.delete_range
 
-    def repeat_turn(self, *, stopping: bool, was_steady: bool) -> None:
+    def repeat_turn(self, *, stopping: bool, took_shortcut: bool) -> None:
         """Run the turn that the node has just run. Raises InvariantViolation."""
         run_turn(self.node, self._replay, stopping=stopping)
         own, twins = self.recorder.done, self._replay.done
@@ -271,7 +271,7 @@ class Twin:
             self._fail(f"it does {action}, not {expected}")
         own.clear()
         twins.clear()
-        if was_steady and (difference := first_difference(self._original, self.node)):
+        if took_shortcut and (difference := first_difference(self._original, self.node)):
             self._fail(f"node{difference}")
 
     def check_next_ms(self, next_ms: int) -> None:

@@ -39,7 +39,7 @@ def write_plainly(worker: Worker, *, reads_after: float = 0.3) -> Steps[None]:
 
 
 def call_alone(worker: Worker, *, has_ttls: bool) -> Steps[None]:
-    """Read a shared row or write a row, by requests that steady turns can serve."""
+    """Read a shared row or write a row, by requests that shortcut turns can serve."""
     draw = worker.rng.random()
     if draw < 0.3:
         yield from worker.read_value(worker.shared_row())

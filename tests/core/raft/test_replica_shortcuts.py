@@ -1,4 +1,4 @@
-"""The steady methods of a replica take only their usual case (rule 60). Each other case differs from it in one way."""
+"""The shortcuts of a replica take only their usual case (rule 60). Each other case differs from it in one way."""
 
 from collections.abc import Callable
 from typing import Any
@@ -148,86 +148,86 @@ BEFORE_PUT: dict[str, Callable[[Leader], object]] = {
 }
 
 
-def test_steady_append_is_that_of_ready() -> None:
-    steady, general = Leader(), Leader()
-    for leader in (steady, general):
+def test_shortcut_append_is_that_of_ready() -> None:
+    shortcut, general = Leader(), Leader()
+    for leader in (shortcut, general):
         leader.committed(2)
         leader.put()
     (sent,) = general.replica.ready().messages
-    assert steady.replica.send_steadily() == (*sent, general.replica.deferred_until_ms)
-    assert not steady.replica.has_ready()
+    assert shortcut.replica.send_by_shortcut() == (*sent, general.replica.deferred_until_ms)
+    assert not shortcut.replica.has_ready()
 
 
 @pytest.mark.parametrize("case", BEFORE_PUT)
-def test_leader_does_not_send_steadily(case: str) -> None:
+def test_leader_does_not_send_by_shortcut(case: str) -> None:
     leader = Leader()
     BEFORE_PUT[case](leader)
     leader.put()
-    assert leader.replica.send_steadily() is None
+    assert leader.replica.send_by_shortcut() is None
 
 
 @pytest.mark.parametrize("members", [group(1, 2, 3, learners=(4,)), group(1, 2, learners=(3,))], ids=["3", "2"])
-def test_leader_with_a_learner_does_not_send_steadily(members: Membership) -> None:
+def test_leader_with_a_learner_does_not_send_by_shortcut(members: Membership) -> None:
     leader = Leader(members)
     leader.put()
-    assert leader.replica.send_steadily() is None
+    assert leader.replica.send_by_shortcut() is None
 
 
-def test_leader_without_new_entries_does_not_send_steadily() -> None:
+def test_leader_without_new_entries_does_not_send_by_shortcut() -> None:
     leader = Leader()
     leader.committed(2)
-    assert leader.replica.send_steadily() is None
+    assert leader.replica.send_by_shortcut() is None
 
 
-def test_entries_for_several_appends_are_not_sent_steadily(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_entries_for_several_appends_are_not_sent_by_shortcut(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "APPEND_BYTES_MAX", 100)
     leader = Leader()
     leader.put()
     leader.put()
-    assert leader.replica.send_steadily() is None
+    assert leader.replica.send_by_shortcut() is None
 
 
 def awaiting_reply(*, is_flushed: bool = True) -> Leader:
     leader = Leader()
     leader.put()
-    assert leader.replica.send_steadily()
+    assert leader.replica.send_by_shortcut()
     if is_flushed:
-        leader.replica.log.flushed_steadily()
+        leader.replica.log.flushed_by_shortcut()
     return leader
 
 
-def test_steady_commit_returns_the_entries_once() -> None:
+def test_shortcut_commit_returns_the_entries_once() -> None:
     leader = awaiting_reply()
-    assert leader.replica.commit_steadily(leader.reply(2), leader.now_ms) == leader.replica.suffix(1)
+    assert leader.replica.commit_by_shortcut(leader.reply(2), leader.now_ms) == leader.replica.suffix(1)
     assert leader.replica.committed == 2
-    assert leader.replica.commit_steadily(leader.reply(2), leader.now_ms) == ()
+    assert leader.replica.commit_by_shortcut(leader.reply(2), leader.now_ms) == ()
 
 
 OTHER_REPLIES = {"sender": THREE, "term": 9, "shard": 9, "accepted": False, "disk_full": True, "round": 1, "match": 1}
 
 
 @pytest.mark.parametrize("field", OTHER_REPLIES)
-def test_other_reply_does_not_commit_steadily(field: str) -> None:
+def test_other_reply_does_not_commit_by_shortcut(field: str) -> None:
     leader = awaiting_reply()
     changes: dict[str, Any] = {field: OTHER_REPLIES[field]}
-    assert leader.replica.commit_steadily(structs.replace(leader.reply(2), **changes), leader.now_ms) == ()
+    assert leader.replica.commit_by_shortcut(structs.replace(leader.reply(2), **changes), leader.now_ms) == ()
 
 
-def test_no_steady_commit_before_the_own_flush() -> None:
+def test_no_shortcut_commit_before_the_own_flush() -> None:
     leader = awaiting_reply(is_flushed=False)
-    assert leader.replica.commit_steadily(leader.reply(2), leader.now_ms) == ()
+    assert leader.replica.commit_by_shortcut(leader.reply(2), leader.now_ms) == ()
 
 
-def test_no_steady_commit_when_a_heartbeat_is_due() -> None:
+def test_no_shortcut_commit_when_a_heartbeat_is_due() -> None:
     leader = awaiting_reply()
-    assert leader.replica.commit_steadily(leader.reply(2), leader.now_ms + limits.HEARTBEAT_MS) == ()
+    assert leader.replica.commit_by_shortcut(leader.reply(2), leader.now_ms + limits.HEARTBEAT_MS) == ()
 
 
-def test_no_steady_commit_after_a_tick() -> None:
+def test_no_shortcut_commit_after_a_tick() -> None:
     leader = awaiting_reply()
     leader.wait(0)
     leader.replica.request_read_index()
-    assert leader.replica.commit_steadily(leader.reply(2), leader.now_ms) == ()
+    assert leader.replica.commit_by_shortcut(leader.reply(2), leader.now_ms) == ()
 
 
 def follower(last: Entry | None = None, *, sender: int = 2) -> Replica:
@@ -241,11 +241,11 @@ def follower(last: Entry | None = None, *, sender: int = 2) -> Replica:
 NEXT = append(EntryId(1, 1), (entry(2, 1),), commit=1, round_=2)
 
 
-def test_steady_reply_is_that_of_ready() -> None:
-    steady, general = follower(), follower()
+def test_shortcut_reply_is_that_of_ready() -> None:
+    shortcut, general = follower(), follower()
     general.step(NEXT)
-    assert [steady.append_steadily(NEXT, FOLLOWS_SINCE_MS)] == general.ready().messages_after_flush
-    assert (steady.last, steady.committed) == (general.last, general.committed)
+    assert [shortcut.append_by_shortcut(NEXT, FOLLOWS_SINCE_MS)] == general.ready().messages_after_flush
+    assert (shortcut.last, shortcut.committed) == (general.last, general.committed)
 
 
 OTHER_APPENDS: dict[str, dict[str, Any]] = {
@@ -263,9 +263,9 @@ OTHER_APPENDS: dict[str, dict[str, Any]] = {
 
 
 @pytest.mark.parametrize("case", OTHER_APPENDS)
-def test_other_append_is_not_steady(case: str) -> None:
+def test_other_append_takes_no_shortcut(case: str) -> None:
     one = follower()
-    assert one.append_steadily(structs.replace(NEXT, **OTHER_APPENDS[case]), FOLLOWS_SINCE_MS) is None
+    assert one.append_by_shortcut(structs.replace(NEXT, **OTHER_APPENDS[case]), FOLLOWS_SINCE_MS) is None
     assert one.last == EntryId(1, 1)
 
 
@@ -331,7 +331,7 @@ OTHER_FOLLOWERS: dict[str, Callable[[], Arrival]] = {
 
 
 @pytest.mark.parametrize("case", OTHER_FOLLOWERS)
-def test_replica_does_not_append_steadily(case: str) -> None:
+def test_replica_does_not_append_by_shortcut(case: str) -> None:
     one, request, now_ms = OTHER_FOLLOWERS[case]()
     last = one.last
-    assert (one.append_steadily(request, now_ms), one.last) == (None, last)
+    assert (one.append_by_shortcut(request, now_ms), one.last) == (None, last)

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from typing import Final
 
 from zkv.core.message import Message
-from zkv.core.placement.slices import SlicedWork, Steps
+from zkv.core.placement.sliced_work import SlicedWork, Steps
 from zkv.core.protocol.messages import AdminError
 from zkv.core.shard.commands import EFFECT_NONE
 

@@ -1,15 +1,15 @@
-"""Steady turns: the four messages of a shard in which nothing else happens, each by a straight path (rule 60).
+"""Shortcut turns: the four messages of a shard in which nothing else happens, each by a straight path (rule 60).
 
 They are a read, a write at the leader, its append at a follower, and the reply to that append. Each class on the way
-has a method for the usual case, named `..._steadily`, beside its general one. The method first checks that the case
+has a method for the usual case, named `..._by_shortcut`, beside its general one. The method first checks that the case
 applies, and otherwise changes nothing. The turn then continues as a full one.
 
 The checks list what is allowed, so a new kind of request, entry or effect gets a full turn. Writes are admitted,
-proposed and applied by the general code, so no rule about them is stated twice. The simulator compares each steady turn
-with the full turn of a twin.
+proposed and applied by the general code, so no rule about them is stated twice. The simulator compares each shortcut
+turn with the full turn of a twin.
 """
 
-from zkv.core.multiraft.link_monitor import RAFT_LANE
+from zkv.core.multiraft.link_monitor import RAFT_LINK
 from zkv.core.multiraft.turn_state import Effects
 from zkv.core.node.node import ClientMessage, Node
 from zkv.core.node.node_io import NodeIo
@@ -18,8 +18,8 @@ from zkv.core.raft.messages import AppendReply, AppendRequest, LogBatch, Member
 from zkv.core.raft.replica import Replica
 
 
-class SteadyTurns:
-    """The steady turns of one node. `run_turn` calls it while `Node.is_steady` holds, in turns without timers."""
+class NodeShortcuts:
+    """The shortcut turns of one node. `run_turn` tries them if `Node.allows_shortcut` and no timers are due."""
 
     def __init__(self, node: Node, io: NodeIo) -> None:
         self.count = 0
@@ -33,7 +33,7 @@ class SteadyTurns:
         """Run the whole turn of a read, an append or its reply. False: the message needs a full turn."""
         sender, frame = request
         if type(frame) is RequestFrame:
-            reply = self._node.read_steadily(sender, frame)
+            reply = self._node.read_by_shortcut(sender, frame)
             if reply is None:
                 return False
             self._io.reply(sender, reply)
@@ -51,23 +51,25 @@ class SteadyTurns:
     def replicate(self, now_ms: int) -> bool:
         """End a turn that has led only to new entries of one shard: send and write them. False: it has more to do."""
         io = self._io
-        sent = self._host.send_steadily() if self._node.has_only_entries() and io.store.writes_at_once(now_ms) else None
+        sent = (
+            self._host.send_by_shortcut() if self._node.has_only_entries() and io.store.writes_at_once(now_ms) else None
+        )
         if sent is None:
             return False
         replica, peer, request = sent
         self._node.frames.users.clear()
-        io.send_to_peers({(peer.node, peer.incarnation): [request]}, RAFT_LANE)
+        io.send_to_peers({(peer.node, peer.incarnation): [request]}, RAFT_LINK)
         self._write(replica, request, None, now_ms)
         return True
 
     def _append(self, frame: PeerFrame, request: AppendRequest, now_ms: int) -> bool:
         io = self._io
-        appended = self._host.append_steadily(request, frame.sender) if io.store.writes_at_once(now_ms) else None
+        appended = self._host.append_by_shortcut(request, frame.sender) if io.store.writes_at_once(now_ms) else None
         if appended is None:
             return False
         replica, leader, reply = appended
         if self._write(replica, request, (leader, reply), now_ms):
-            io.send_to_peers({(leader.node, leader.incarnation): [reply]}, RAFT_LANE)
+            io.send_to_peers({(leader.node, leader.incarnation): [reply]}, RAFT_LINK)
         return True
 
     def _write(
@@ -79,14 +81,14 @@ class SteadyTurns:
         self._written.log = LogBatch((item,))
         store.write(self._written, now_ms)
         if store.flushed():
-            replica.log.flushed_steadily()
+            replica.log.flushed_by_shortcut()
             return True
-        self._host.pipeline.started_steadily(item, (replica.term, replica.log.last), reply)
+        self._host.pipeline.started_by_shortcut(item, (replica.term, replica.log.last), reply)
         return False
 
     def _commit(self, reply: AppendReply) -> bool:
         node, io, effects = self._node, self._io, self._applied
-        changes = self._host.commit_steadily(reply)
+        changes = self._host.commit_by_shortcut(reply)
         if changes is None:
             return False
         self.count += 1
@@ -94,7 +96,7 @@ class SteadyTurns:
         node.note_changes(changes)
         answers = node.take_replies(effects, reply.shard)
         if effects.messages:  # replies to forwarded writes
-            io.send_to_peers(effects.messages, RAFT_LANE)
+            io.send_to_peers(effects.messages, RAFT_LINK)
             effects.messages = {}
         for client, answer in answers:
             io.reply(client, answer)

@@ -1,4 +1,4 @@
-"""Steady turns, and full turns without timers: a sender gets all that it waits for, and the timers follow in 20 ms."""
+"""Shortcut turns, and full turns without timers: a sender gets all that it waits for, and timers follow in 20 ms."""
 
 import pytest
 from msgspec import structs
@@ -13,12 +13,12 @@ from zkv.core.shard.key_layout import unpack_row
 from zkv.ids import ShardId
 
 
-def test_put_takes_three_steady_turns_and_the_next_read_sees_it() -> None:
+def test_put_takes_three_shortcut_turns_and_the_next_read_sees_it() -> None:
     _, leader, follower, _ = settled()
     for number, value in enumerate((b"1", b"2"), 1):
-        assert [leader.turn(put(number, value)), follower.turn(), leader.turn()] == ["steady"] * 3
+        assert [leader.turn(put(number, value)), follower.turn(), leader.turn()] == ["shortcut"] * 3
         assert [type(reply) for reply in leader.replies] == [Written]
-        assert leader.turn(READ) == "steady"
+        assert leader.turn(READ) == "shortcut"
         (reply,) = leader.replies
         assert isinstance(reply, Values)
         assert [row and unpack_row(row).value for row in reply.rows] == [value]
@@ -35,7 +35,7 @@ def test_grants_and_invalidations_need_no_timers() -> None:
     assert leader.turn(put(1, b"1")) == "full"
     assert ([type(reply) for reply in leader.replies], leader.sent) == ([Invalidate], [])
     release = ReleaseGrants(0, SHARD, 0, 0, holder, 1, (b"a",))
-    assert [leader.turn(release), follower.turn(), leader.turn()] == ["steady"] * 3
+    assert [leader.turn(release), follower.turn(), leader.turn()] == ["shortcut"] * 3
     assert [type(reply) for reply in leader.replies] == [Written]
 
 
@@ -43,7 +43,7 @@ def test_follower_acknowledges_after_its_flush() -> None:
     _, leader, follower, _ = settled()
     follower.machine.slow_disk = True
     leader.turn(put(1, b"1"))
-    assert (follower.turn(), follower.sent) == ("steady", [])
+    assert (follower.turn(), follower.sent) == ("shortcut", [])
     follower.machine.slow_disk = False
     assert (follower.turn(), [type(message) for message in follower.sent]) == ("full", [AppendReply])
 
@@ -51,7 +51,7 @@ def test_follower_acknowledges_after_its_flush() -> None:
 def test_follower_applies_in_the_next_turn_with_timers() -> None:
     _, leader, follower, _ = settled()
     for number in (1, 2):
-        assert [leader.turn(put(number, b"1")), follower.turn(), leader.turn()] == ["steady"] * 3
+        assert [leader.turn(put(number, b"1")), follower.turn(), leader.turn()] == ["shortcut"] * 3
     assert follower.replica.applied == follower.replica.committed - 1
     assert follower.turn() == "timers"
     assert follower.replica.applied == follower.replica.committed
@@ -63,13 +63,13 @@ def test_timers_run_every_20_ms_under_constant_reads() -> None:
     for _ in range(40):
         trio.now_ms += 1
         kinds.append(leader.turn(READ))
-    assert kinds == [*["steady"] * 19, "timers", "full", *["steady"] * 18, "timers"]
+    assert kinds == [*["shortcut"] * 19, "timers", "full", *["shortcut"] * 18, "timers"]
 
 
-def test_steady_turn_asks_for_timers_that_send_deferred_appends() -> None:
+def test_shortcut_turn_asks_for_timers_that_send_deferred_appends() -> None:
     trio, leader, _, other = settled()
     began_ms = trio.now_ms
-    assert leader.turn(put(1, b"1")) == "steady"
+    assert leader.turn(put(1, b"1")) == "shortcut"
     assert leader.node.next_ms() == began_ms + 10
     while not other.machine.inbox:  # the first follower does not answer
         trio.now_ms = leader.node.next_ms()
@@ -78,7 +78,7 @@ def test_steady_turn_asks_for_timers_that_send_deferred_appends() -> None:
 
 
 @pytest.mark.parametrize(("step_ms", "is_served"), [(1, True), (2, False), (-1, False)])
-def test_lease_is_checked_by_the_clock_of_the_steady_turn(step_ms: int, is_served: bool) -> None:
+def test_lease_is_checked_by_the_clock_of_the_shortcut_turn(step_ms: int, is_served: bool) -> None:
     trio, leader, _, _ = settled()
     while leader.replica.holds_lease_at(trio.now_ms + 2):  # the followers do not answer
         trio.now_ms += 1
@@ -130,7 +130,7 @@ def test_write_to_a_watched_shard_is_reported_by_the_timers_at_once() -> None:
 def test_write_to_another_shard_than_the_watched_one_needs_no_timers() -> None:
     leader = written_while_watching(RIGHT)
     assert leader.node.next_ms() > leader.trio.now_ms
-    assert leader.turn(structs.replace(READ, range_version=2)) == "steady"
+    assert leader.turn(structs.replace(READ, range_version=2)) == "shortcut"
 
 
 def test_batch_that_waits_for_a_checkpoint_is_started_in_its_turn() -> None:

@@ -23,7 +23,7 @@ from zkv.core.shard.key_layout import (
 from zkv.core.shard.large_values.rows import pieces_around
 from zkv.core.shard.space_map import read_slice
 from zkv.core.shard.state_machine import ShardStateMachine
-from zkv.core.shardmap.known_tables import Layout
+from zkv.core.shardmap.table_layouts import Layout
 
 _SAMPLE_BYTES: Final = 32 * 1024 * 1024
 _PART: Final = 4

@@ -20,7 +20,7 @@ def is_gone(key: bytes, stored: bytes, clock_ms: int, keeps_row: Callable[[bytes
     return expiry_of(stored) <= clock_ms and not keeps_row(key)
 
 
-class ExpiryView:
+class ExpiryFilter:
     """Shows the rows of one read as of `clock_ms`. `old`: see OldRecords.
 
     `next_ms` and `next_key`: the first of the shown rows that expires after `clock_ms`.

@@ -1,4 +1,4 @@
-"""A node takes a steady turn only in the usual case (rule 60). Each other case differs from it in one way."""
+"""A node takes a shortcut turn only in the usual case (rule 60). Each other case differs from it in one way."""
 
 from collections.abc import Callable
 
@@ -112,15 +112,15 @@ READS: dict[str, Callable[[], str]] = {
 
 
 @pytest.mark.parametrize("case", READS)
-def test_read_is_not_steady(case: str) -> None:
-    assert READS[case]() != "steady"
+def test_read_takes_no_shortcut(case: str) -> None:
+    assert READS[case]() != "shortcut"
 
 
-def test_read_of_a_plain_row_is_steady_beside_rows_with_a_ttl() -> None:
+def test_read_of_a_plain_row_takes_a_shortcut_beside_rows_with_a_ttl() -> None:
     leader = leader_after(Put(b"a", b"1"), PutWithTtl(b"b", b"1", 9_000))
-    assert leader.turn(READ) == "steady"
-    steady = leader.replies
-    assert (leader.turn(READ, READ), leader.replies) == ("full", steady * 2)
+    assert leader.turn(READ) == "shortcut"
+    shortcut = leader.replies
+    assert (leader.turn(READ, READ), leader.replies) == ("full", shortcut * 2)
 
 
 def after_change(leader: TrioIo, peer: TrioIo) -> None:
@@ -141,30 +141,30 @@ BEFORE_PUT: dict[str, Callable[[TrioIo, TrioIo], object]] = {
 
 
 @pytest.mark.parametrize("case", BEFORE_PUT)
-def test_write_is_not_steady_beside(case: str) -> None:
+def test_write_takes_no_shortcut_beside(case: str) -> None:
     _, leader, follower, _ = settled()
     BEFORE_PUT[case](leader, follower)
-    assert leader.turn(PUT) != "steady"
+    assert leader.turn(PUT) != "shortcut"
     assert AppendRequest in map(type, leader.sent)
 
 
-def test_writes_to_two_shards_are_not_steady() -> None:
+def test_writes_to_two_shards_take_no_shortcut() -> None:
     leader, _ = two_shards()
     assert leader.turn(put_to(SHARD), put_to(RIGHT)) == "full"
 
 
-def test_write_and_append_are_not_steady_during_a_flush() -> None:
+def test_write_and_append_take_no_shortcut_during_a_flush() -> None:
     leader, follower = two_shards()
     leader.machine.slow_disk = follower.machine.slow_disk = True
-    assert [leader.turn(put_to(SHARD)), follower.turn()] == ["steady"] * 2
+    assert [leader.turn(put_to(SHARD)), follower.turn()] == ["shortcut"] * 2
     assert [leader.turn(put_to(RIGHT)), follower.turn()] == ["full"] * 2
 
 
-def test_node_with_paused_writes_is_not_steady() -> None:
+def test_node_with_paused_writes_takes_no_shortcut() -> None:
     _, leader, _, _ = settled()
     leader.trio.ask(leader.machine.name, PauseWrites(8, SHARD, 1, 1_000, 1), PUT)
     leader.node.turn()
-    assert (leader.node.is_steady, leader.node.service.is_settled) == (False, False)
+    assert (leader.node.allows_shortcut, leader.node.service.is_settled) == (False, False)
 
 
 def installing(leader: TrioIo, follower: TrioIo) -> None:
@@ -191,14 +191,14 @@ def for_other_replica(leader: TrioIo, follower: TrioIo) -> None:
 @pytest.mark.parametrize(
     "change", [installing, before_checkpoint, with_second_message, from_other_cluster, for_other_replica]
 )
-def test_append_is_not_steady(change: Callable[[TrioIo, TrioIo], None]) -> None:
+def test_append_takes_no_shortcut(change: Callable[[TrioIo, TrioIo], None]) -> None:
     _, leader, follower, _ = settled()
     leader.turn(PUT)
     change(leader, follower)
     assert follower.turn() == "full"
 
 
-def test_append_that_is_not_steady_is_acknowledged() -> None:
+def test_append_that_takes_no_shortcut_is_acknowledged() -> None:
     _, leader, follower, _ = settled()
     assert leader.turn(put(1, bytes(limits.THRIFTY_BYTES_MAX))) == "full"
     follower.holds_back = True
@@ -206,7 +206,7 @@ def test_append_that_is_not_steady_is_acknowledged() -> None:
     assert leader.turn() == "full"
 
 
-def test_other_messages_are_not_steady() -> None:
+def test_other_messages_take_no_shortcut() -> None:
     _, leader, follower, _ = settled()
     for message in (HELLO, frame_of(follower, Forward(CLIENT, 1, (READ,)))):
         leader.deliver(message)
@@ -221,8 +221,8 @@ def test_all_frames_of_a_turn_are_handled() -> None:
     assert (leader.turn(READ), len(leader.replies)) == ("full", 1)
 
 
-@pytest.mark.parametrize(("step_ms", "kind"), [(-1, "timers"), (19, "steady"), (20, "timers")])
-def test_turn_is_steady_for_20_ms_after_the_timers(step_ms: int, kind: str) -> None:
+@pytest.mark.parametrize(("step_ms", "kind"), [(-1, "timers"), (19, "shortcut"), (20, "timers")])
+def test_turn_takes_a_shortcut_for_20_ms_after_the_timers(step_ms: int, kind: str) -> None:
     trio, leader, _, _ = settled()
     trio.now_ms += step_ms
     assert leader.turn(READ) == kind

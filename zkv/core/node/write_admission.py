@@ -33,10 +33,10 @@ from zkv.core.shard.atomic_batch import (
 from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import ALL, MAJORITY, Delete, WriteGroup, invalid_write_level
 from zkv.core.shard.descriptor import ShardDescriptor
-from zkv.core.shard.groups import Group, WritingGroup
 from zkv.core.shard.key_reads import WithoutValues
 from zkv.core.shard.large_values.read_groups import KnowsHeaders
 from zkv.core.shard.read_views.messages import PinChanges, PinChangesAndClock
+from zkv.core.shard.request_groups import Group, WritingGroup
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.ids import NodeId, ShardId
 

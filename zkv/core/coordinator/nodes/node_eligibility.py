@@ -19,7 +19,7 @@ class RemovalCause(NamedTuple):
     why: str
 
 
-class NodeView:
+class NodeEligibility:
     """The nodes of one changeset.
 
     `lost_replicas`: missing after their node came back. `dead`: nodes silent for longer than the grace period.

@@ -107,7 +107,7 @@ def test_redis_collections_of_format_3_become_trees_that_a_backup_restores(tmp_p
     with Cluster(nodes=3, data=tmp_path / "data", secure=True) as cluster:
         with connected(cluster) as clients:
             expected = change_collections(clients.databases[0])  # in the form of 0.2.0
-            clients.native.ask(admin.allow_spreading())
+            clients.native.ask(admin.finish_upgrade())
             database, head = clients.databases[1], head_key(b"probe")
             while b"\x95" not in (clients.native.get(head, table="redis-3") or b"")[9:22]:  # a list of five: a tree
                 database.pipeline().delete("probe").rpush("probe", *["x" * 3000] * 2).execute()

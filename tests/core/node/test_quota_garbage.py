@@ -76,7 +76,7 @@ def test_an_abandoned_upload_does_not_count():
     assert not trio.is_refused(Put(b"new", b""))
 
 
-@pytest.mark.parametrize("allows_trees", [False, True])
+@pytest.mark.parametrize("is_upgraded", [False, True])
 @pytest.mark.parametrize(
     "commands",
     [
@@ -88,10 +88,10 @@ def test_an_abandoned_upload_does_not_count():
     ],
     ids=lambda commands: commands[0][0],
 )
-def test_a_head_row_records_the_size_of_its_pages(loop, commands, allows_trees):
+def test_a_head_row_records_the_size_of_its_pages(loop, commands, is_upgraded):
     trio = Limited(10**9, WhenFull.REFUSE, "redis-0")
     redis, rows = redis_on(trio, loop)
-    trio.write, rows.allows_trees = lambda *_: None, allows_trees
+    trio.write, rows.is_upgraded = lambda *_: None, is_upgraded
     for command in commands:
         redis(*command)
     stored = {address.key: row.value for address, row in rows.rows.items()}

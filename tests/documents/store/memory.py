@@ -73,7 +73,7 @@ class MemoryStore:
         self.keys: list[bytes] = []  # sorted
         self.ttls: dict[bytes, int] = {}  # the times to live; none of them passes
         self.has_table = False
-        self.spreads = True  # False: an upgraded cluster before `zkv tune --spread on`
+        self.is_upgraded = True  # False: an upgraded cluster before `zkv tune --spread on`
         self.version = 0
         self.requests = 0
         self.writes: list[tuple[object, ...]] = []  # the operations of each atomic batch
@@ -154,7 +154,7 @@ class MemoryStore:
     def administer(self, command: object) -> Any:
         """The coordinator's answer."""
         if isinstance(command, SpreadRequest):
-            return SpreadAnswer(0, self.spreads)
+            return SpreadAnswer(0, self.is_upgraded)
         if command is None:
             return SimpleNamespace(nodes=(), tables=(SimpleNamespace(table=1, name=TABLE),), shards=())
         self.has_table = True

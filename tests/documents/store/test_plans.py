@@ -66,7 +66,7 @@ def test_an_array_is_sorted_by_an_element_that_the_filter_excludes() -> None:
 
 def test_beside_older_gateways_any_field_can_have_an_array() -> None:
     shop = Shop()
-    shop.memory.spreads = False
+    shop.memory.is_upgraded = False
     shop.run(shop.client.create_indexes(USERS, [{"key": {"tags": 1, "at": 1}}]))
     shop.insert({"tags": [1, 2], "at": 1})
     assert "SORT" not in explained(shop, filter={"tags": 1}, sort={"at": 1})[0]
@@ -102,14 +102,14 @@ def random_document(source: random.Random, number: int, arrays: str) -> dict[str
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("arrays", "is_sharded", "is_upgraded"), [("ab", 0, 0), ("c", 0, 0), ("a", 0, 1), ("", 1, 0)])
+@pytest.mark.parametrize(("arrays", "is_sharded", "is_old"), [("ab", 0, 0), ("c", 0, 0), ("a", 0, 1), ("", 1, 0)])
 def test_unions_and_merges_find_what_the_filter_selects(
-    arrays: str, is_sharded: bool, is_upgraded: bool, monkeypatch: pytest.MonkeyPatch
+    arrays: str, is_sharded: bool, is_old: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "FIRST_PAGE_ROWS", 3)
     monkeypatch.setattr(limits, "MERGE_PAGE_ROWS", 1)
     source, shop = random.Random(arrays), Shop()
-    shop.memory.spreads = not is_upgraded
+    shop.memory.is_upgraded = not is_old
     documents = [random_document(source, number, arrays) for number in range(50)]
     shop.run(shop.client.create_collection(USERS, is_sharded=is_sharded))
     shop.insert(*documents[:25])

@@ -126,7 +126,7 @@ def test_views_have_a_greatest_depth(shop: Secured, monkeypatch: pytest.MonkeyPa
 
 
 def test_an_upgraded_cluster_has_views_only_after_its_switch(shop: Secured) -> None:
-    shop.memory.spreads = False
+    shop.memory.is_upgraded = False
     assert shop.run("admin", {"create": "second", "viewOn": "secrets"})["code"] == Code.IllegalOperation
     assert shop.ok("admin", {"count": "public"})["n"] == 2
 

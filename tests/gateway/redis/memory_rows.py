@@ -66,7 +66,7 @@ class MemoryRows:
         self.expires_at = {}
         self.now_ms = 0
         self.version = 0
-        self.allows_trees = True
+        self.is_upgraded = True
         self.events = EventSetting()
         self.quota = Quota("redis-0")
         self.commits = self.loads = self.snapshots = self.listed = 0
@@ -79,8 +79,8 @@ class MemoryRows:
         """Tests replace it, to let other clients write."""
         await asyncio.sleep(0)
 
-    async def read_gate(self):
-        """Tests set `allows_trees`."""
+    async def read_is_upgraded(self):
+        """Tests set `is_upgraded`."""
 
     async def load(self, addresses):
         self.loads += 1

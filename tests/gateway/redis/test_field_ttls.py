@@ -171,7 +171,7 @@ def test_the_pages_of_the_expiry_times_can_be_in_pieces(redis, monkeypatch):
 def test_no_field_gets_a_ttl_while_older_gateways_can_exist(redis, rows, loop):
     redis("HSETEX", "g", "EX", 100, "FIELDS", 1, "a", 1)
     payload = redis("DUMP", "g")
-    rows.allows_trees = False
+    rows.is_upgraded = False
     assert redis("HSETEX", "h", "KEEPTTL", "FIELDS", 1, "a", 1) == 1
     stored = rows.rows[HEAD]
     for command in ("HEXPIRE h 5 FIELDS 1 a", "HGETEX h EX 5 FIELDS 1 a", "HSETEX h EX 5 FIELDS 1 a 2"):
@@ -184,11 +184,11 @@ def test_no_field_gets_a_ttl_while_older_gateways_can_exist(redis, rows, loop):
 
 
 def test_a_gateway_that_has_just_started_asks_whether_ttls_are_allowed(redis, rows, monkeypatch):
-    async def read_gate():
-        rows.allows_trees = True
+    async def read_is_upgraded():
+        rows.is_upgraded = True
 
-    rows.allows_trees = False
-    monkeypatch.setattr(rows, "read_gate", read_gate)
+    rows.is_upgraded = False
+    monkeypatch.setattr(rows, "read_is_upgraded", read_is_upgraded)
     assert redis("HSETEX", "h", "EX", 5, "FIELDS", 1, "a", 1) == 1
 
 

@@ -144,10 +144,10 @@ def test_a_job_above_the_memory_of_an_execution_is_queued_moved_and_taken(tmp_pa
 )
 def test_a_large_member_needs_a_tree_and_is_refused_before_its_upload(loop, words):
     rows = MemoryRows()
-    rows.allows_trees = False
+    rows.is_upgraded = False
     assert "larger than 1000000 bytes" in str(client_of(rows, loop)(*words))
     assert not rows.large.uploaded_bytes
-    rows.allows_trees = True
+    rows.is_upgraded = True
     assert [client_of(rows, loop)(*words) for _ in range(2)] == [1, 0]
 
 

@@ -130,7 +130,7 @@ def test_a_collection_equals_its_model(redis, remote, rows, loop, monkeypatch, c
     monkeypatch.setattr(limits, "PIECE_BYTES", 100 if seed % 2 else 10_000)
     rng, model, key, depths = random.Random(seed), kind(), "key", []
     for step in range(100):
-        rows.allows_trees = 25 <= step < 90
+        rows.is_upgraded = 25 <= step < 90
         client = rng.choice([redis, remote])
         read, expected = change(rng, client, key, model)
         if step % 5 == 4:
@@ -194,7 +194,7 @@ def test_pending_entries_are_the_same_with_and_without_their_list_by_consumer(re
 
 def test_a_stream_has_no_third_list_beside_gateways_of_the_last_release(redis, rows, monkeypatch):
     monkeypatch.setattr(limits, "INDEXED_PENDING_MIN", 1)
-    rows.allows_trees = False
+    rows.is_upgraded = False
     redis("XADD", "stream", 1, "f", "v")
     redis("XGROUP", "CREATE", "stream", "group", 0)
     redis("XREADGROUP", "GROUP", "group", "ada", "STREAMS", "stream", ">")

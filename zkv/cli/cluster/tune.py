@@ -88,7 +88,7 @@ def tune(
     if gather is not None:
         requests.append(admin.set_gathering(is_on=gather == "on"))
     if spread is not None:
-        requests.append(admin.allow_spreading())
+        requests.append(admin.finish_upgrade())
     _apply(requests, address, timeout, as_json=as_json)
 
 

@@ -120,7 +120,7 @@ def set_gathering(*, is_on: bool) -> AdminRequest[None]:
     return AdminRequest(SetGathering(0, is_on))
 
 
-def allow_spreading() -> AdminRequest[None]:
+def finish_upgrade() -> AdminRequest[None]:
     """State that no gateway or document client of release 0.2.0 uses the cluster any more. This cannot be undone."""
     return AdminRequest(AllowSpreading(0))
 

@@ -336,7 +336,7 @@ class PlacementDriver:
                 self._outbox.append((source, QuotaAnswer(message.id, self.table_sizes.quotas())))
             case SpreadRequest():
                 sizes = self.split_scheduler.sizes_of(message.name, self.state)
-                self._outbox.append((source, SpreadAnswer(message.id, self.state.spreads, sizes)))
+                self._outbox.append((source, SpreadAnswer(message.id, self.state.is_upgraded, sizes)))
             case UseReport() | ClosedShards() if not self.liveness.is_registered(source):
                 pass  # these lead to deletions, and the shards of another cluster have the same ids; nodes repeat them
             case UseReport():
@@ -463,7 +463,7 @@ class PlacementDriver:
         update_tables(changeset, self.requests.tables, self.default_table, now_ms, is_stable=is_stable)
         self.requests.quotas.apply_to(changeset)
         self.requests.gathering.apply_to(changeset)
-        self.requests.spreading.apply_to(changeset)
+        self.requests.upgrade.apply_to(changeset)
         self.requests.backups.apply_to(changeset)
         return changeset.command()
 

@@ -92,7 +92,7 @@ def coordinator_stats(
     tuning = (
         structs.asdict(shard_map.tuning)
         | state.thresholds._asdict()
-        | {"gathers": state.gathers, "spreads": state.spreads}
+        | {"gathers": state.gathers, "spreads": state.is_upgraded}
     )
     return {
         "role": "coordinator",

@@ -60,7 +60,7 @@ class Fields(RedisLoad):
         reply = (await self.pipeline([words]))[0]
         if isinstance(reply, ErrorReply) and reply.text.endswith(NO_FIELD_TTLS):
             with suppress(ZkvError):
-                await self.driver.client.ask(admin.allow_spreading())
+                await self.driver.client.ask(admin.finish_upgrade())
             raise Unanswered(reply.text, "none")
         return success_of(reply, words)
 

@@ -86,7 +86,7 @@ class Target:
         self._loop = asyncio.new_event_loop()
         self._async: AsyncClient = self._wait(connect_async(address, timeout_s=timeout_s))
         self._rows = ClusterRows(self._async) if state is None else _LockedRows(self._async, state)
-        self._rows.allows_trees = client.ask(admin.spreading()).result().is_on
+        self._rows.is_upgraded = client.ask(admin.spreading()).result().is_on
         self._sweeper = Sweeper(self._async, self._rows)
         self._server = RedisServer(self._rows, 0, Channels(), new_worker=WorkerProcess)
         self._session = self._server.new_session(Wire(lambda _: None, lambda: True, lambda: None, "import"))
@@ -119,7 +119,7 @@ class Target:
     @property
     def allows_field_ttls(self) -> bool:
         """Whether the cluster can have no gateways of release 0.2.0."""
-        return self._rows.allows_trees
+        return self._rows.is_upgraded
 
     def checked(self, record: Record) -> Record:
         """The record, with the reason as its content if this cluster cannot hold it yet."""
@@ -223,7 +223,7 @@ class Target:
         commit = partial(self._commit, [(database, unfinished.key), (database, key)])
         await commit(partial(_replace_all, [unfinished]))
         try:
-            for part, items in enumerate(stored_lists(content, may_index=self._rows.allows_trees)):
+            for part, items in enumerate(stored_lists(content, may_index=self._rows.is_upgraded)):
                 start = 0
                 for some, _ in _groups(items, item_bytes, len(items)):
                     await commit(partial(_append, unfinished, content, part, start, some))
@@ -281,7 +281,7 @@ async def _pieces(string: bytes) -> AsyncIterator[bytes]:
 def _replace_all(records: Sequence[Record], view: View) -> None:
     for record in records:
         content = cast(Content | None, record.content)
-        value = collection_of(content, may_index=view.allows_trees) if isinstance(content, Items) else content
+        value = collection_of(content, may_index=view.is_upgraded) if isinstance(content, Items) else content
         _replace(view, record, value)
 
 

@@ -15,8 +15,8 @@ from zkv.core.coordinator.admin.nodes import NodeRequests
 from zkv.core.coordinator.admin.pending import AdminReply, PendingRequests
 from zkv.core.coordinator.admin.quotas import QuotaRequests
 from zkv.core.coordinator.admin.splits import SplitRequests
-from zkv.core.coordinator.admin.spreading import SpreadingRequests
 from zkv.core.coordinator.admin.tables import TableRequests
+from zkv.core.coordinator.admin.upgrade import UpgradeRequests
 from zkv.core.coordinator.admin.users import UserRequests
 from zkv.core.coordinator.incoming_messages import PendingMessage
 from zkv.core.coordinator.nodes.liveness import Liveness
@@ -64,7 +64,7 @@ class AdminRequests:
         self.users = UserRequests(state, rng)
         self.quotas = QuotaRequests(state)
         self.gathering = GatheringRequests(state)
-        self.spreading = SpreadingRequests(state)
+        self.upgrade = UpgradeRequests(state)
         self.backups = BackupRequests(state)
         self._all: tuple[PendingRequests[Any], ...] = (
             self.tables,
@@ -77,7 +77,7 @@ class AdminRequests:
             self.users,
             self.quotas,
             self.gathering,
-            self.spreading,
+            self.upgrade,
             self.backups,
         )
 
@@ -87,7 +87,7 @@ class AdminRequests:
     def set_protocols(self, protocols: Callable[[], Mapping[str, int]]) -> None:
         """`protocols` returns the protocol version of each process, see `stated_protocols`."""
         self.tables.protocols = self.tables.first_versions.protocols = self.moves.protocols = protocols
-        self.quotas.protocols = self.gathering.protocols = self.spreading.protocols = self.backups.protocols = protocols
+        self.quotas.protocols = self.gathering.protocols = self.upgrade.protocols = self.backups.protocols = protocols
         self.users.protocols = self.cluster_protocol.stated = protocols
 
     def submit(self, source: bytes, message: PendingMessage, now_ms: int) -> m.AdminError | None:
@@ -110,7 +110,7 @@ class AdminRequests:
             case RecordBackup():
                 return self.backups.submit(source, message, now_ms)
             case AllowSpreading():
-                return self.spreading.submit(source, message, now_ms)
+                return self.upgrade.submit(source, message, now_ms)
             case ChangeCoordinators():
                 return self.coordinators.submit(source, message, now_ms)
             case PutUser() | AddPassword() | RetirePassword() | RemoveUser() | ChangeGrant():

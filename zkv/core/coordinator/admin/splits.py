@@ -103,7 +103,7 @@ def _reject_reason(state: CoordinatorState, request: SplitTable, table: TableInf
     if is_being_dropped(state, table.table):
         return f"table {table.name} is being dropped"
     if isinstance(request, CutGroup):
-        return "" if state.spreads else "a key group is cut only after `zkv tune --spread on`"
+        return "" if state.is_upgraded else "a key group is cut only after `zkv tune --spread on`"
     return _group_reject_reason(shard_map, table, at)
 
 

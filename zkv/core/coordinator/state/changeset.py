@@ -56,7 +56,7 @@ class Changeset:
         self._coordinators: tuple[CoordinatorInfo, ...] = ()
         self._quotas: Quotas | None = None
         self._gathers: bool | None = None
-        self._spreads: bool | None = None
+        self._is_upgraded: bool | None = None
         self._backups: BackupTimes | None = None
         self._access: AccessPolicy | None = None
         self._version_floor: int | None = None
@@ -281,9 +281,9 @@ class Changeset:
         times = self._state.backups | {kind: time_s}
         self._backups = times if times != self._state.backups else None
 
-    def allow_spreading(self) -> None:
+    def mark_upgraded(self) -> None:
         """Allow cuts of key groups, and stored forms that release 0.2.0 cannot use."""
-        self._spreads = None if self._state.spreads else True
+        self._is_upgraded = None if self._state.is_upgraded else True
 
     def put_quotas(self, quotas: Iterable[Quota]) -> None:
         """Replace all quotas. They get the version of this command."""
@@ -375,7 +375,7 @@ class Changeset:
             access=self._access,
             quotas=self._quotas,
             gathers=self._gathers,
-            spreads=self._spreads,
+            spreads=self._is_upgraded,
             backups=self._backups,
             version_floor=self._version_floor,
             protocol=self._protocol if self._protocol != self._state.protocol else None,

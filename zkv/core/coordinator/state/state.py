@@ -132,7 +132,7 @@ class MapCommand(Message, frozen=True, gc=False):
     version_floor: int | None = None
     quotas: Quotas | None = None
     gathers: bool | None = None
-    spreads: bool | None = None
+    spreads: bool | None = None  # sets `CoordinatorState.is_upgraded`
     backups: BackupTimes | None = None
     protocol: int | None = None
     closed_tables: tuple[TableId, ...] | None = None
@@ -205,7 +205,7 @@ class CoordinatorState:
         self.access = AccessPolicy()
         self.quotas = Quotas()
         self.gathers = True  # see `schedulers.gathering`
-        self.spreads = False  # see `admin.spreading`
+        self.is_upgraded = False  # see `admin.upgrade`
         self.backups: BackupTimes = {}
         self.version_floor: int | None = None  # see `first_versions`
         self.protocol = 0  # see `admin.cluster_protocol`
@@ -241,7 +241,7 @@ class CoordinatorState:
                 case b"cl":
                     state.gathers = bool(value[0])
                 case b"cr":
-                    state.spreads = True
+                    state.is_upgraded = True
                 case b"cz":
                     state.backups = _backups.decode(value)
                 case b"cf":
@@ -328,7 +328,7 @@ class CoordinatorState:
         self.access = command.access or self.access
         self.quotas = command.quotas or self.quotas
         self.backups = command.backups or self.backups
-        self.spreads = self.spreads or bool(command.spreads)
+        self.is_upgraded = self.is_upgraded or bool(command.spreads)
         if command.gathers is not None:
             self.gathers = command.gathers
         if command.version_floor is not None:

@@ -27,7 +27,7 @@ from zkv.documents.store.layout.bson_codec import Document, decode, encode
 from zkv.documents.store.layout.collection import ID_INDEX, Collection, Index, Namespace
 from zkv.documents.store.layout.keys import CATALOGUE_FAILURES, CATALOGUE_GARBAGE, index_number_bytes
 from zkv.documents.store.layout.requests import Steps, unfinished
-from zkv.documents.store.layout.upgrade_gate import allows_new_forms, require_new_forms
+from zkv.documents.store.layout.upgrade import is_upgraded, require_upgraded
 from zkv.documents.store.sources.open_collection import ChangedCollection
 from zkv.errors import NoSuchTable, Timeout, Unavailable
 
@@ -57,7 +57,7 @@ def create_indexes(state: StoreState, namespace: Namespace, specs: Sequence[Mapp
             what = f"one command creates at most {limits.SHARDED_INDEXES_MAX} indexes of a sharded collection"
             raise DocumentError(what, Code.CannotCreateIndex)
         if collection.is_sharded and not collection.has_roots and any(index.is_unique for index in added):
-            yield from require_new_forms("a unique index of a sharded collection")
+            yield from require_upgraded("a unique index of a sharded collection")
             yield from state.catalogue.add_roots(collection)  # each write will span buckets
             continue
         if any(map(needs_table, added)) and (yield from has_older_gateway(state)):
@@ -84,7 +84,7 @@ def begin_build(state: StoreState, collection: Collection, added: Sequence[Index
 def _keeps_array_places(state: StoreState) -> Steps[bool]:
     """Whether all writers maintain `Index.array_places`. An index also works without them."""
     with suppress(Timeout, Unavailable):
-        return not state.is_in_transaction and (yield from allows_new_forms())
+        return not state.is_in_transaction and (yield from is_upgraded())
     return False
 
 

@@ -36,7 +36,7 @@ class Index(NamedTuple):
     in each bucket from its start, unlike one of release 0.2.0. `kind`: a name of `KINDS`; empty: an ordinary index.
     `library`: the version of Snowball, ICU or the collation table that the entries depend on, if any.
     `array_places`: the places in `fields` at which the entries of one document can differ; None: any. A gateway of
-    release 0.2.0 would not maintain them, so an index has them only if `allows_new_forms` held at its creation.
+    release 0.2.0 would not maintain them, so an index has them only if `is_upgraded` held at its creation.
     `failed_renewal`: the newer library with which it could not be rebuilt, and the error; empty: there was none.
     """
 

@@ -16,7 +16,7 @@ from zkv.documents.store.indexes.option_changes import modified_indexes
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.layout.upgrade_gate import require_new_forms
+from zkv.documents.store.layout.upgrade import require_upgraded
 from zkv.documents.store.views import definitions as views
 
 _UNSUPPORTED: Final = ("timeseries", "clusteredIndex", "encryptedFields")
@@ -34,14 +34,14 @@ def create_collection(
     check_options("create", options)
     collation = parse_collation(options.get("collation"))
     if collation is not None:
-        yield from require_new_forms("a default collation")
+        yield from require_upgraded("a default collation")
         options = {**options, "collation": collation.document(options["collation"]["locale"])}
     options = with_checked_cap(options)
     if options.get("capped"):
         if is_sharded:
             raise DocumentError("can't shard a capped collection", Code.InvalidOptions)
         refuse_in_transaction(state)
-        yield from require_new_forms("a capped collection")
+        yield from require_upgraded("a capped collection")
     is_approximate = collation is not None and (yield from has_older_gateway(state))
     creation = state.catalogue.create(namespace, options, is_sharded=is_sharded, is_approximate=is_approximate)
     if not (yield from creation):

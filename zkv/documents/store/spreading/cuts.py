@@ -15,7 +15,7 @@ from zkv.documents.store.layout.collection import Collection
 from zkv.documents.store.layout.keys import BUCKETS, COLLECTION_ID_BYTES, DOCUMENT, SLASH, TABLE, is_in_root
 from zkv.documents.store.layout.parallel import each
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.layout.upgrade_gate import allows_new_forms
+from zkv.documents.store.layout.upgrade import is_upgraded
 from zkv.errors import ZkvError
 
 _SAMPLE_MIN: Final = 256  # keys, of a bucket that has more
@@ -56,7 +56,7 @@ def spread_at_once(collection: Collection) -> Steps[None]:
 
 def cut_collection(catalogue: Catalogue, listed: Collection, keys: list[bytes]) -> Steps[None]:
     """Give the collection its roots, and cut it at these keys of its buckets."""
-    if not can_be_cut(listed) or not (listed.has_roots or (yield from allows_new_forms())):
+    if not can_be_cut(listed) or not (listed.has_roots or (yield from is_upgraded())):
         return
     for _ in attempts() if not listed.has_roots else ():
         collection = yield from catalogue.without_view(listed.namespace)

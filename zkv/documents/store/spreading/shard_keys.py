@@ -9,7 +9,7 @@ from zkv.documents.store.index_builds.builds import create_indexes
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import HASHED_ID, ID_INDEX, Collection, Index, Namespace
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.layout.upgrade_gate import require_new_forms
+from zkv.documents.store.layout.upgrade import require_upgraded
 from zkv.documents.store.spreading.cuts import can_be_cut, spread_at_once
 
 _HASHED: Final = "hashed"
@@ -58,7 +58,7 @@ def _shard(state: StoreState, collection: Collection, key: ShardKey) -> Steps[No
         what = "Please create an index that starts with the proposed shard key before sharding the collection"
         raise DocumentError(what, Code.InvalidOptions)
     if empty is None or key.pattern != HASHED_ID or any(index.is_unique for index in collection.indexes):
-        yield from require_new_forms("a sharded collection with documents, unique indexes or such a key")
+        yield from require_upgraded("a sharded collection with documents, unique indexes or such a key")
     keyed = collection._replace(declared_key=dict(key.pattern), is_shard_key_unique=key.is_unique)
     yield from state.catalogue.add_roots(keyed) if empty is None else state.catalogue.add_buckets(keyed, empty)
 

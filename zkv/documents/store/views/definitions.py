@@ -18,7 +18,7 @@ from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Collection, Namespace, encode_name_row
 from zkv.documents.store.layout.keys import SESSION_TTL_MS, bucket_prefixes, former_key, name_key
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.layout.upgrade_gate import require_new_forms
+from zkv.documents.store.layout.upgrade import require_upgraded
 from zkv.documents.store.views.resolution import collation_of, find_view, require_collation, require_depth
 
 DEFINITION: Final = (VIEW_ON, "pipeline")
@@ -36,7 +36,7 @@ def create_view(state: StoreState, namespace: Namespace, options: Mapping[str, A
     collation = {"collation": options["collation"]} if options.get("collation") else {}
     view = View(namespace, {VIEW_ON: options[VIEW_ON], "pipeline": options.get("pipeline") or [], **collation})
     yield from _check(state, view)
-    yield from require_new_forms("a view")
+    yield from require_upgraded("a view")
     if not (yield from _store(state, view)):
         raise DocumentError(f"Collection {namespace} already exists.", Code.NamespaceExists)
 

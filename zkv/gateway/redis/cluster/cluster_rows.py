@@ -86,24 +86,24 @@ class ClusterRows:
         self._conditions = conditions
         self._absent = AbsentRows(lambda addresses: self._commit(_checks(dict.fromkeys(addresses, 0)), []))
         self._small = SmallCommits()
-        self.allows_trees = False
-        self.events = EventSetting(lambda: self.allows_trees)
+        self.is_upgraded = False
+        self.events = EventSetting(lambda: self.is_upgraded)
         self._first_changes = FirstChanges(client, self.events)
         self.large = LargeRows(client, self._first_changes)
         self.places = Places()
         self.to_sweep: dict[PagesOfKey, int] = {}
 
-    async def await_gate(self) -> None:
-        """Set `allows_trees` as soon as the cluster has no gateways of release 0.2.0."""
-        while not self.allows_trees:
+    async def await_upgraded(self) -> None:
+        """Set `is_upgraded` as soon as the cluster has no gateways of release 0.2.0."""
+        while not self.is_upgraded:
             with suppress(ZkvError):
-                await self.read_gate()
-            await asyncio.sleep(0 if self.allows_trees else limits.GATE_S)
+                await self.read_is_upgraded()
+            await asyncio.sleep(0 if self.is_upgraded else limits.UPGRADE_POLL_S)
 
-    async def read_gate(self) -> None:
-        """See Rows.read_gate."""
+    async def read_is_upgraded(self) -> None:
+        """See Rows.read_is_upgraded."""
         if (await self._client.ask(admin.spreading(), timeout_s=limits.REQUEST_S)).is_on:
-            self.allows_trees = True
+            self.is_upgraded = True
 
     # Reads -----------------------------------------------------------------------------------------------------------
 
@@ -285,7 +285,7 @@ class ClusterRows:
     async def key_counts(self, database: int) -> KeyCounts:
         """See Rows.key_counts. While nodes of release 0.2.0 can exist, it reads the keys."""
         table, total = table_name(database), KeyCounts()
-        if not self.allows_trees:
+        if not self.is_upgraded:
             async for page in scan_pages(self._client, table):
                 heads = [row for key, _, row in page.rows if r.name_of(key, row, r.now_ms())]
                 size = sum([len(key) + len(row) for key, _, row in page.rows])
@@ -310,7 +310,7 @@ class ClusterRows:
 
     async def large_count(self, database: int) -> int | None:
         """See Rows.large_count."""
-        if self.allows_trees and (counts := await self.key_counts(database)).rows > limits.COUNTED_ROWS_MAX:
+        if self.is_upgraded and (counts := await self.key_counts(database)).rows > limits.COUNTED_ROWS_MAX:
             return counts.keys
         return None
 

@@ -276,7 +276,7 @@ def restore(c: Context, key: bytes, ttl_ms: bytes, payload: bytes, *words: bytes
     left_ms = n.count(ttl_ms, "ERR Invalid TTL value, must be >= 0")
     if not replaces and c.find(key) is not None:
         raise RedisError("BUSYKEY Target key name already exists.")
-    value = load_value(payload, c.now_ms, may_index=c.allows_trees)
+    value = load_value(payload, c.now_ms, may_index=c.is_upgraded)
     if isinstance(value, HashValue) and len(value.lists) > 1:
         c.require_field_ttls()
     if value is None:

@@ -162,7 +162,7 @@ def _seen(c: Context, stream: StreamValue, group: Group, consumer: bytes, *, is_
 
 
 def _pending(c: Context, stream: StreamValue, group: bytes) -> PendingEntries:
-    return PendingEntries(stream, group, may_index=c.allows_trees)
+    return PendingEntries(stream, group, may_index=c.is_upgraded)
 
 
 @command("xreadgroup", -7, stream_keys, "Read entries as a consumer of a group", right=WRITE, flags=BLOCKS)

@@ -30,7 +30,7 @@ from zkv.gateway.redis.model.missing import (
     Missing,
     MissingContent,
     MissingDigest,
-    MissingGate,
+    MissingIsUpgraded,
     MissingNames,
     MissingPage,
     UnrecordedExpiry,
@@ -216,7 +216,7 @@ class Attempts(Generic[T]):
             self._used,
             self._snapshot_ms or now_ms(),
             self._generation,
-            allows_trees=self._rows.allows_trees,
+            is_upgraded=self._rows.is_upgraded,
             event_flags=self._rows.events.for_writes(),
         )
         try:
@@ -256,9 +256,9 @@ class Attempts(Generic[T]):
             await self._load_content(missing)
         elif isinstance(missing, UnrecordedExpiry):
             await self._expire_fields(view)
-        elif isinstance(missing, MissingGate):
-            await self._rows.read_gate()
-            used.knows_gate = True
+        elif isinstance(missing, MissingIsUpgraded):
+            await self._rows.read_is_upgraded()
+            used.knows_is_upgraded = True
         elif isinstance(missing, MissingNames):
             await missing.load(self._rows)
             used.names_loaded()

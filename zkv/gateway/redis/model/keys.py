@@ -39,9 +39,9 @@ class Keys:
         return self._view
 
     @property
-    def allows_trees(self) -> bool:
+    def is_upgraded(self) -> bool:
         """See View."""
-        return self._view.allows_trees
+        return self._view.is_upgraded
 
     def require_field_ttls(self) -> None:
         """See View."""
@@ -111,7 +111,7 @@ class Keys:
         assert value is not None
         if isinstance(value, Collection) and value.origin is not None:
             is_near = entry.address.key[:SLOT_BYTES] == target.address.key[:SLOT_BYTES]
-            if not self._view.allows_trees or not (is_near or value.size > limits.RENAME_COPIED_BYTES):
+            if not self._view.is_upgraded or not (is_near or value.size > limits.RENAME_COPIED_BYTES):
                 value = value.copy()
         self._view.set(target, value, entry.expires_ms)
         self._view.delete(entry)

@@ -40,7 +40,7 @@ class UnrecordedExpiry(Missing):
     """A field has expired by this gateway's clock. The head row of its hash must record that first."""
 
 
-class MissingGate(Missing):
+class MissingIsUpgraded(Missing):
     """The cluster must be asked whether it can have gateways of release 0.2.0."""
 
 

@@ -63,7 +63,7 @@ class Rows(Protocol):
         """Which keyspace events the commits must store."""
 
     @property
-    def allows_trees(self) -> bool:
+    def is_upgraded(self) -> bool:
         """Whether collections may get forms that gateways of release 0.2.0 do not know."""
 
     @property
@@ -74,8 +74,8 @@ class Rows(Protocol):
     def places(self) -> "Places":
         """What this gateway remembers of the cursors of SCAN."""
 
-    async def read_gate(self) -> None:
-        """Bring `allows_trees` up to date."""
+    async def read_is_upgraded(self) -> None:
+        """Bring `is_upgraded` up to date."""
 
     async def load(self, addresses: Sequence[RowAddress]) -> Loaded:
         """Read rows. Raises RedisError if they are larger than what one execution may read."""

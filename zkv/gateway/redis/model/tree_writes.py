@@ -274,19 +274,19 @@ class PagedList(PageTree[T]):
         """All pages that have a row. It reads none."""
         return [*self.removed, *_stored_below(self.root)]
 
-    def settle(self, *, may_be_tree: bool) -> None:
-        """Give the list the form in which it is stored. `may_be_tree`: no gateway of 0.2.0 can read it."""
+    def settle(self, *, is_upgraded: bool) -> None:
+        """Give the list the form in which it is stored. `is_upgraded`: no gateway of 0.2.0 can read it."""
         root = self.root
         while root.level > 1 and len(root.numbers) == 1:
             root = self.root = cast(Branch, self._child(root, 0))
             self.removed += [PageName(root.level, root.number)] if root.is_stored else []
         if self.is_inline:
             return
-        if may_be_tree and not self.separator_bytes:
+        if is_upgraded and not self.separator_bytes:
             self.separator_bytes = limits.SEPARATOR_BYTES
             root.separators = [cut(one, self.separator_bytes) for one in root.separators]
             self._split_root()
-        elif self.separator_bytes and not (may_be_tree or self.needs_tree):  # so all its pages are new
+        elif self.separator_bytes and not (is_upgraded or self.needs_tree):  # so all its pages are new
             self.root, self.separator_bytes = no_children(ROOT), 0
             for leaf in [*_leaves(root)]:
                 self.root.add(len(self.root.numbers), leaf, self._key_of(leaf.items[0]))

@@ -46,7 +46,7 @@ class UsedRows:
         self.digests: dict[tuple[Part, ...], bytes] = {}  # of large elements
         self.fields_ms = 0  # the time for fields in later attempts, or else each could need a commit or an upload
         self.has_full_disk = False  # no expiry of fields can be recorded
-        self.knows_gate = False  # see MissingGate
+        self.knows_is_upgraded = False  # see MissingIsUpgraded
         self.is_one_moment = True
         self.charge = Charge()
         self._row_bytes = 0

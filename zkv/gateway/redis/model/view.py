@@ -28,7 +28,7 @@ from zkv.gateway.redis.model.large_strings import CopiedString, LargeString, Spa
 from zkv.gateway.redis.model.missing import (
     MissingContent,
     MissingDigest,
-    MissingGate,
+    MissingIsUpgraded,
     UnrecordedExpiry,
     together,
 )
@@ -126,17 +126,17 @@ class View:
     """The keys of one execution. `generation`: 8 random bytes, the same in all attempts.
 
     Rows that were not loaded are taken from `used.recent`, and added to `used.assumed`.
-    `allows_trees`: no gateway of release 0.2.0 uses the cluster. `event_flags`: see EventSetting.for_writes.
+    `is_upgraded`: no gateway of release 0.2.0 uses the cluster. `event_flags`: see EventSetting.for_writes.
     """
 
     _samples = 0
     _sorted_heads: list[RowAddress] | None = None  # of the entries, as of the last `scan`
 
     def __init__(
-        self, used: UsedRows, now_ms: int, generation: bytes, *, allows_trees: bool = True, event_flags: str = ""
+        self, used: UsedRows, now_ms: int, generation: bytes, *, is_upgraded: bool = True, event_flags: str = ""
     ) -> None:
         self.now_ms = now_ms
-        self.allows_trees = allows_trees
+        self.is_upgraded = is_upgraded
         self.events = EventLog(event_flags) if event_flags else None
         self.watched_entries: dict[Entry, KeyState] | None = None  # as they were before the command with events
         self.hits = self.misses = 0  # of the keys of commands that only read
@@ -179,9 +179,9 @@ class View:
         return earliest(self._used.fields_ms, self.now_ms)
 
     def require_field_ttls(self) -> None:
-        """Raise RedisError if no field may get a TTL. Raises MissingGate."""
-        if not self.allows_trees:
-            raise RedisError(f"ERR zkv: {NO_FIELD_TTLS}") if self._used.knows_gate else MissingGate(())
+        """Raise RedisError if no field may get a TTL. Raises MissingIsUpgraded."""
+        if not self.is_upgraded:
+            raise RedisError(f"ERR zkv: {NO_FIELD_TTLS}") if self._used.knows_is_upgraded else MissingIsUpgraded(())
 
     @property
     def key_count(self) -> int:
@@ -556,7 +556,7 @@ class View:
         if type(value) is HashValue and len(value.lists) > 1:
             expires_ms, sweep_ms = value.header_ms, value.times.sweep_ms
         for one in value.lists:
-            one.settle(may_be_tree=self.allows_trees)
+            one.settle(is_upgraded=self.is_upgraded)
         leaves = [page for one in value.lists for _, page in one.changed_pages() if isinstance(page, Leaf)]
         sizes = [leaf.size for leaf in leaves]
         self._count(sum(sizes) - sum([leaf.unloaded_bytes for leaf in leaves]))  # they can repeat one large value

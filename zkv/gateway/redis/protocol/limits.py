@@ -23,7 +23,7 @@ RENAME_COPIED_BYTES = 256 * 1024  # a larger collection keeps its pages, perhaps
 SCANNED_WHOLE_ITEMS = 128  # a scan returns so few items of a collection at once, as Redis does
 INDEXED_PENDING_MIN = 500  # a stream with so many pending entries also keeps them by consumer
 INDEXED_PENDING_MAX = 10_000  # one that was stored with more does not, until it has fewer: one commit builds that list
-GATE_S = 5.0  # between two questions whether gateways of release 0.2.0 can still exist
+UPGRADE_POLL_S = 5.0  # between two questions whether gateways of release 0.2.0 can still exist
 
 CACHE_BYTES = 32 * 1024 * 1024  # of the rows that a gateway keeps
 CACHED_ROW_BYTES_MAX = 64 * 1024  # a larger row is not cached

@@ -151,7 +151,7 @@ class RedisService:
     async def start(self) -> None:
         """Begin to delete abandoned rows and to finish flushes. Tables are created with the first write."""
         self._tasks = [keep_running("redis", work) for work in (self._sweeper.run, self._drops.run, self._cut)]
-        self._tasks.append(asyncio.create_task(self._rows.await_gate()))
+        self._tasks.append(asyncio.create_task(self._rows.await_upgraded()))
         self._has_peers = False
         await self._listeners.start()
 

@@ -13,12 +13,12 @@ def test_a_cluster_allows_spreading_from_its_start_only_without_older_processes(
     cluster, protocols = FakeCluster("n1", "n2", "n3"), {"node n1": protocol}
     cluster.coordinator.requests.set_protocols(lambda: protocols)
     cluster.run_until(lambda: cluster.serves("default"))
-    assert cluster.state.spreads == (protocol == 4)
+    assert cluster.state.is_upgraded == (protocol == 4)
     cluster.ask(AllowSpreading(1))
     assert isinstance(cluster.answer_to(1), m.AdminOk if protocol == 4 else m.AdminError)
     protocols["node n1"] = 4
     cluster.turn(2_000)
-    assert cluster.state.spreads == (protocol == 4)
+    assert cluster.state.is_upgraded == (protocol == 4)
     cluster.ask(AllowSpreading(2))
     assert isinstance(cluster.answer_to(2), m.AdminOk)
-    assert CoordinatorState.load(cluster.rows).spreads
+    assert CoordinatorState.load(cluster.rows).is_upgraded

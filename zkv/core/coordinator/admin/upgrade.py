@@ -12,7 +12,7 @@ from zkv.core.protocol.versions import SPREADING_SINCE
 from zkv.core.shard.commands import EFFECT_NONE
 
 
-class SpreadingRequests(PendingRequests[AllowSpreading]):
+class UpgradeRequests(PendingRequests[AllowSpreading]):
     """Pending changes of the setting. `protocols`: the protocol version of each process, see `stated_protocols`."""
 
     limit = 100
@@ -26,13 +26,13 @@ class SpreadingRequests(PendingRequests[AllowSpreading]):
         """Allow spreading on request, or together with the first table of a new cluster."""
         is_wanted = bool(self._pending) or (changeset.never_had_tables and bool(changeset.tables()))
         if is_wanted and changeset.version_floor is not None and self._is_supported():
-            changeset.allow_spreading()
+            changeset.mark_upgraded()
 
     def _is_supported(self) -> bool:
         return all(one >= SPREADING_SINCE for one in self.protocols().values())
 
     def _result(self, pending: PendingRequest[AllowSpreading], now_ms: int) -> AdminReply | None:
-        if self._state.spreads:
+        if self._state.is_upgraded:
             return AdminOk(pending.request.id, self._state.map.version)
         if self._is_supported():
             return None

@@ -6,14 +6,14 @@ from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.layout.requests import Steps
 
 
-def allows_new_forms() -> Steps[bool]:
+def is_upgraded() -> Steps[bool]:
     """Ask the coordinator. Once the answer is True, it stays so."""
     answer: SpreadAnswer = yield admin.spreading()
     return answer.is_on
 
 
-def require_new_forms(what: str) -> Steps[None]:
+def require_upgraded(what: str) -> Steps[None]:
     """Raise DocumentError unless new forms are allowed. `what`: the feature, such as "a text index"."""
-    if not (yield from allows_new_forms()):
+    if not (yield from is_upgraded()):
         advice = "upgrade all gateways and document clients, then run `zkv tune --spread on`"
         raise DocumentError(f"{what} is unknown to zkv 0.2.0: {advice}", Code.IllegalOperation)

@@ -17,10 +17,10 @@ from zkv.gateway.access.access import Access
 from zkv.gateway.access.caller import Caller
 from zkv.gateway.background import keep_running
 from zkv.gateway.dashboard import hot_keys
-from zkv.gateway.dashboard.cluster_events import event
 from zkv.gateway.dashboard.documents import Documents
 from zkv.gateway.dashboard.history import History
 from zkv.gateway.dashboard.mongo_commands import MongoCommands
+from zkv.gateway.dashboard.overview_stream import event
 from zkv.gateway.dashboard.redis_commands import RedisCommands, redis_commands
 from zkv.gateway.dashboard.redis_keys import RedisKeys
 from zkv.gateway.dashboard.rows import Rows

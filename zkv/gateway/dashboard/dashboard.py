@@ -8,7 +8,7 @@ from zkv.client.aio import AsyncClient
 from zkv.core.shardmap.partitioner import partition_key
 from zkv.errors import InvalidRequest, NoSuchTable, Unavailable, ZkvError
 from zkv.gateway.cluster_state import read_cluster_state
-from zkv.gateway.dashboard.cluster_events import Picture, ShardRows, event, picture_of, shard_event
+from zkv.gateway.dashboard.overview_stream import Picture, ShardRows, event, picture_of, shard_event
 from zkv.gateway.dashboard.page import page
 from zkv.gateway.http import arguments as a
 from zkv.gateway.http.call import Call

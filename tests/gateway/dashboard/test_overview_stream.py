@@ -3,7 +3,7 @@
 import json
 
 from tests.gateway.dashboard.large_cluster import shard_map, statuses
-from zkv.gateway.dashboard.cluster_events import event, picture_of, shard_event
+from zkv.gateway.dashboard.overview_stream import event, picture_of, shard_event
 from zkv.monitoring.cluster_state import state_of
 
 

@@ -34,12 +34,12 @@ _HOT: Final = (
 HOT_IN_REDIS: Final = (
     *("protocol/parser", "protocol/numbers"),
     *("server/command_queue", "server/sessions/session"),
-    *("engine/shortcut/shortcut", "engine/shortcut/reads", "engine/shortcut/writes", "engine/shortcut/write_groups"),
+    *("engine/shortcut/shortcut", "engine/shortcut/reads", "engine/shortcut/writes", "engine/shortcut/group_commit"),
     "engine/shortcut/pipeline_parts",
-    *("engine/execution", "engine/attempts", "engine/command_batch", "engine/key_queues", "engine/statistics"),
+    *("engine/executor", "engine/attempts", "engine/command_batch", "engine/key_queues", "engine/statistics"),
     *("commands/registry", "commands/options", "commands/strings", "commands/lists", "commands/hashes"),
-    *("model/view", "model/rows", "model/keys", "model/recent_rows", "model/used_rows", "model/collections"),
-    *("model/pages", "model/page_tree", "model/tree_writes", "model/stored_pages"),
+    *("model/working_set", "model/rows", "model/keys", "model/recent_rows", "model/used_rows", "model/collections"),
+    *("model/pages", "model/page_tree", "model/tree_writes", "model/stored_pages", "model/key_entry"),
     *("cluster/row_readers", "cluster/small_commits"),
 )
 # Parts of these that do not run for each request.

@@ -6,15 +6,15 @@ from zkv.backup.format import ArchivedRow, LargePart, Rows
 from zkv.backup.page_order import PageOrder
 from zkv.gateway.redis.model import rows as r
 
-HEAD, GENERATION = r.head_key(b"a"), b"12345678"
+HEAD, GENERATION = r.metadata_key(b"a"), b"12345678"
 PREFIX = r.pages_prefix(HEAD, GENERATION)
-PAGE, OWNER = ArchivedRow(r.page_key(PREFIX, 0, 0, 1), b"page", 1, 0), ArchivedRow(PREFIX, r.head_key(b"b"), 1, 0)
+PAGE, OWNER = ArchivedRow(r.page_key(PREFIX, 0, 0, 1), b"page", 1, 0), ArchivedRow(PREFIX, r.metadata_key(b"b"), 1, 0)
 NOTHING = Rows(0, ())
 
 
 def head(key: bytes, generation: bytes) -> ArchivedRow:
     row = ArchivedRow(key, b"l" + bytes(8) + msgspec.msgpack.encode((generation, [], None)), 1, 0)
-    assert r.prefix_of_head(row.key, row.value) == PREFIX
+    assert r.pages_prefix_of(row.key, row.value) == PREFIX
     return row
 
 

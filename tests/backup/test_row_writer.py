@@ -1,4 +1,4 @@
-"""A restore sends the pages of a Redis key only when their head row is stored, however long that takes."""
+"""A restore sends the pages of a Redis key only when their metadata row is stored, however long that takes."""
 
 import pytest
 
@@ -7,7 +7,7 @@ from zkv.backup.row_writer import RowWriter
 from zkv.errors import Timeout
 from zkv.gateway.redis.model import rows as r
 
-HEAD = ArchivedRow(r.head_key(b"a"), b"head", 1, 0)
+HEAD = ArchivedRow(r.metadata_key(b"a"), b"head", 1, 0)
 PAGE = ArchivedRow(r.page_key(r.pages_prefix(HEAD.key, b"12345678"), 0, 0, 1), b"page", 1, 0)
 
 

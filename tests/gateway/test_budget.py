@@ -19,7 +19,7 @@ from zkv.gateway.http.budget import Budget, SharedBudget
 from zkv.gateway.mongo.cursors import Cursors, OpenCursor
 from zkv.gateway.mongo.owners import Owner, memory_shares
 from zkv.gateway.redis.cluster.cluster_rows import ClusterRows
-from zkv.gateway.redis.model.store import RowAddress
+from zkv.gateway.redis.model.row_store import RowAddress
 
 MB = 1_000_000
 

@@ -85,7 +85,7 @@ def test_redis_strings(cluster: Cluster, ports: list[int]) -> None:
     replies = redis(ports[0], *[words for words, _ in expected])
     assert [words[0] for (words, wanted), reply in zip(expected, replies, strict=True) if reply != wanted] == []
     with cluster.client() as client:  # what a backup has
-        is_current = client.get(r.head_key(b"film"), table="redis-0") == r.encode_string(FILM, 2**32 * 1_000)
+        is_current = client.get(r.metadata_key(b"film"), table="redis-0") == r.encode_string(FILM, 2**32 * 1_000)
     assert is_current
     assert redis(ports[0], ("FLUSHDB",), ("STRLEN", "film")) == [b"OK", 0]
 

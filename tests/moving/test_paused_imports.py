@@ -14,7 +14,7 @@ from zkv.gateway.redis.model.rdb.files import Record
 from zkv.moving import sources
 from zkv.moving.mongo import server
 from zkv.moving.move import Options, Report, Run, run_move
-from zkv.moving.redis.stored import read_records
+from zkv.moving.redis.stored_keys import read_records
 from zkv.moving.redis.target import Target
 from zkv.moving.saved_state import TABLE, StateRows
 from zkv.testing import Cluster

@@ -13,7 +13,7 @@ from zkv.errors import Unavailable
 from zkv.gateway.redis.model.collections import HashValue, ListValue, SortedSet
 from zkv.gateway.redis.model.rdb.contents import Items
 from zkv.gateway.redis.model.rdb.files import Library, Record, read_file
-from zkv.gateway.redis.model.rows import head_key
+from zkv.gateway.redis.model.rows import metadata_key
 from zkv.gateway.redis.model.tables import table_name
 from zkv.moving.redis import file_move, target
 from zkv.testing import Cluster
@@ -94,7 +94,7 @@ def test_an_interrupted_import_continues(cluster, imported, tmp_path, monkeypatc
         patch.setattr(target.Target, "write", cut_off)
         assert imported(path, "--replace")[0] != 0
     with cluster.client(timeout_s=30) as client:  # as after FLUSHDB by a user that wants to start again
-        client.delete(head_key(b"0"), table=table_name(2))
+        client.delete(metadata_key(b"0"), table=table_name(2))
     assert imported(path, "--replace")[1]["copied"] == 7
     assert imported(path, "--verify")[1]["differences"] == []
 

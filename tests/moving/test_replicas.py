@@ -3,7 +3,7 @@
 import pytest
 
 from zkv.errors import AccessDeniedError, NotPossible, Unavailable
-from zkv.moving.redis.replicas import Catching
+from zkv.moving.redis.replica_lag import Catching
 
 SOURCE = [("source", 1)]
 

@@ -33,7 +33,7 @@ FAULTS = (
         why=_WHY,
     ),
     Mutant(
-        "restore writes pages before their head row",
+        "restore writes pages before their metadata row",
         "backups",
         "the sweeper deletes pages of a restored Redis key",
         (Edit("zkv/backup/page_order.py", "is_late = bool(prefix) and", "is_late = False and"),),

@@ -49,7 +49,7 @@ FAULTS = (
         "tracking ignores a change during the read",
         "73",
         "a client keeps a stale value in its cache",
-        (Edit(_REDIS + "engine/tracking/tracked_keys.py", "reader.invalidate(head, last.version)", "pass"),),
+        (Edit(_REDIS + "engine/tracking/tracked_keys.py", "reader.invalidate(address, last.version)", "pass"),),
         seeds=0,
         why="the last change of a key rarely overtakes the reply of a read",
         tests=("tests/gateway/redis/test_tracking.py",),
@@ -216,7 +216,9 @@ FAULTS = (
         "a command misses a write through another gateway",
         (
             Edit(
-                _ATTEMPTS, "if used.assumed and (writes is None or view.expired):", "if used.assumed and view.expired:"
+                _ATTEMPTS,
+                "if used.assumed and (writes is None or working_set.expired):",
+                "if used.assumed and working_set.expired:",
             ),
         ),
         include=("redis model", "quiet"),
@@ -234,7 +236,7 @@ FAULTS = (
         "one command decides that no content is loaded",
         "40",
         "the other commands of the commit take a string as empty",
-        (Edit(_REDIS + "engine/execution.py", "used.only_keys = all(", "used.only_keys = any("),),
+        (Edit(_REDIS + "engine/executor.py", "used.only_keys = all(", "used.only_keys = any("),),
         seeds=0,
         tests=("tests/gateway/redis/test_shared_commits.py",),
         why="a command that needs no content must share its load with one that does",
@@ -311,7 +313,7 @@ FAULTS = (
         (
             Edit(
                 _ATTEMPTS,
-                "elif await self._confirm_refusal(view):",
+                "elif await self._confirm_refusal(working_set):",
                 "else:",
             ),
         ),
@@ -347,7 +349,13 @@ FAULTS = (
         "Redis reads of several shards are not checked",
         "41",
         "MGET sees half of a transaction",
-        (Edit(_ATTEMPTS, "return self._used.is_one_moment or await self._rows.hold(view.required)", "return True"),),
+        (
+            Edit(
+                _ATTEMPTS,
+                "return self._used.is_one_moment or await self._rows.hold(working_set.required)",
+                "return True",
+            ),
+        ),
         include=("redis bank", "resharding", "quiet"),
     ),
     Mutant(
@@ -481,7 +489,7 @@ FAULTS = (
         "other clients see the SETs of a pipeline in another order",
         (
             Edit(
-                _REDIS + "engine/shortcut/write_groups.py",
+                _REDIS + "engine/shortcut/group_commit.py",
                 "commit = self._client.ask(request, timeout_s=limits.REQUEST_S)",
                 "commit = asyncio.gather(*[self._client.ask(commit_request((), [put])) for put in request.items])",
             ),
@@ -533,7 +541,13 @@ FAULTS = (
         "rename of a large key writes no owner row",
         "66",
         "the sweeper deletes the pages of a renamed key",
-        (Edit(_REDIS + "model/view.py", "[Put(prefix, head)] if is_moved else []", "[Put(prefix, head)][:0]"),),
+        (
+            Edit(
+                _REDIS + "model/working_set.py",
+                "[Put(prefix, metadata)] if is_moved else []",
+                "[Put(prefix, metadata)][:0]",
+            ),
+        ),
         include=("redis trees", "quiet"),
     ),
     Mutant(
@@ -549,7 +563,7 @@ FAULTS = (
         "a connected subscriber misses messages",
         (
             Edit(
-                _REDIS + "cluster/peers.py",
+                _REDIS + "cluster/message_relay.py",
                 "if await self._scan_gateways():",
                 "if await self._scan_gateways() is None:",
             ),
@@ -604,7 +618,7 @@ FAULTS = (
         "import takes a replica with a link for one with all writes",
         "62",
         "an import is complete without the last writes",
-        (Edit("zkv/moving/redis/replicas.py", 'int(primary["master_repl_offset"])', "offset"),),
+        (Edit("zkv/moving/redis/replica_lag.py", 'int(primary["master_repl_offset"])', "offset"),),
         seeds=0,
         tests=("tests/moving/test_replicas.py",),
         why="the simulator has no other database",

@@ -13,7 +13,7 @@ from redis import Redis
 from tests.released.stored import AFTER_THE_CURSOR, command, connected, describe, redis_keys
 from tests.released.surface import missing, surface
 from zkv.core.client import admin
-from zkv.gateway.redis.model.rows import head_key
+from zkv.gateway.redis.model.rows import metadata_key
 from zkv.storage.data_dir import FORMAT
 from zkv.testing import Cluster
 
@@ -108,7 +108,7 @@ def test_redis_collections_of_format_3_become_trees_that_a_backup_restores(tmp_p
         with connected(cluster) as clients:
             expected = change_collections(clients.databases[0])  # in the form of 0.2.0
             clients.native.ask(admin.finish_upgrade())
-            database, head = clients.databases[1], head_key(b"probe")
+            database, head = clients.databases[1], metadata_key(b"probe")
             while b"\x95" not in (clients.native.get(head, table="redis-3") or b"")[9:22]:  # a list of five: a tree
                 database.pipeline().delete("probe").rpush("probe", *["x" * 3000] * 2).execute()
             database.delete("probe")

@@ -13,7 +13,7 @@ from tests.gateway.redis.direct_client import Connection
 from zkv.client.aio import AsyncClient
 from zkv.core.client.transactions.commits import Commits
 from zkv.gateway.redis.cluster.table_drops import TableDrops
-from zkv.gateway.redis.model.rows import head_key
+from zkv.gateway.redis.model.rows import metadata_key
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.server.service import RedisService
 from zkv.gateway.service import Listener
@@ -69,7 +69,7 @@ async def assert_only_the_moved_key_is_left(redis: Connection) -> None:
 def test_moved_key_survives_a_flush_right_after_the_leader_is_killed(cluster):
     async def scenario(redis, client):
         assert await redis("MSET", "order", "paid", *MANY_KEYS) == b"OK"
-        node, shard_map = cluster.leader_of(head_key(b"order"), "redis-0"), await client.shard_map()
+        node, shard_map = cluster.leader_of(metadata_key(b"order"), "redis-0"), await client.shard_map()
         (target,) = [table.table for table in shard_map.tables if table.name == "redis-1"]
         await client.transfer_leadership(next(info.shard for info in shard_map.shards if info.table == target), node)
         assert await redis("MOVE", "order", 1) == 1
@@ -86,8 +86,8 @@ def test_flush_waits_for_the_node_of_a_moved_key(cluster, monkeypatch):
 
     async def scenario(redis, client):
         assert await redis("MSET", "order", "paid", *MANY_KEYS) == b"OK"
-        node = cluster.leader_of(head_key(b"order"), "redis-1")
-        assert node != cluster.leader_of(head_key(b"order"), "redis-0")
+        node = cluster.leader_of(metadata_key(b"order"), "redis-1")
+        assert node != cluster.leader_of(metadata_key(b"order"), "redis-0")
 
         def kill_before_the_commit(commits, part, now_ms):
             if part.participants:

@@ -6,9 +6,9 @@ from collections.abc import Iterator
 from tools.reference.markdown import link, names, sentence, table
 from zkv.core.access.rules import CLUSTER
 from zkv.gateway.redis.commands.flags import BLOCKS
-from zkv.gateway.redis.commands.needs import WRITE_ALL, Need
 from zkv.gateway.redis.commands.registry import COMMANDS, Command
-from zkv.gateway.redis.server.sessions.descriptions import group_of
+from zkv.gateway.redis.commands.required_rights import WRITE_ALL, Need
+from zkv.gateway.redis.server.sessions.command_descriptions import group_of
 
 _TITLES = {
     "generic": "General",

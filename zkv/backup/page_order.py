@@ -9,14 +9,14 @@ from typing import Final
 from zkv.backup.format import ArchivedRow, Content, LargePart, Rows
 from zkv.core.shardmap.table_layouts import is_redis_database, is_same_redis_slot, layout_of, redis_pages_of
 
-_NAMED_MAX: Final = 100_000  # the pages of earlier head rows count as late
+_NAMED_MAX: Final = 100_000  # the pages of earlier metadata rows count as late
 
 
 class PageOrder:
     """Splits the pieces of one read into early and late rows. Each read of a backup has the same result.
 
-    A page is late unless its head row came shortly before. `owners`: the late owner rows, by table. They are written
-    after all early rows, and before the late pages.
+    A page is late unless its metadata row came shortly before. `owners`: the late owner rows, by table. They are
+    written after all early rows, and before the late pages.
     """
 
     def __init__(self) -> None:

@@ -1,6 +1,6 @@
 """Writes the rows of a backup with many requests in flight.
 
-These can take effect in any order. So the pages of a Redis key are sent only when all earlier head rows are
+These can take effect in any order. So the pages of a Redis key are sent only when all earlier metadata rows are
 acknowledged: the sweeper of a gateway deletes pages that no stored row names (rule 66).
 """
 
@@ -27,7 +27,7 @@ class RowWriter:
         self._driver = driver
         self._is_interrupted = is_interrupted
         self._upload: Upload | None = None
-        self._has_new_heads = False  # head rows can be in flight
+        self._has_new_heads = False  # metadata rows can be in flight
 
     @property
     def stops(self) -> bool:
@@ -48,7 +48,7 @@ class RowWriter:
             self._write(table, pages)
 
     def _await_heads(self) -> bool:
-        """Returns whether all head rows so far are stored."""
+        """Returns whether all metadata rows so far are stored."""
         if self._has_new_heads:
             self._driver.drain()
             self._has_new_heads = False

@@ -16,7 +16,7 @@ from zkv.documents.store.layout.retryable_writes import RetryId
 from zkv.errors import Overloaded
 from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.model.event_rows import EventLog
-from zkv.gateway.redis.model.store import RowAddress
+from zkv.gateway.redis.model.row_store import RowAddress
 
 HOUR_MS = 3_600_000
 JOB = Record("0123456789abcdef01234567")
@@ -54,7 +54,7 @@ def test_a_lock_is_renewed_but_no_data_is_written() -> None:
 
 
 def test_a_redis_key_is_deleted_with_its_event() -> None:
-    head, events = r.head_key(b"a"), EventLog("g")
+    head, events = r.metadata_key(b"a"), EventLog("g")
     events.add(RowAddress(0, head), "g", "del")
     trio = Full("redis-0", Put(head, r.encode_string(b"")))
     assert not trio.is_refused(Delete(head), *[operation for _, operation in events.writes([])])

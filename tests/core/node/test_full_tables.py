@@ -62,7 +62,7 @@ def test_a_lock_can_be_taken_renewed_and_released() -> None:
         ("jobs", lambda name: lock(name)),
         ("jobs", lambda name: [PutWithTtl(name + b"/clock", b"", HOUR_MS, 0)]),
         ("jobs", lambda name: [Increment(name + b"/waiters", 1)]),
-        ("redis-0", lambda name: [Put(r.head_key(name), r.encode_marker(1))]),
+        ("redis-0", lambda name: [Put(r.metadata_key(name), r.encode_marker(1))]),
         ("documents", lambda name: [Put(document_keys.name_key("shop", name.decode()), b"")]),
     ],
     ids=["locks", "clocks", "waiters", "markers", "collections"],
@@ -91,10 +91,10 @@ def test_only_the_rows_of_a_queue_are_exempt_and_no_job_can_be_added() -> None:
 
 
 def test_bookkeeping_cannot_be_exchanged_for_data() -> None:
-    trio, head = full("redis-0"), r.head_key(b"watched")
+    trio, head = full("redis-0"), r.metadata_key(b"watched")
     assert not trio.is_refused(Put(head, r.encode_marker(1)))
     assert trio.is_refused(Put(head, r.encode_string(b"")))
-    assert trio.is_refused(Delete(head), Put(r.head_key(b"new"), r.encode_string(b"")))
+    assert trio.is_refused(Delete(head), Put(r.metadata_key(b"new"), r.encode_string(b"")))
 
 
 def test_a_worker_learns_that_another_one_has_taken_its_job() -> None:
@@ -105,8 +105,8 @@ def test_a_worker_learns_that_another_one_has_taken_its_job() -> None:
 
 
 def test_markers_do_not_take_the_room_of_keys() -> None:
-    trio, head = Limited(1_000, WhenFull.EVICT, "redis-0"), r.head_key(b"live")
-    markers = [Put(r.head_key(b"%d" % number), r.encode_marker(1)) for number in range(100)]
+    trio, head = Limited(1_000, WhenFull.EVICT, "redis-0"), r.metadata_key(b"live")
+    markers = [Put(r.metadata_key(b"%d" % number), r.encode_marker(1)) for number in range(100)]
     trio.write(Put(head, r.encode_string(b"")), *markers)
     assert trio.settled_keys() == sorted([head, *[marker.key for marker in markers]])
 

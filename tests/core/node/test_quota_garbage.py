@@ -52,7 +52,7 @@ def test_live_keys_get_the_room_of_pages_that_wait_for_the_sweeper(loop, command
         redis(*command)
     assert len(pages_of(trio.settled_keys())) > 15
     assert {redis("SET", f"live{number}", "x" * 20_000, "EX", 3_600) for number in range(4)} == {b"OK"}
-    assert {r.head_key(b"live%d" % number) for number in range(4)} <= {*trio.settled_keys()}
+    assert {r.metadata_key(b"live%d" % number) for number in range(4)} <= {*trio.settled_keys()}
     assert 80_000 < trio.used < 82_000
     assert redis("SET", "last", "") == b"OK"
 
@@ -65,7 +65,7 @@ def test_the_eviction_of_a_renamed_key_takes_its_pages_and_no_other_key(loop, na
     redis("RPUSH", "a", *ITEMS)
     assert {redis("RENAME", old, new) for old, new in zip(["a", *names], names, strict=False)} == {b"OK"}
     redis("MSET", "live0", "x" * 20_000, "live1", "x" * 20_000)
-    assert trio.settled_keys() == sorted(map(r.head_key, (b"live0", b"live1")))
+    assert trio.settled_keys() == sorted(map(r.metadata_key, (b"live0", b"live1")))
 
 
 def test_an_abandoned_upload_does_not_count():
@@ -95,15 +95,15 @@ def test_a_head_row_records_the_size_of_its_pages(loop, commands, is_upgraded):
     for command in commands:
         redis(*command)
     stored = {address.key: row.value for address, row in rows.rows.items()}
-    head = r.head_key(b"a")
-    assert LAYOUT.dependents(head, stored[head]) == r.prefix_of_head(head, stored[head])
+    head = r.metadata_key(b"a")
+    assert LAYOUT.dependents(head, stored[head]) == r.pages_prefix_of(head, stored[head])
     page_bytes = sum([len(stored[key]) for key in pages_of(stored)])
     assert LAYOUT.dependent_bytes(head, stored[head]) == pytest.approx(page_bytes, rel=0.02)
 
 
 @pytest.mark.parametrize("rest", [b"", b"\x91\x93\x00\xc0\x07\xc0", b"\x91" * 5_000])
 def test_a_damaged_head_row_has_no_pages(rest):
-    assert LAYOUT.dependent_bytes(r.head_key(b"a"), b"l" + bytes(8) + b"\x93\xc4\x0812345678" + rest) == 0
+    assert LAYOUT.dependent_bytes(r.metadata_key(b"a"), b"l" + bytes(8) + b"\x93\xc4\x0812345678" + rest) == 0
 
 
 def test_a_key_in_a_cut_slot_counts_once_and_only_while_it_exists(loop):
@@ -124,19 +124,19 @@ def test_a_key_in_a_cut_slot_counts_once_and_only_while_it_exists(loop):
 
     assert sizes() == [(whole, True), (0, False)]
     range_version = hosted[SHARD].machine.descriptor.range_version
-    trio.answer(trio.first, structs.replace(trio.batch(Delete(r.head_key(b"a"))), range_version=range_version))
+    trio.answer(trio.first, structs.replace(trio.batch(Delete(r.metadata_key(b"a"))), range_version=range_version))
     assert sizes() == [(0, False), (0, False)]
 
 
 def with_pages_in_another_shard(loop) -> tuple[Limited, Put]:
-    """A shard without the slot of `a`, and the head row that a rename of `a` writes to it."""
+    """A shard without the slot of `a`, and the metadata row that a rename of `a` writes to it."""
     redis, rows = redis_on(Limited(10**9, WhenFull.REFUSE, "redis-0"), loop)
     redis("RPUSH", "a", *ITEMS)
     redis("RENAME", "a", "b")
     trio = Limited(10**9, WhenFull.REFUSE, "redis-0")
-    trio.split(r.head_key(b"a")[: r.SLOT_BYTES])
+    trio.split(r.metadata_key(b"a")[: r.SLOT_BYTES])
     trio.pass_ms(1_000, 25)
-    return trio, Put(r.head_key(b"b"), rows.rows[0, r.head_key(b"b")].value)
+    return trio, Put(r.metadata_key(b"b"), rows.rows[0, r.metadata_key(b"b")].value)
 
 
 def reported_bytes(trio: Limited) -> int:
@@ -170,10 +170,10 @@ def test_a_key_that_is_renamed_into_the_shard_of_its_pages_counts_only_after_the
     redis, rows = redis_on(Limited(10**9, WhenFull.REFUSE, "redis-0"), loop)
     redis("RPUSH", "a", *ITEMS)
     redis("RENAME", "a", "k20")
-    trio, head = Limited(10**9, WhenFull.REFUSE, "redis-0"), r.head_key(b"a")
-    prefix = r.prefix_of_head(r.head_key(b"k20"), rows.rows[0, r.head_key(b"k20")].value)
-    trio.write(Put(prefix, r.head_key(b"k20")))
-    trio.split(r.head_key(b"k20")[: r.SLOT_BYTES])
+    trio, head = Limited(10**9, WhenFull.REFUSE, "redis-0"), r.metadata_key(b"a")
+    prefix = r.pages_prefix_of(r.metadata_key(b"k20"), rows.rows[0, r.metadata_key(b"k20")].value)
+    trio.write(Put(prefix, r.metadata_key(b"k20")))
+    trio.split(r.metadata_key(b"k20")[: r.SLOT_BYTES])
     trio.pass_ms(1_000, 25)
     redis("RENAME", "k20", "a")
     write_after_split(trio, *[Put(key, rows.rows[0, key].value) for key in (prefix, head)])

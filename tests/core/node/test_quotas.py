@@ -49,7 +49,7 @@ def test_a_full_table_accepts_only_what_adds_no_bytes() -> None:
 
 
 def test_a_full_redis_database_accepts_the_copy_of_a_popped_element_but_no_row_with_it() -> None:
-    trio, head = Limited(100, WhenFull.REFUSE, "redis-0"), redis_rows.head_key(b"r")
+    trio, head = Limited(100, WhenFull.REFUSE, "redis-0"), redis_rows.metadata_key(b"r")
     trio.write(*puts(range(9)))
     trio.settled_keys()
     key = redis_rows.reply_copy_key(head)
@@ -142,9 +142,9 @@ def redis_list(key: bytes, generation: bytes, pages: int) -> list[Put]:
     directory = [(number, 1, 500, None) for number in range(pages)]
     head = b"l" + bytes(8) + redis_rows._pack((generation, [(pages, None, directory)], None))
     assert redis_rows.generation_of(head) == generation
-    prefix = redis_rows.pages_prefix(redis_rows.head_key(key), generation)
+    prefix = redis_rows.pages_prefix(redis_rows.metadata_key(key), generation)
     page_rows = [Put(redis_rows.page_key(prefix, 0, 0, number), bytes(500)) for number in range(pages)]
-    return [*page_rows, Put(redis_rows.head_key(key), head)]
+    return [*page_rows, Put(redis_rows.metadata_key(key), head)]
 
 
 def test_the_pages_of_a_redis_key_go_with_its_head_and_never_alone(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -182,7 +182,7 @@ def test_pages_stay_if_their_head_has_become_a_large_value() -> None:
 def test_pages_stay_if_their_key_was_renamed_before_its_eviction() -> None:
     trio = Limited(10**9, WhenFull.EVICT, "redis-0")
     *pages, head = redis_list(b"key", b"11111111", 3)
-    trio.write(*pages, Put(pages[0].key[:14], redis_rows.head_key(b"other")))
+    trio.write(*pages, Put(pages[0].key[:14], redis_rows.metadata_key(b"other")))
     before = trio.settled_keys()
     evictor = trio.machines[trio.first].node.quotas.tables[TableId(1)].shards[SHARD].evictor
     evictor._owners.append((head.key, pages[0].key[:14]))
@@ -196,7 +196,7 @@ def test_the_known_tables_are_those_of_the_gateways() -> None:
         map(table_layouts.never_evicted, (names[-1], redis_tables.CHANNELS_TABLE, REQUESTS_TABLE, document_keys.TABLE))
     )
     assert not SETTINGS_TABLE.startswith("redis-")  # a grant for all databases must not cover it
-    redis, head = layout_of(names[0]), redis_rows.head_key(b"p")
+    redis, head = layout_of(names[0]), redis_rows.metadata_key(b"p")
     assert redis.is_bookkeeping(head, redis_rows.encode_marker(5))
     assert not redis.is_dependent(head)
     assert not redis.dependents(head, redis_rows.encode_string(b"\x93\xc4\x08" + bytes(20)))

@@ -250,7 +250,7 @@ async def test_responses_that_wait_for_an_earlier_one_count(monkeypatch):
 
 @in_loop
 async def test_fewer_gets_share_a_request_after_large_values(monkeypatch):
-    monkeypatch.setattr(redis_limits, "PLAIN_REPLY_BYTES", 5_500)
+    monkeypatch.setattr(redis_limits, "SHORTCUT_REPLY_BYTES", 5_500)
     cluster = ShortcutClient(value=encode_string(b"abcd" * 250), has_shards=True)
     gateway = MemoryGateway(client=cluster)
     monkeypatch.setattr(gateway.rows, "hold", lambda versions: asyncio.sleep(0, result=True))

@@ -16,7 +16,7 @@ from tests.cluster.waits import wait_until
 from zkv.core.access.rules import Right
 from zkv.core.access.scram import ITERATIONS_MIN, make_verifier
 from zkv.core.client.users import requests
-from zkv.gateway.redis.model.rows import encode_string, head_key
+from zkv.gateway.redis.model.rows import encode_string, metadata_key
 from zkv.testing import Cluster
 
 ROWS = int(os.environ.get("ZKV_CONSOLE_ROWS", "20000"))
@@ -61,7 +61,7 @@ class Data:
         self.redis.set("first", 1)  # creates the table
         for start in range(0, ROWS, BATCH):
             numbers = range(start, min(start + BATCH, ROWS))
-            keys = {head_key(b"page:%07d" % n): encode_string(b"%d" % n) for n in numbers}
+            keys = {metadata_key(b"page:%07d" % n): encode_string(b"%d" % n) for n in numbers}
             with self.client.pipeline() as many:
                 sent = [many.mput({b"user:%07d" % n: b"%d" % n for n in numbers}), many.mput(keys, table="redis-0")]
                 self.people.insert_many([{"_id": n, "name": f"person {n}"} for n in numbers])

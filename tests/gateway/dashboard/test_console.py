@@ -10,7 +10,7 @@ from tests.gateway.http.memory_gateway import MemoryGateway
 from zkv.core.access.rules import Right
 from zkv.gateway.dashboard.history import History
 from zkv.gateway.http import limits
-from zkv.gateway.redis.model.rows import head_key
+from zkv.gateway.redis.model.rows import metadata_key
 
 
 def get(gateway: MemoryGateway, path: str, **options: str) -> Any:
@@ -37,7 +37,7 @@ def test_a_search_of_redis_keys_ends_after_its_time_and_continues(monkeypatch: p
     monkeypatch.setattr(limits, "CONSOLE_SEARCH_S", 0)
     gateway = MemoryGateway()
     for number in range(2_500):
-        gateway.cluster.store(head_key(b"{one slot}%04d" % number), b"s" + bytes(8) + b"value", "redis-0")
+        gateway.cluster.store(metadata_key(b"{one slot}%04d" % number), b"s" + bytes(8) + b"value", "redis-0")
     path = "items?kind=redis&source=0&search=%7Bone%20slot%7D249"
     pages = [get(gateway, path)]
     while pages[-1]["cursor"]:
@@ -72,7 +72,7 @@ def test_users_see_the_hot_keys_that_they_may_read_by_their_names() -> None:
     users = {"all": (Right.READ, "*"), "one": (Right.READ, "events"), "none": (Right.READ, "other")}
     gateway = MemoryGateway(access_of(rules_of(**users)))
     keys = [
-        (9, "redis-3", head_key(b"cart")),
+        (9, "redis-3", metadata_key(b"cart")),
         (8, "redis-3", b"0000/ppage"),
         (7, "events", b"e\1"),
         (6, "gateway-settings", b"s"),

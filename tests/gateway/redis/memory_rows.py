@@ -14,8 +14,8 @@ from zkv.gateway.redis.cluster.large_rows import LargeRows
 from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.model.event_setting import EventSetting
 from zkv.gateway.redis.model.key_cursors import Places
-from zkv.gateway.redis.model.key_heads import ALL_NAMES
-from zkv.gateway.redis.model.store import Loaded, RowAddress, stored_row, version_of
+from zkv.gateway.redis.model.key_listing import ALL_NAMES
+from zkv.gateway.redis.model.row_store import Loaded, RowAddress, stored_row, version_of
 from zkv.gateway.redis.protocol import limits
 from zkv.limits import BATCH_OPERATIONS_MAX
 
@@ -53,10 +53,10 @@ class MemoryLargeRows(LargeRows):
 
 
 class MemoryRows:
-    """Implements `zkv.gateway.redis.model.store.Rows`. `now_ms`, the clock of the shards, moves on by hand.
+    """Implements `zkv.gateway.redis.model.row_store.Rows`. `now_ms`, the clock of the shards, moves on by hand.
 
     A load of more than LOAD_ROWS_MAX rows takes several requests. `between` is awaited before each request.
-    `listed` counts the head rows that were read for their names. `reserved` has the rows of each reservation, and
+    `listed` counts the metadata rows that were read for their names. `reserved` has the rows of each reservation, and
     whether they are for a write; no write waits for them. `passed`: those of the last commit.
     """
 
@@ -106,10 +106,10 @@ class MemoryRows:
     def _get(self, address):
         return None if self.expires_at.get(address, self.now_ms + 1) <= self.now_ms else self.rows.get(address)
 
-    async def snapshot(self, heads):
+    async def snapshot(self, addresses):
         await self.between()
         self.snapshots += 1
-        return {address: self._get(address) for address in (*heads, *self.rows)}
+        return {address: self._get(address) for address in (*addresses, *self.rows)}
 
     async def hold(self, versions):
         await self.between()
@@ -155,10 +155,10 @@ class MemoryRows:
         """There is no sweeper."""
 
     def _heads(self, database):
-        heads = [one for one in self.rows if one.database == database and r.is_head(one.key)]
+        heads = [one for one in self.rows if one.database == database and r.is_metadata(one.key)]
         return sorted((one.key, row.value) for one in heads if (row := self._get(one)))
 
-    async def heads(self, database, start, end, limit, *, reverse=False, enough=0):
+    async def metadata_rows(self, database, start, end, limit, *, reverse=False, enough=0):
         await self.between()
         if self._sorted[0] != (database, self.version, len(self.rows), self.now_ms):
             self._sorted = (database, self.version, len(self.rows), self.now_ms), self._heads(database)
@@ -193,7 +193,7 @@ class MemoryRows:
 
     async def key_counts(self, database):
         names = await self.names(database)
-        expiring = [r.expiry_of(self.rows[database, r.head_key(key)].value) > 0 for key, _ in names]
+        expiring = [r.expiry_of(self.rows[database, r.metadata_key(key)].value) > 0 for key, _ in names]
         return KeyCounts(len(names), sum(expiring), len(names))
 
     async def count(self, database):
@@ -201,7 +201,7 @@ class MemoryRows:
 
     async def flush(self, databases):
         for address in [one for one in self.rows if one.database in databases] if databases else ():
-            if not (r.is_head(address.key) and r.is_marker(self.rows[address].value)):
+            if not (r.is_metadata(address.key) and r.is_marker(self.rows[address].value)):
                 del self.rows[address]
 
     async def wait(self, address, version, timeout_s):

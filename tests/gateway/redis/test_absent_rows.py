@@ -3,7 +3,7 @@ import asyncio
 import pytest
 
 from zkv.errors import Conflict
-from zkv.gateway.redis.cluster.absent_rows import AbsentRows
+from zkv.gateway.redis.cluster.absence_checks import AbsentRows
 from zkv.gateway.redis.protocol import limits
 
 

@@ -11,10 +11,10 @@ from tests.gateway.redis.transport import Transport
 from zkv.core.access.rules import Right
 from zkv.errors import NoSuchTable, Unavailable
 from zkv.gateway.redis.cluster.pubsub import Channels
-from zkv.gateway.redis.model.rows import encode_string, head_key
+from zkv.gateway.redis.model.rows import encode_string, metadata_key
 from zkv.gateway.redis.server.service import RedisServer
 
-VALUES = {head_key(b"a"): encode_string(b"1"), head_key(b"b"): encode_string(b"2")}
+VALUES = {metadata_key(b"a"): encode_string(b"1"), metadata_key(b"b"): encode_string(b"2")}
 
 
 def replies(pieces, client=None, access=None):

@@ -10,8 +10,8 @@ import pytest
 from tests.gateway.redis.conftest import RedisClient
 from zkv.errors import Timeout, Unavailable
 from zkv.gateway.redis.cluster.pubsub import Channels
-from zkv.gateway.redis.commands.needs import WRITE
 from zkv.gateway.redis.commands.registry import COMMANDS, Command, first_key
+from zkv.gateway.redis.commands.required_rights import WRITE
 from zkv.gateway.redis.engine.command_batch import Call, CommandBatch
 from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.protocol import limits
@@ -58,7 +58,7 @@ def test_two_gateways_take_each_job_of_a_long_queue(redis, remote):
 def test_a_cached_page_with_fewer_items_than_its_directory_says_is_loaded_again(redis, remote):
     redis("RPUSH", "jobs", *["x" * 1_000] * 5)
     remote("RPUSH", "jobs", "y")
-    redis("LPUSH", "jobs", "z")  # loads the new head row, but not the last page
+    redis("LPUSH", "jobs", "z")  # loads the new metadata row, but not the last page
     assert redis("EVAL", "return #redis.call('LRANGE', KEYS[1], 0, -1)", 1, "jobs") == 7
 
 
@@ -88,7 +88,7 @@ def test_an_exception_is_a_reply_only_if_the_rows_are_current(redis, remote, mon
 
 def test_a_missing_page_is_reported_as_damage(redis, rows):
     redis("RPUSH", "log", *["x" * 100] * 300)
-    del rows.rows[next(address for address in rows.rows if not r.is_head(address.key))]
+    del rows.rows[next(address for address in rows.rows if not r.is_metadata(address.key))]
     assert redis("LRANGE", "log", 0, -1).startswith("ERR zkv: the key 'log' is damaged")
     assert redis("DEL", "log") == 1
     assert rows.rows == {}

@@ -19,10 +19,10 @@ from zkv.gateway.redis.cluster.cluster_rows import ClusterRows
 from zkv.gateway.redis.commands.flags import BLOCKS, RUNS_SCRIPT
 from zkv.gateway.redis.commands.registry import COMMANDS
 from zkv.gateway.redis.model.recent_rows import RecentRows
-from zkv.gateway.redis.model.rows import is_head
-from zkv.gateway.redis.model.store import RowAddress
+from zkv.gateway.redis.model.row_store import RowAddress
+from zkv.gateway.redis.model.rows import is_metadata
 from zkv.gateway.redis.model.used_rows import UsedRows
-from zkv.gateway.redis.model.view import View
+from zkv.gateway.redis.model.working_set import WorkingSet
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.patterns import compile_glob
 from zkv.gateway.redis.protocol.replies import RedisError, encode
@@ -373,9 +373,9 @@ def test_a_cancelled_long_command_leaves_its_place_to_the_next(redis, other, loo
 )
 def test_a_write_of_too_many_keys_is_refused_at_the_first_one_above_the_limit(redis, rows, monkeypatch, words):
     monkeypatch.setattr(limits, "BRIEF_S", 1e9)  # a slow machine would begin the execution again
-    monkeypatch.setattr("zkv.gateway.redis.model.view.TRANSACTION_OPERATIONS_MAX", 1_000)
-    written, set_ = count(), View.set
-    monkeypatch.setattr(View, "set", lambda *arguments: (next(written), set_(*arguments)))
+    monkeypatch.setattr("zkv.gateway.redis.model.working_set.TRANSACTION_OPERATIONS_MAX", 1_000)
+    written, set_ = count(), WorkingSet.set
+    monkeypatch.setattr(WorkingSet, "set", lambda *arguments: (next(written), set_(*arguments)))
     assert "the maximum is 1000" in redis(*words)
     assert (next(written), rows.commits) == (1_001, 0)
 
@@ -392,7 +392,7 @@ def test_other_clients_are_served_while_many_rows_are_chosen_and_kept(redis, loo
         handle[0] = loop.call_soon(tick)
 
     monkeypatch.setattr("zkv.documents.limits.SLICE_STEPS", 10)
-    monkeypatch.setattr("zkv.gateway.redis.model.used_rows.is_head", counted(is_head))
+    monkeypatch.setattr("zkv.gateway.redis.model.used_rows.is_metadata", counted(is_metadata))
     monkeypatch.setattr(UsedRows, "_is_new", counted(UsedRows._is_new))
     monkeypatch.setattr(RecentRows, "_drop", counted(RecentRows._drop))
     handle = [loop.call_soon(tick)]

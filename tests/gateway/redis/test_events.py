@@ -40,7 +40,7 @@ def test_a_write_stores_only_wanted_events(redis, rows, flags):
     rows.events.learn(parse_flags(flags), inf)
     redis("SET", "a", 1)
     assert len(rows.rows) == 1
-    assert rows.events.allows_plain_writes()
+    assert rows.events.allows_shortcut_writes()
 
 
 def test_a_gateway_that_does_not_know_the_setting_stores_all_events(redis, rows, clock):
@@ -48,7 +48,7 @@ def test_a_gateway_that_does_not_know_the_setting_stores_all_events(redis, rows,
     clock.now_s += 1
     redis("SET", "a", 1)
     assert taken_events(rows) == ["0/a:new", "0/a:set"]
-    assert not rows.events.allows_plain_writes()
+    assert not rows.events.allows_shortcut_writes()
 
 
 @pytest.mark.parametrize(("command", "later"), [("GET a", []), ("INCR a", ["0/a:incrby"])])
@@ -67,7 +67,7 @@ def test_an_expired_key_has_its_event_before_it_is_replaced(redis, rows, clock, 
     clock.now_s += 2
     redis(*command.split())
     assert taken_events(rows) == ["0/a:expired"]
-    assert not rows.events.allows_plain_writes()
+    assert not rows.events.allows_shortcut_writes()
 
 
 @pytest.mark.parametrize(
@@ -96,7 +96,7 @@ def test_a_subscriber_gets_only_keys_of_its_rights_and_its_slots(rows, loop):
         client("SUBSCRIBE", "events")
     limited.session.rights.login = login_of("app", policy)
     node.session.mode = ClusterMode(Address("a", 1), lambda: True, lambda: 0)
-    node.session.mode.set_view(dict.fromkeys([Address("a", 1), Address("b", 1)]))
+    node.session.mode.set_membership(dict.fromkeys([Address("a", 1), Address("b", 1)]))
     for database, key in ((0, b"foo"), (1, b"bar")):  # slots 12182 and 5061
         channels.publish_event(Message(b"events", key), database, key)
     assert [[reply[2] for reply in iter(one.next, False)] for one in (limited, node)] == [[b"foo"], [b"bar"]]

@@ -11,18 +11,18 @@ from tests.gateway.redis.dumps import file_bytes
 from tests.gateway.redis.keyspace_events import taken_events
 from zkv.core.shard.atomic_batch import PutLarge
 from zkv.errors import Overloaded
-from zkv.gateway.redis.engine.execution import Executor
+from zkv.gateway.redis.engine.executor import Executor
 from zkv.gateway.redis.engine.sweeper import Sweeper
 from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.model.collections import HashValue
 from zkv.gateway.redis.model.event_setting import parse_flags
 from zkv.gateway.redis.model.rdb.contents import Items
 from zkv.gateway.redis.model.rdb.files import Record, read_file
-from zkv.gateway.redis.model.store import RowAddress
+from zkv.gateway.redis.model.row_store import RowAddress
 from zkv.gateway.redis.protocol import limits
 from zkv.moving.redis.comparison import difference
 
-HEAD = RowAddress(0, r.head_key(b"h"))
+HEAD = RowAddress(0, r.metadata_key(b"h"))
 NAMES = [f"f{number:03}" for number in range(120)]
 KEPT = [name.encode() for name in NAMES[::4]]
 

@@ -29,7 +29,7 @@ def state():
 def nodes(server, loop, state):
     modes = [ClusterMode(address, lambda: state.is_current, lambda: state.now_s) for address in NODES]
     for mode in modes:
-        mode.set_view(dict(zip(NODES, NODES, strict=True)))
+        mode.set_membership(dict(zip(NODES, NODES, strict=True)))
     state.now_s += 2
     return [RedisClient(server, loop, mode) for mode in modes]
 
@@ -85,7 +85,7 @@ def test_a_node_with_a_new_or_doubtful_view_serves_all_keys(nodes, state):
     state.is_current = False
     assert nodes[0]("INCR", "foo") == 1
     state.is_current = True
-    nodes[0].session.mode.set_view(dict.fromkeys(NODES[:2]))
+    nodes[0].session.mode.set_membership(dict.fromkeys(NODES[:2]))
     assert nodes[0]("INCR", "foo") == 2
     state.now_s += 2
     assert nodes[0]("INCR", "foo") == "MOVED 12182 b:7000"
@@ -110,7 +110,7 @@ def test_a_single_server_is_no_cluster_and_no_sentinel(redis):
 @pytest.fixture
 def sentinel(state):
     mode = SentinelMode(Address("a", 26379), NODES[0], ["mymaster"], lambda: state.is_current)
-    mode.set_view({Address(node.host, 26379): node for node in NODES})
+    mode.set_membership({Address(node.host, 26379): node for node in NODES})
     return mode
 
 
@@ -135,7 +135,7 @@ def test_only_the_sentinel_publishes_a_new_master(sentinel, server, loop, redis)
     client = RedisClient(server, loop, sentinel)
     assert client("SUBSCRIBE", "+switch-master") == [b"subscribe", b"+switch-master", 1]
     assert redis("PUBLISH", "+switch-master", "mymaster a 7000 false 1") == 0
-    sentinel.set_view({Address(node.host, 26379): node for node in NODES[:2]})
+    sentinel.set_membership({Address(node.host, 26379): node for node in NODES[:2]})
     assert [*iter(client.next, False)] == [[b"message", b"+switch-master", b"mymaster c 7000 a 7000"]]
 
 
@@ -153,7 +153,7 @@ def test_a_login_opens_the_channels_of_a_sentinel_and_no_others(sentinel, rows, 
     assert admin("PUBLISH", "news", "secret") == 0
     client.session.wire = client.session.wire._replace(close=(close := MagicMock()))
     client.session.review_rights()
-    sentinel.set_view({Address(node.host, 26379): node for node in NODES[:2]})
+    sentinel.set_membership({Address(node.host, 26379): node for node in NODES[:2]})
     assert ([one[2] for one in iter(client.next, False)], close.called) == ([b"+switch-master"], False)
     access.use(rules_of(2, admin=(Right.ADMIN, "*")))
     client.session.review_rights()
@@ -164,7 +164,7 @@ def test_a_login_opens_the_channels_of_a_sentinel_and_no_others(sentinel, rows, 
 def test_a_gateway_that_stops_names_another_master(server, loop, count, texts):
     plain, own = Listener("a", 7000), Listener("a", 26379)
     listeners = Listeners(AsyncMock(), [plain, own], Roles(sentinels=[own]))
-    listeners.mode_of(own).set_view({Address(node.host, 26379): node for node in NODES[:count]})
+    listeners.mode_of(own).set_membership({Address(node.host, 26379): node for node in NODES[:count]})
     client = RedisClient(server, loop, listeners.mode_of(own))
     client("SUBSCRIBE", "+switch-master")
     loop.run_until_complete(listeners.stop())

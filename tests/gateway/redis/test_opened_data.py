@@ -16,8 +16,8 @@ from zkv.core.access.rules import AccessRules, Grant, Right, Role
 from zkv.gateway.access import logins
 from zkv.gateway.redis.cluster.pubsub import Channels
 from zkv.gateway.redis.commands.flags import BLOCKS
-from zkv.gateway.redis.commands.needs import ANY_USER
 from zkv.gateway.redis.commands.registry import COMMANDS
+from zkv.gateway.redis.commands.required_rights import ANY_USER
 from zkv.gateway.redis.model.known_scripts import FLUSHED, STORED
 from zkv.gateway.redis.model.rows import encode_string
 from zkv.gateway.redis.model.tables import SYSTEM_DATABASE

@@ -8,8 +8,8 @@ import pytest
 
 from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.model.collections import SortedSet, new
-from zkv.gateway.redis.model.garbage import Garbage
-from zkv.gateway.redis.model.store import RowAddress
+from zkv.gateway.redis.model.garbage_pages import Garbage
+from zkv.gateway.redis.model.row_store import RowAddress
 from zkv.gateway.redis.protocol import limits
 
 
@@ -21,7 +21,7 @@ def tiny(monkeypatch):
 
 
 def head_of(rows, key):
-    return rows.rows[RowAddress(0, r.head_key(key.encode()))].value
+    return rows.rows[RowAddress(0, r.metadata_key(key.encode()))].value
 
 
 def stored_lists(rows, key):
@@ -30,9 +30,9 @@ def stored_lists(rows, key):
 
 def check_rows(rows, loop, key):
     """Delete the garbage. Then the prefix of the key must have exactly the pages of its trees. Returns their depth."""
-    if RowAddress(0, r.head_key(key.encode())) not in rows.rows:
+    if RowAddress(0, r.metadata_key(key.encode())) not in rows.rows:
         return 0
-    prefix = r.prefix_of_head(r.head_key(key.encode()), head_of(rows, key))
+    prefix = r.pages_prefix_of(r.metadata_key(key.encode()), head_of(rows, key))
     own = {one.key: row for one, row in rows.rows.items() if one.key.startswith(prefix) and one.key != prefix}
     for row_key in [one for one in own if r.part_of_garbage(one) is not None]:
         row = own[row_key]

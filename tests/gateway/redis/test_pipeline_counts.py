@@ -12,11 +12,11 @@ from tests.gateway.redis.transport import Transport
 from zkv.errors import NoSuchTable, Timeout, Unavailable
 from zkv.gateway.redis.cluster.pubsub import Channels
 from zkv.gateway.redis.engine.statistics import Statistics
-from zkv.gateway.redis.model.rows import encode_string, head_key
+from zkv.gateway.redis.model.rows import encode_string, metadata_key
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.server.service import RedisServer
 
-ROWS = {head_key(b"a"): encode_string(b"1"), head_key(b"list"): b"l" + bytes(8)}
+ROWS = {metadata_key(b"a"): encode_string(b"1"), metadata_key(b"list"): b"l" + bytes(8)}
 
 
 def gets_of(keys: str) -> list[bytes]:
@@ -79,4 +79,4 @@ def test_slow_log_has_the_first_commands_of_a_request():
     commands = [b"SET a 1", *[b"GET a"] * 99]
     statistics, _ = answered(commands)
     logged = [b" ".join(entry.words) for entry in reversed(statistics.slow)]
-    assert logged == commands[: limits.PLAIN_SLOW_ENTRIES_MAX]
+    assert logged == commands[: limits.SHORTCUT_SLOW_ENTRIES_MAX]

@@ -10,7 +10,7 @@ from tests.gateway.redis.shortcut_client import ShortcutClient
 from tests.gateway.redis.transport import Transport
 from zkv.errors import Conflict, NoSuchTable, QuotaExceeded, Timeout, Unavailable
 from zkv.gateway.redis.cluster.pubsub import Channels
-from zkv.gateway.redis.model.rows import SLOT_BYTES, head_key
+from zkv.gateway.redis.model.rows import SLOT_BYTES, metadata_key
 from zkv.gateway.redis.server.service import RedisServer
 from zkv.gateway.redis.server.topology.modes import STANDALONE, Address, ByShardMode, ClusterMode
 
@@ -77,7 +77,7 @@ def test_mode_decides_on_the_commits(mode, starts, commits):
 
 def test_hash_tag_in_two_shards_is_one_commit():
     client = ShortcutClient()
-    run("SET {a}1 x|SET b x|SET {a}2 x", client, starts=(*STARTS, head_key(b"{a}2")))
+    run("SET {a}1 x|SET b x|SET {a}2 x", client, starts=(*STARTS, metadata_key(b"{a}2")))
     assert [*map(names_in, client.requests)] == ["{a}1{a}2", "b"]
 
 

@@ -61,7 +61,7 @@ def test_sets_of_several_keys_are_a_transaction():
 
 
 def test_large_values_end_a_request_of_gets(monkeypatch):
-    monkeypatch.setattr(limits, "PLAIN_REPLY_BYTES", 2_500)
+    monkeypatch.setattr(limits, "SHORTCUT_REPLY_BYTES", 2_500)
     client = ShortcutClient(value=encode_string(bytes(1_000)), has_shards=True)
     assert run("|".join([f"GET {number}" for number in range(100)]), client) == (100, [])
     assert client.kept == 2

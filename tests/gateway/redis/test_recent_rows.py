@@ -10,7 +10,7 @@ from tests.gateway.redis.conftest import RedisClient
 from tests.gateway.redis.memory_rows import MemoryRows
 from zkv.gateway.redis.cluster.pubsub import Channels
 from zkv.gateway.redis.model.recent_rows import RecentRows
-from zkv.gateway.redis.model.store import RowAddress, StoredRow
+from zkv.gateway.redis.model.row_store import RowAddress, StoredRow
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.server.service import RedisServer
 

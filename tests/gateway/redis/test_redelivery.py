@@ -11,7 +11,7 @@ from tests.gateway.redis.transport import Transport
 from zkv.errors import StartError, Timeout
 from zkv.gateway.redis.cluster.pubsub import Channels
 from zkv.gateway.redis.commands.held_elements import held_key
-from zkv.gateway.redis.engine.execution import Executor
+from zkv.gateway.redis.engine.executor import Executor
 from zkv.gateway.redis.model.event_rows import decode_events, is_event_row
 from zkv.gateway.redis.model.rows import slot_of
 from zkv.gateway.redis.protocol import limits

@@ -2,12 +2,12 @@
 
 import pytest
 
-from zkv.gateway.redis.model.rows import head_key
-from zkv.gateway.redis.model.store import RowAddress
+from zkv.gateway.redis.model.row_store import RowAddress
+from zkv.gateway.redis.model.rows import metadata_key
 from zkv.gateway.redis.protocol import limits
 
 COPY = "return redis.call('INCRBY', KEYS[1], redis.call('GET', 'price'))"
-PRICE, TOTAL = RowAddress(0, head_key(b"price")), RowAddress(0, head_key(b"total"))
+PRICE, TOTAL = RowAddress(0, metadata_key(b"price")), RowAddress(0, metadata_key(b"total"))
 
 
 @pytest.fixture
@@ -20,7 +20,7 @@ def contend(rows, redis, remote, clock, monkeypatch):
         async def contended(*arguments):
             commits.append(arguments)
             clock.now_s += seconds
-            if not waits or not any(RowAddress(0, head_key(key.encode())) in one for one in rows.reserved.values()):
+            if not waits or not any(RowAddress(0, metadata_key(key.encode())) in one for one in rows.reserved.values()):
                 rows.commit = commit
                 await remote.ask("INCR", key)
                 rows.commit = contended

@@ -1,4 +1,4 @@
-"""SCAN, KEYS, RANDOMKEY and DBSIZE: what a pass returns, and how many head rows the commands read."""
+"""SCAN, KEYS, RANDOMKEY and DBSIZE: what a pass returns, and how many metadata rows the commands read."""
 
 from itertools import count, cycle
 from random import Random

@@ -18,7 +18,7 @@ from zkv.gateway.redis.commands.scripts import messages as m
 from zkv.gateway.redis.commands.scripts import runner
 from zkv.gateway.redis.commands.scripts.worker_handles import WorkerProcess
 from zkv.gateway.redis.protocol import limits
-from zkv.gateway.redis.protocol.turns import Turn
+from zkv.gateway.redis.protocol.time_slices import TimeSlice
 from zkv.gateway.redis.server.service import RedisServer
 
 POLICY = rules_of(ada=(Right.WRITE, "redis-*"), bob=(Right.WRITE, "redis-*"), admin=(Right.ADMIN, "*"))
@@ -299,7 +299,7 @@ def test_statements_come_together_and_other_clients_run_between_them(ada, loop, 
     assert ada("EVAL", script, 1, "k") == 300
     sent, send, turns, answer = [], WorkerProcess._send, [], runner._Calls.answer
     monkeypatch.setattr(WorkerProcess, "_send", lambda worker, *arguments: sent.append(send(worker, *arguments)))
-    monkeypatch.setattr(Turn, "is_over", lambda _: True)
+    monkeypatch.setattr(TimeSlice, "is_over", lambda _: True)
 
     def answer_after_a_turn(calls, question):
         assert not turns

@@ -3,7 +3,7 @@
 import pytest
 from lupa import lua51
 
-from zkv.gateway.redis.commands.scripts.statements import statement_lines
+from zkv.gateway.redis.commands.scripts.unused_results import statement_lines
 from zkv.gateway.redis.protocol import limits
 
 INCR = "redis.call('INCR', 'n')"

@@ -15,7 +15,7 @@ from zkv.core.client.scan import ScanPage
 from zkv.errors import Unavailable
 from zkv.gateway.redis.cluster.cluster_rows import ClusterRows
 from zkv.gateway.redis.cluster.table_drops import TableDrops
-from zkv.gateway.redis.engine.shortcut.write_groups import WriteGroups
+from zkv.gateway.redis.engine.shortcut.group_commit import WriteGroups
 from zkv.gateway.redis.engine.sweeper import Sweeper
 from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.protocol import limits
@@ -137,7 +137,7 @@ def test_a_flush_beside_a_writer_leaves_the_later_writes(on_shards, loop, monkey
         kept = [int(number) for number in await other("LRANGE", "a", 0, -1)]
         assert kept == sorted(set(kept))
         assert kept[later - len(lengths) :] == list(range(later, len(lengths)))
-        assert await row_keys(client, table) == [r.head_key(b"a")]
+        assert await row_keys(client, table) == [r.metadata_key(b"a")]
 
     loop.run_until_complete(run())
 
@@ -204,8 +204,8 @@ def test_one_pass_of_the_sweeper_leaves_only_the_rows_of_keys(on_shards, loop, m
         monkeypatch.setattr(r, "now_ms", lambda: later_ms)
         assert await Sweeper(client).sweep() > 20
         assert len(await one("LRANGE", "kept", 0, -1)) == 300
-        left = [key for key in await row_keys(client, table) if key[:4] != r.head_key(b"kept")[:4]]
-        assert left == [r.head_key(b"replaced")]
+        left = [key for key in await row_keys(client, table) if key[:4] != r.metadata_key(b"kept")[:4]]
+        assert left == [r.metadata_key(b"replaced")]
 
     loop.run_until_complete(run())
 
@@ -264,7 +264,7 @@ def test_pipelined_sets_with_a_ttl_equal_single_ones(on_shards, loop, monkeypatc
         await one.pipeline(("DEL", *keys), ("RPUSH", "list", *LONG), ("EXPIRE", "list", 5))
         replies = [reply for pipeline in pipelines for reply in await one.pipeline(*pipeline)]
         asked = [(name, key) for key in keys for name in ("GET", "TYPE", "TTL", "PTTL", "EXPIRETIME", "PEXPIRETIME")]
-        entries = [await client.get_entry(r.head_key(key.encode()), table=table) for key in keys[:-1]]
+        entries = [await client.get_entry(r.metadata_key(key.encode()), table=table) for key in keys[:-1]]
         ttls = [entry.ttl_s and round(entry.ttl_s, -2) for entry in entries]
         return replies, await other.pipeline(*asked), await one.pipeline(*asked), ttls
 
@@ -308,7 +308,7 @@ def test_a_key_is_right_across_a_cut_and_a_rename(on_shards, loop, monkeypatch):
         assert await Sweeper(client).sweep() > 40  # as after a crash of the gateway
         assert (len(await one("LRANGE", "a", 0, -1)), len(await row_keys(client, table)) < 12) == (100, True)
 
-        await client.delete(r.head_key(b"a"), table=table)  # as if a copy had not reached it
+        await client.delete(r.metadata_key(b"a"), table=table)  # as if a copy had not reached it
         sweeper = Sweeper(client)
         assert await sweeper.sweep() == 0
         with monkeypatch.context() as later:
@@ -319,7 +319,7 @@ def test_a_key_is_right_across_a_cut_and_a_rename(on_shards, loop, monkeypatch):
         await one("RPUSH", "b", *range(2_000))
         await one("RENAME", "b", "a")
         assert await sweeper.sweep() == 0
-        await client.delete(r.head_key(b"a"), table=table)  # as an eviction does
+        await client.delete(r.metadata_key(b"a"), table=table)  # as an eviction does
         assert await sweeper.sweep() > 0
         assert await row_keys(client, table) == []
 
@@ -343,7 +343,7 @@ def test_leaders_keep_the_number_of_keys(on_shards, loop, monkeypatch):
 
     async def run():
         await one("MSET", *[word for number in range(4_500) for word in (number, 1)])
-        monkeypatch.setattr("zkv.gateway.redis.cluster.cluster_rows.scan_heads", None)
+        monkeypatch.setattr("zkv.gateway.redis.cluster.cluster_rows.scan_metadata", None)
         async with repeated(lambda number: one("MSET", f"{{a}}{number}", 1, f"{{b}}{number}", 1)) as written:
             for _ in range(10):
                 assert 4_500 + 2 * len(written) <= await other("DBSIZE") <= 4_502 + 2 * len(written)

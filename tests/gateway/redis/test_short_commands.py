@@ -19,8 +19,8 @@ from zkv.core.shard.commands import ConditionError, Failed
 from zkv.core.shard.key_layout import pack_row
 from zkv.errors import NoSuchTable, QuotaExceeded, Timeout
 from zkv.gateway.redis.cluster.pubsub import Channels
-from zkv.gateway.redis.model.rows import head_key
-from zkv.gateway.redis.model.store import RowAddress
+from zkv.gateway.redis.model.row_store import RowAddress
+from zkv.gateway.redis.model.rows import metadata_key
 from zkv.gateway.redis.server.service import RedisServer
 from zkv.gateway.request_metrics import request_metrics
 
@@ -130,7 +130,7 @@ def test_the_cluster_gets_the_ttl_that_is_left(client, rows, clock):
     client("INCR a", "SET a 1 EX 9")
     clock.now_s += 2
     assert client("INCR a") == 2
-    assert rows.expires_at[RowAddress(0, head_key(b"a"))] == 7_000
+    assert rows.expires_at[RowAddress(0, metadata_key(b"a"))] == 7_000
 
 
 def test_later_commands_wait_for_a_short_one(client, loop):

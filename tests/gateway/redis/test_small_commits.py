@@ -10,14 +10,14 @@ import pytest
 from tests.gateway.simulated import Redis, two_gateways
 from zkv.core.client import admin
 from zkv.core.client.request import AtomicRequest
-from zkv.gateway.redis.model.rows import head_key
+from zkv.gateway.redis.model.rows import metadata_key
 from zkv.gateway.redis.protocol import limits
 from zkv.lab.sim.environment.network import both_ways
 
 pytestmark = pytest.mark.slow
 
 MOVE = "LMOVE from to LEFT RIGHT"
-LOW, HIGH = sorted([head_key(b"from"), head_key(b"to")])
+LOW, HIGH = sorted([metadata_key(b"from"), metadata_key(b"to")])
 BETWEEN, BELOW = HIGH[:5], LOW[:5]  # places for a split
 UNMOVED, MOVED = (["2", "3", "4"], ["1"]), (["3", "4"], ["1", "2"])
 

@@ -19,7 +19,7 @@ from zkv.core.access.rules import Right
 from zkv.errors import HistoryGone, TooLarge
 from zkv.gateway.redis.cluster.pubsub import Channels
 from zkv.gateway.redis.engine.tracking import tracked_keys
-from zkv.gateway.redis.model.rows import head_key
+from zkv.gateway.redis.model.rows import metadata_key
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.server.service import RedisServer
 from zkv.testing.cluster import Cluster
@@ -72,7 +72,7 @@ class Gateway:
     async def _changes(self, database):
         yield []
         while isinstance(report := await (asyncio.Queue() if database else self._reports).get(), str):
-            yield [(head_key(report.encode()), self.version)]
+            yield [(metadata_key(report.encode()), self.version)]
             self._reports.task_done()
         self._reports.task_done()
         raise report
@@ -346,7 +346,7 @@ def test_the_cache_of_redis_py_follows_another_gateway(tmp_path, monkeypatch):
             sys.stdout.write(f"{what}: {seconds_until(lambda: read() == value)} s\n")
 
         def write_without_leader():
-            cluster.kill(cluster.leader_of(head_key(b"a"), "redis-0"))
+            cluster.kill(cluster.leader_of(metadata_key(b"a"), "redis-0"))
             seconds_until(lambda: writer("SET", "a", 3) == b"OK")
 
         follows("first write of a database", lambda: writer("SET", "a", 1), b"1")

@@ -3,7 +3,7 @@
 import asyncio
 
 from zkv.errors import Unavailable
-from zkv.gateway.redis.engine.shortcut.write_groups import WriteGroups
+from zkv.gateway.redis.engine.shortcut.group_commit import WriteGroups
 from zkv.gateway.redis.protocol import limits
 
 
@@ -31,7 +31,7 @@ def test_waiting_pipelines_share_a_commit_and_its_error() -> None:
 
 
 def test_group_is_sent_when_it_is_full_or_the_commit_before_hangs(monkeypatch) -> None:
-    monkeypatch.setattr(limits, "PLAIN_COMMANDS_MAX", 3)
+    monkeypatch.setattr(limits, "SHORTCUT_COMMANDS_MAX", 3)
 
     async def run() -> None:
         groups = WriteGroups(client := Client(), "redis-0")

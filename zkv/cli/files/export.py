@@ -89,7 +89,7 @@ def _export_rdb(path: str, address: str, timeout_s: float) -> None:
     from zkv.gateway.redis.model.rdb.packs import BORDER_LENGTHS
     from zkv.gateway.redis.model.rdb.values import BORDER_VERSION, FIELD_TTL_VERSION
     from zkv.moving.redis.comparison import shown
-    from zkv.moving.redis.stored import all_records
+    from zkv.moving.redis.stored_keys import all_records
     from zkv.moving.redis.target import Target
 
     with (

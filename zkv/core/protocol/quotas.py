@@ -112,7 +112,7 @@ class UseReply(Message, tag=144, frozen=True, gc=False):
 
 
 class UpgradedUseReply(UseReply, tag=146, frozen=True, gc=False):
-    """Protocol version 5. It also says that all nodes count the pages of a Redis key in its head row."""
+    """Protocol version 5. It also says that all nodes count the pages of a Redis key in its metadata row."""
 
 
 class KnownQuotas(Message, tag=145, frozen=True, gc=False):

@@ -7,7 +7,7 @@ from zkv.core.shard.large_values.read_groups import ReadHeaders, ScanHeaders
 
 
 class ScanKeys(ScanHeaders, tag=44, frozen=True, gc=False):
-    """As ScanHeaders, but the page has only head rows, and of each value only the type and the time of expiry.
+    """As ScanHeaders, but the page has only metadata rows, and of each value only the type and the time of expiry.
 
     Once the page has `enough` rows, it ends with the first row of a further hash slot; 0: it is as long as `limit`.
 
@@ -22,7 +22,7 @@ class ScanKeys(ScanHeaders, tag=44, frozen=True, gc=False):
 
 
 class ReadKeys(ReadHeaders, tag=45, frozen=True, gc=False):
-    """As ReadHeaders, but the head row of a string ends after its type and its time of expiry.
+    """As ReadHeaders, but the metadata row of a string ends after its type and its time of expiry.
 
     An older node gets a plain read in its place. So the client must also accept whole strings.
     """

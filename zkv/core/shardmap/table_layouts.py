@@ -13,10 +13,10 @@ _NEVER_EVICTED: Final = {
     "redis-channels": "the addresses of gateways",
 }
 _REDIS_KIND_AT: Final = 5  # in a key, after the hash slot
-_REDIS_COLLECTIONS: Final = b"lhezx"  # the first byte of the head row
-REDIS_HEADER_BYTES: Final = 9  # of a head row: the type and the time of expiry
-_REDIS_GENERATION_AT: Final = 12  # in the head row of a collection, after its length
-_REDIS_GENERATION_BYTES: Final = 8  # the slot of the pages follows if it is not that of the head row
+_REDIS_COLLECTIONS: Final = b"lhezx"  # the first byte of the metadata row
+REDIS_HEADER_BYTES: Final = 9  # of a metadata row: the type and the time of expiry
+_REDIS_GENERATION_AT: Final = 12  # in the metadata row of a collection, after its length
+_REDIS_GENERATION_BYTES: Final = 8  # the slot of the pages follows if it is not that of the metadata row
 _REDIS_WITH_PAGES: Final = (b"\xc4\x08", b"\xc4\x0d")  # these two lengths in msgpack
 _REDIS_LISTS_MAX: Final = 3  # of a collection
 _PAGE_BYTES_MAX: Final = 2**42  # so that no row makes a sum too large for a message
@@ -30,7 +30,7 @@ _QUEUE_COUNTER_BYTES: Final = 20  # the longest value of these rows
 _QUEUE_RECORD_KEY: Final = re.compile(rb"[^/]+/(?:ready|timed|held|dead)/")
 _QUEUE_RECORD: Final = re.compile(rb"[\x91-\x94]\xb8[0-9a-f]{24}")  # in msgpack, it begins with the id of the job
 _QUEUE_RECORD_BYTES: Final = 8_192  # more than any record has with its key
-_decode_redis_head = msgspec.msgpack.Decoder(tuple[bytes, list[list[msgspec.Raw]], msgspec.Raw]).decode
+_decode_redis_metadata = msgspec.msgpack.Decoder(tuple[bytes, list[list[msgspec.Raw]], msgspec.Raw]).decode
 _decode_redis_directory = msgspec.msgpack.Decoder(list[tuple[msgspec.Raw, msgspec.Raw, int, msgspec.Raw]]).decode
 _decode_redis_root = msgspec.msgpack.Decoder(tuple[msgspec.Raw, msgspec.Raw, list[int], msgspec.Raw]).decode
 
@@ -132,23 +132,23 @@ class _RedisLayout(Layout):
 
 
 def _is_redis_collection(key: bytes, value: bytes) -> bool:
-    is_head = key.startswith(b"h", _REDIS_KIND_AT) and value[:1] in _REDIS_COLLECTIONS
-    return is_head and value.startswith(_REDIS_WITH_PAGES, _REDIS_GENERATION_AT - 2)
+    is_metadata = key.startswith(b"h", _REDIS_KIND_AT) and value[:1] in _REDIS_COLLECTIONS
+    return is_metadata and value.startswith(_REDIS_WITH_PAGES, _REDIS_GENERATION_AT - 2)
 
 
 def _redis_lists(key: bytes, value: bytes) -> list[tuple[int, int]]:
-    """For each paged list of a collection, its bytes in the head row and those in pages."""
+    """For each paged list of a collection, its bytes in the metadata row and those in pages."""
     if not _is_redis_collection(key, value):
         return []
     try:
-        lists = _decode_redis_head(memoryview(value)[REDIS_HEADER_BYTES:])[1][:_REDIS_LISTS_MAX]
+        lists = _decode_redis_metadata(memoryview(value)[REDIS_HEADER_BYTES:])[1][:_REDIS_LISTS_MAX]
         return [(sum(map(len, fields)), min(max(_redis_page_bytes(fields), 0), _PAGE_BYTES_MAX)) for fields in lists]
     except (msgspec.DecodeError, RecursionError):  # no gateway has written the row
         return []
 
 
 def _redis_page_bytes(fields: list[msgspec.Raw]) -> int:
-    """A head row has the root of a tree, a directory of pages, or the items themselves."""
+    """A metadata row has the root of a tree, a directory of pages, or the items themselves."""
     if len(fields) == 5:
         return sum(_decode_redis_root(fields[4])[2])
     return sum([size for _, _, size, _ in _decode_redis_directory(fields[2])]) if len(fields) == 3 else 0

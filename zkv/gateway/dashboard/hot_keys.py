@@ -18,7 +18,7 @@ from zkv.gateway.dashboard.history import Answers
 from zkv.gateway.dashboard.sources import Shown
 from zkv.gateway.dashboard.texts import line_of
 from zkv.gateway.redis.model.event_rows import key_of
-from zkv.gateway.redis.model.rows import is_head
+from zkv.gateway.redis.model.rows import is_metadata
 from zkv.gateway.redis.model.tables import DATABASES, TABLES
 
 SHOWN_MAX: Final = 10
@@ -39,7 +39,7 @@ async def readable(
         key, item = bytes.fromhex(text), None
         if table == keys.TABLE:
             item = await _document(client, key, collections.get(key[: keys.COLLECTION_ID_BYTES]))
-        elif may_read(table) and table in TABLES[:DATABASES] and is_head(key):
+        elif may_read(table) and table in TABLES[:DATABASES] and is_metadata(key):
             item = {"kind": "redis", "source": str(TABLES.index(table)), "name": line_of(key_of(key))}
         elif may_read(table) and not is_of_gateways(table):
             item = {"kind": "rows", "source": table, "name": line_of(key)}

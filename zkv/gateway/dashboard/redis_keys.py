@@ -1,4 +1,4 @@
-"""The keys of a Redis database in the console. Lists come from the head rows; all else is commands."""
+"""The keys of a Redis database in the console. Lists come from the metadata rows; all else is commands."""
 
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractContextManager, suppress
@@ -45,8 +45,8 @@ class RedisKeys:
 
         with suppress(NoSuchTable):  # the first write creates it
             if prefix and cursor is None and len(prefix) <= r.KEY_BYTES_MAX:
-                entry = await self._client.ask(ops.get_entry(r.head_key(prefix), table=self._table))
-                first = [*filter(None, [entry and _listed(r.head_key(prefix), entry.value, now_ms)])]
+                entry = await self._client.ask(ops.get_entry(r.metadata_key(prefix), table=self._table))
+                first = [*filter(None, [entry and _listed(r.metadata_key(prefix), entry.value, now_ms)])]
             return await scanned_page(self._client, scan, show, first)
         return {"items": [], "cursor": None}
 
@@ -90,7 +90,7 @@ class RedisKeys:
         raise Conflict(f"other clients have changed the key during {_ATTEMPTS_MAX} attempts", advice="try again")
 
     def changes(self, search: str) -> Changes:
-        """The changes of the keys with a prefix. Each write of a key writes its head row."""
+        """The changes of the keys with a prefix. Each write of a key writes its metadata row."""
         return row_changes(self._client, self._table, b"", partial(_change, bytes_of(search)))
 
 
@@ -126,13 +126,13 @@ def _expiry(edit: Edit, key: bytes) -> list[Command]:
 
 
 def _listed(row_key: bytes, row: StoredValue, now_ms: int) -> Shown | None:
-    head = first_bytes(row)
-    found = r.name_of(row_key, head, now_ms)
+    metadata = first_bytes(row)
+    found = r.name_of(row_key, metadata, now_ms)
     if found is None:
         return None
     shown: Shown = {"name": line_of(found[0]), "type": found[1]}
-    if r.is_string(head):
-        shown |= {"preview": preview_of(head[r.HEADER_BYTES :]), "bytes": size_of(row) - r.HEADER_BYTES}
+    if r.is_string(metadata):
+        shown |= {"preview": preview_of(metadata[r.HEADER_BYTES :]), "bytes": size_of(row) - r.HEADER_BYTES}
     return shown
 
 
@@ -145,7 +145,7 @@ def _element(element: Element) -> Shown:
 
 
 def _change(prefix: bytes, row_key: bytes, row: StoredValue | None) -> Shown | None:
-    if not r.is_head(row_key) or not key_of(row_key).startswith(prefix):
+    if not r.is_metadata(row_key) or not key_of(row_key).startswith(prefix):
         return None
     if row is None:
         return {"name": line_of(key_of(row_key)), "change": "deleted"}

@@ -10,7 +10,7 @@ from zkv.core.client import admin
 from zkv.errors import ZkvError
 from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.model.tables import table_name
-from zkv.gateway.redis.model.view import NO_FIELD_TTLS
+from zkv.gateway.redis.model.working_set import NO_FIELD_TTLS
 from zkv.lab.loads.driver import Driver, ErrorReply, Unanswered
 from zkv.lab.loads.load import Scale, Step, expect, persist
 from zkv.lab.loads.redis_load import RedisLoad, success_of
@@ -121,6 +121,6 @@ class Fields(RedisLoad):
         await self.call("HPEXPIRE", self._key, _TTL_MS, "FIELDS", len(_FIELDS) - 1, *_FIELDS[1:])
 
     async def _require_deleted(self) -> None:
-        row = await self.driver.client.get(r.head_key(self._key.encode()), table=table_name(self.database))
+        row = await self.driver.client.get(r.metadata_key(self._key.encode()), table=table_name(self.database))
         if row is None or r.field_times(row).sweep_ms:
             raise Unanswered("the hash is missing, or still has its expired fields")

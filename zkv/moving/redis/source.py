@@ -11,9 +11,9 @@ from hiredis import ReplyError
 
 from zkv.errors import InvalidRequest, NotPossible
 from zkv.gateway.redis.model.rows import slot_of
-from zkv.moving.redis.changes import Changes
+from zkv.moving.redis.changed_keys import Changes
 from zkv.moving.redis.connection import Address, Connection, Login, Words
-from zkv.moving.redis.replicas import ADVICE, Catching, Replication, is_detached, is_replica
+from zkv.moving.redis.replica_lag import ADVICE, Catching, Replication, is_detached, is_replica
 
 _PORT: Final = 6379
 _SCANNED_KEYS: Final = 2_000

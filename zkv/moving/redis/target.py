@@ -31,16 +31,16 @@ from zkv.gateway.redis.model.pages import item_bytes
 from zkv.gateway.redis.model.rdb.contents import Content, Items, collection_of, has_field_ttls, stored_lists
 from zkv.gateway.redis.model.rdb.files import Record
 from zkv.gateway.redis.model.recent_rows import NewKeys, RecentRows
-from zkv.gateway.redis.model.store import Placed, RowAddress, Versions
+from zkv.gateway.redis.model.row_store import Placed, RowAddress, Versions
 from zkv.gateway.redis.model.tables import scan_pages, table_name
 from zkv.gateway.redis.model.used_rows import UsedRows
-from zkv.gateway.redis.model.view import NO_FIELD_TTLS, View
+from zkv.gateway.redis.model.working_set import NO_FIELD_TTLS, WorkingSet
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.replies import RedisError
 from zkv.gateway.redis.server.service import RedisServer
 from zkv.gateway.redis.server.sessions.session import Wire
 from zkv.moving.redis.comparison import library_name
-from zkv.moving.redis.stored import read_records
+from zkv.moving.redis.stored_keys import read_records
 from zkv.moving.saved_state import StateRows
 
 T = TypeVar("T")
@@ -132,12 +132,14 @@ class Target:
 
     def existing(self, database: int, keys: Sequence[bytes]) -> list[bytes]:
         """Those of these keys that exist."""
-        load = partial(self._rows.load, [RowAddress(database, r.head_key(key)) for key in keys])
+        load = partial(self._rows.load, [RowAddress(database, r.metadata_key(key)) for key in keys])
         try:
             rows, now_ms = self._wait(self._repeated(load)).rows, r.now_ms()
         except RedisError:  # their values are too large for one load
             return self.existing(database, keys[: len(keys) // 2]) + self.existing(database, keys[len(keys) // 2 :])
-        return [name[0] for head, row in rows.items() if row and (name := r.name_of(head.key, row.value, now_ms))]
+        return [
+            name[0] for metadata, row in rows.items() if row and (name := r.name_of(metadata.key, row.value, now_ms))
+        ]
 
     def keys(self, database: int) -> Iterator[list[bytes]]:
         """The names of all keys, in groups, which can be empty."""
@@ -209,13 +211,13 @@ class Target:
     async def _write_large(self, record: Record) -> None:
         database, key, content, _ = record.at(r.now_ms())
         if content is None:
-            await self._commit([(database, key)], lambda view: _replace(view, record, None))
+            await self._commit([(database, key)], lambda working_set: _replace(working_set, record, None))
             return
         if isinstance(content, bytes):
-            address = RowAddress(database, r.head_key(key))
+            address = RowAddress(database, r.metadata_key(key))
             row = await self._rows.large.upload(address, r.encode_string(b""), _pieces(content))
             string = stored_string(address, row) if isinstance(row, LargeValue) else content
-            await self._commit([(database, key)], lambda view: _replace(view, record, string))
+            await self._commit([(database, key)], lambda working_set: _replace(working_set, record, string))
             return
         assert isinstance(content, Items)
         slot, names = r.slot_of(key), (b"zkv-import:%b:%x:%d" % (self._name, id(record), one) for one in count())
@@ -232,16 +234,18 @@ class Target:
         finally:
             await commit(partial(_replace_all, [unfinished]))
 
-    async def _commit(self, names: Sequence[tuple[int, bytes]], change: Callable[[View], None]) -> None:
+    async def _commit(self, names: Sequence[tuple[int, bytes]], change: Callable[[WorkingSet], None]) -> None:
         """Raises RedisError if the change exceeds a limit."""
 
-        async def run(view: View) -> None:  # a coroutine has no time slices, and no other client waits here
-            views.append(view)
-            change(view)
+        async def run(
+            working_set: WorkingSet,
+        ) -> None:  # a coroutine has no time slices, and no other client waits here
+            working_sets.append(working_set)
+            change(working_set)
 
-        views, recent = list[View](), RecentRows()
+        working_sets, recent = list[WorkingSet](), RecentRows()
         used = UsedRows(recent, NewKeys(), ("", 0))
-        used.want([RowAddress(database, r.head_key(key)) for database, key in names])
+        used.want([RowAddress(database, r.metadata_key(key)) for database, key in names])
         attempts = Attempts[None](self._rows, recent, used, run, asyncio.Semaphore(), is_divisible=False)
         try:
             await attempts.result()
@@ -251,8 +255,8 @@ class Target:
             raise
         finally:
             attempts.release()
-            for view in views:
-                view.close()
+            for working_set in working_sets:
+                working_set.close()
 
 
 def _size(content: Content | None) -> int:
@@ -278,24 +282,26 @@ async def _pieces(string: bytes) -> AsyncIterator[bytes]:
         yield string[start : start + limits.PIECE_BYTES]
 
 
-def _replace_all(records: Sequence[Record], view: View) -> None:
+def _replace_all(records: Sequence[Record], working_set: WorkingSet) -> None:
     for record in records:
         content = cast(Content | None, record.content)
-        value = collection_of(content, may_index=view.is_upgraded) if isinstance(content, Items) else content
-        _replace(view, record, value)
+        value = collection_of(content, may_index=working_set.is_upgraded) if isinstance(content, Items) else content
+        _replace(working_set, record, value)
 
 
-def _replace(view: View, record: Record, value: Value | None) -> None:
+def _replace(working_set: WorkingSet, record: Record, value: Value | None) -> None:
     """The old value is read, so that its pages are deleted, and so that a delayed commit fails."""
-    entry = view.entry(record.database, record.key)
+    entry = working_set.entry(record.database, record.key)
     if value is not None:
-        view.set(entry, value, record.expires_ms)
+        working_set.set(entry, value, record.expires_ms)
     elif entry.value is not None:
-        view.delete(entry)
+        working_set.delete(entry)
 
 
-def _append(unfinished: Record, whole: Items, part: int, start: int, items: Sequence[Any], view: View) -> None:
-    keys = Keys(view, unfinished.database, None)
+def _append(
+    unfinished: Record, whole: Items, part: int, start: int, items: Sequence[Any], working_set: WorkingSet
+) -> None:
+    keys = Keys(working_set, unfinished.database, None)
     value = keys.open(unfinished.key, whole.kind)
     if isinstance(value, HashValue):
         value.now_ms = 0  # no field is deleted before all are there
@@ -305,12 +311,12 @@ def _append(unfinished: Record, whole: Items, part: int, start: int, items: Sequ
         items = [with_large_elements(items[0], _VALUES_AT[whole.kind])]
     value.lists[part].extend(items)
     value.extra = whole.extra
-    keys.set(unfinished.key, value, view.now_ms + _UNFINISHED_MS)
+    keys.set(unfinished.key, value, working_set.now_ms + _UNFINISHED_MS)
 
 
-def _rename(unfinished: bytes, record: Record, view: View) -> None:
-    keys = Keys(view, record.database, None)
+def _rename(unfinished: bytes, record: Record, working_set: WorkingSet) -> None:
+    keys = Keys(working_set, record.database, None)
     if keys.find(unfinished) is None:
         raise Unavailable("a large key has expired while the import built it")
     keys.rename(unfinished, record.key)
-    _replace(view, record, keys.find(record.key))
+    _replace(working_set, record, keys.find(record.key))

@@ -30,7 +30,7 @@ from zkv.core.shard.large_values.rows import value_of
 from zkv.documents.meter import each
 from zkv.errors import Conflict, NoSuchTable, NotPossible, SnapshotGone, TooLarge, ZkvError
 from zkv.gateway.read_cache import ask_cached
-from zkv.gateway.redis.cluster.absent_rows import AbsentRows
+from zkv.gateway.redis.cluster.absence_checks import AbsentRows
 from zkv.gateway.redis.cluster.events.first_changes import FirstChanges
 from zkv.gateway.redis.cluster.large_rows import LargeRows
 from zkv.gateway.redis.cluster.row_readers import LimitedReader
@@ -39,9 +39,9 @@ from zkv.gateway.redis.cluster.table_drops import TableDrops
 from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.model.event_setting import EventSetting
 from zkv.gateway.redis.model.key_cursors import Places
-from zkv.gateway.redis.model.key_heads import ALL_NAMES, Names
+from zkv.gateway.redis.model.key_listing import ALL_NAMES, Names
 from zkv.gateway.redis.model.loaded_names import NAME_BYTES
-from zkv.gateway.redis.model.store import (
+from zkv.gateway.redis.model.row_store import (
     Loaded,
     PagesOfKey,
     Placed,
@@ -57,15 +57,15 @@ from zkv.gateway.redis.model.tables import (
     create_table,
     create_used,
     has_table,
-    scan_heads,
+    scan_metadata,
     scan_pages,
     table_name,
     unused_checks,
 )
 from zkv.gateway.redis.model.used_rows import ROW_BYTES
-from zkv.gateway.redis.model.view import too_much_data
+from zkv.gateway.redis.model.working_set import too_much_data
 from zkv.gateway.redis.protocol import limits
-from zkv.gateway.redis.protocol.turns import on_rows, slices_of
+from zkv.gateway.redis.protocol.time_slices import on_rows, slices_of
 from zkv.limits import BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX
 from zkv.net import machine
 
@@ -175,14 +175,14 @@ class ClusterRows:
             raise error.with_effect("none") from None
         return await on_rows(len(present), partial(_have_versions, versions), (await self.load_keys(present)).rows)
 
-    async def snapshot(self, heads: Sequence[RowAddress]) -> RowsByAddress | None:
+    async def snapshot(self, addresses: Sequence[RowAddress]) -> RowsByAddress | None:
         """See Rows.snapshot. It reads the shards with these keys, each up to its last key."""
-        rows: dict[RowAddress, StoredRow | None] = dict.fromkeys(heads)
-        parts = dict(_parts(heads, len(heads)))
+        rows: dict[RowAddress, StoredRow | None] = dict.fromkeys(addresses)
+        parts = dict(_parts(addresses, len(addresses)))
         by_database = {one: keys for one, keys in parts.items() if await has_table(self._client, table_name(one))}
         if not by_database:
             return rows
-        before = (await self.load_keys(heads)).rows
+        before = (await self.load_keys(addresses)).rows
         elsewhere = {_pages_elsewhere(one, row) for one, row in before.items()}
         try:
             async with self._client.snapshot(*map(table_name, by_database), timeout_s=limits.REQUEST_S) as snapshot:
@@ -192,12 +192,12 @@ class ClusterRows:
             return None
         if [one for one in parts if one not in by_database and await has_table(self._client, table_name(one))]:
             return None  # it can have had keys at the moment of the snapshot
-        return rows if {_pages_elsewhere(one, rows[one]) for one in heads} <= elsewhere | {None} else None
+        return rows if {_pages_elsewhere(one, rows[one]) for one in addresses} <= elsewhere | {None} else None
 
     async def _keys_of_snapshot(
         self, snapshot: OpenSnapshot, database: int, keys: Sequence[bytes], elsewhere: Collection[RowAddress | None]
     ) -> RowsByAddress:
-        """`elsewhere`: the prefixes of pages that are not in the slot of their head row."""
+        """`elsewhere`: the prefixes of pages that are not in the slot of their metadata row."""
         rows: dict[RowAddress, StoredRow | None] = {}
         table, wanted, charge = table_name(database), set(keys), Charge()
         prefixes = {one.key for one in elsewhere if one is not None and one.database == database}
@@ -207,8 +207,8 @@ class ClusterRows:
             if not own:
                 continue
             async for key, row in self._entries(TableReader(snapshot, table, place, headers=True), max(own)):
-                if key in wanted:  # head rows come first in a slot
-                    prefixes.add(r.prefix_of_head(key, row.value))
+                if key in wanted:  # metadata rows come first in a slot
+                    prefixes.add(r.pages_prefix_of(key, row.value))
                 if key in wanted or r.prefix_of_page(key) in prefixes:
                     charge.require(charge.size + ROW_BYTES + len(row.value))
                     rows[RowAddress(database, key)] = row
@@ -236,36 +236,38 @@ class ClusterRows:
             await self._create([address])
             return False
 
-    async def heads(
+    async def metadata_rows(
         self, database: int, start: bytes, end: bytes, limit: int, *, reverse: bool = False, enough: int = 0
     ) -> tuple[list[tuple[bytes, bytes]], bytes | None]:
-        """See Rows.heads."""
-        return await scan_heads(self._client, table_name(database), start, end, limit, reverse=reverse, enough=enough)
+        """See Rows.metadata_rows."""
+        return await scan_metadata(
+            self._client, table_name(database), start, end, limit, reverse=reverse, enough=enough
+        )
 
     async def names(self, database: int, names: Names) -> list[tuple[bytes, str]]:
         """See Rows.names."""
         charge, now_ms = Charge(), r.now_ms()
         try:
-            found = (r.name_of(key, row, now_ms) async for key, row in self._heads_at_once(database, names))
+            found = (r.name_of(key, row, now_ms) async for key, row in self._metadata_at_once(database, names))
             return [_counted(one, charge) async for one in found if one and one[0].startswith(names.prefix)]
         except NoSuchTable:
             return []
         finally:
             charge.set(0)
 
-    async def _heads_at_once(self, database: int, names: Names) -> AsyncIterator[tuple[bytes, bytes]]:
-        """The head rows of some names at one moment, and others. A snapshot is only needed for several requests."""
+    async def _metadata_at_once(self, database: int, names: Names) -> AsyncIterator[tuple[bytes, bytes]]:
+        """The metadata rows of some names at one moment, and others. A snapshot is only needed for several requests."""
         if not names.slots:
             return
         table, start, end = table_name(database), names.start_in(names.slots[0]), names.end_in(names.slots[-1])
-        heads, position = await self.heads(database, start, end, limits.SCAN_ROWS_MAX)
+        metadata_rows, position = await self.metadata_rows(database, start, end, limits.SCAN_ROWS_MAX)
         if position is None:
-            for head in heads:
-                yield head
+            for metadata in metadata_rows:
+                yield metadata
             return
         async with self._client.snapshot(table, timeout_s=limits.REQUEST_S) as snapshot:
-            async for head in self._range_of_snapshot(snapshot.contents, table, start, end):
-                yield head
+            async for metadata in self._range_of_snapshot(snapshot.contents, table, start, end):
+                yield metadata
 
     async def _range_of_snapshot(
         self, snapshot: OpenSnapshot, table: str, start: bytes, end: bytes
@@ -287,10 +289,10 @@ class ClusterRows:
         table, total = table_name(database), KeyCounts()
         if not self.is_upgraded:
             async for page in scan_pages(self._client, table):
-                heads = [row for key, _, row in page.rows if r.name_of(key, row, r.now_ms())]
+                metadata_rows = [row for key, _, row in page.rows if r.name_of(key, row, r.now_ms())]
                 size = sum([len(key) + len(row) for key, _, row in page.rows])
-                expiring = sum([r.expiry_of(row) > 0 for row in heads])
-                total = total.plus(KeyCounts(len(heads), expiring, len(page.rows), size=size))
+                expiring = sum([r.expiry_of(row) > 0 for row in metadata_rows])
+                total = total.plus(KeyCounts(len(metadata_rows), expiring, len(page.rows), size=size))
             return total
         try:
             return await run_async(self._client.ask, count_keys(table), limits.REQUEST_S)
@@ -303,7 +305,7 @@ class ClusterRows:
             return count
         count, now_ms = 0, r.now_ms()
         with suppress(NoSuchTable):
-            async for key, row in self._heads_at_once(database, ALL_NAMES):
+            async for key, row in self._metadata_at_once(database, ALL_NAMES):
                 count += r.name_of(key, row, now_ms) is not None
             return count
         return 0
@@ -470,17 +472,21 @@ class ClusterRows:
             size += sum([len(row) for _, _, row in page.rows])
             if size > bytes_max:
                 raise TooLarge(f"the database has more than {bytes_max} bytes")
-            kept = {key: version for key, version, row in page.rows if r.is_head(key) and r.is_marker(row)}
+            kept = {key: version for key, version, row in page.rows if r.is_metadata(key) and r.is_marker(row)}
             operations += [(database, Delete(key)) for key, _, _ in page.rows if key not in kept]
             operations.append((database, CheckRange(start, page.position or b"", len(kept), max([0, *kept.values()]))))
             start = page.position or b""
         return operations
 
 
-def _pages_elsewhere(head: RowAddress, row: StoredRow | None) -> RowAddress | None:
+def _pages_elsewhere(metadata: RowAddress, row: StoredRow | None) -> RowAddress | None:
     """The prefix of the pages of a key, if they are in another slot."""
-    prefix = b"" if row is None else r.prefix_of_head(head.key, row.value)
-    return RowAddress(head.database, prefix) if prefix and not prefix.startswith(head.key[: r.SLOT_BYTES]) else None
+    prefix = b"" if row is None else r.pages_prefix_of(metadata.key, row.value)
+    return (
+        RowAddress(metadata.database, prefix)
+        if prefix and not prefix.startswith(metadata.key[: r.SLOT_BYTES])
+        else None
+    )
 
 
 def _counted(name: tuple[bytes, str], charge: Charge) -> tuple[bytes, str]:

@@ -13,7 +13,7 @@ from zkv.core.shard.large_values.messages import LargeValue, StoredValue
 from zkv.gateway.connections.incoming import upload_parts
 from zkv.gateway.redis.cluster.events.first_changes import FirstChanges
 from zkv.gateway.redis.model.large_strings import LargeString, Part, Span
-from zkv.gateway.redis.model.store import RowAddress
+from zkv.gateway.redis.model.row_store import RowAddress
 from zkv.gateway.redis.model.tables import create_table, has_table, table_name
 from zkv.gateway.redis.protocol import limits
 

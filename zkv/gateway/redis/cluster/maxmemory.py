@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 
 from zkv.core.protocol.quotas import Quota, WhenFull
 from zkv.errors import ZkvError
-from zkv.gateway.redis.model.store import Rows
+from zkv.gateway.redis.model.row_store import Rows
 from zkv.gateway.redis.model.tables import table_name
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.replies import RedisError

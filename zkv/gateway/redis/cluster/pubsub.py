@@ -11,7 +11,7 @@ from zkv.gateway.redis.commands.registry import Message
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.patterns import Glob
 from zkv.gateway.redis.protocol.replies import EventPush, Push, above_limit
-from zkv.gateway.redis.protocol.turns import in_turns
+from zkv.gateway.redis.protocol.time_slices import in_time_slices
 from zkv.net import machine
 
 Receive = Callable[[Push], None]
@@ -93,8 +93,8 @@ class Channels:
 
     def publish_event(self, message: Message, database: int, key: bytes) -> None:
         """Offer the message of a keyspace event to the subscribers at this gateway."""
-        for head, receivers in self._receivers(message):
-            push = EventPush([*head, message.channel, message.text])
+        for start, receivers in self._receivers(message):
+            push = EventPush([*start, message.channel, message.text])
             push.database, push.key = database, key
             for receive in [*receivers]:
                 receive(push)
@@ -169,8 +169,8 @@ class Channels:
 
     def publish(self, message: Message) -> None:
         """Send a message to all subscribers."""
-        for head, receivers in self._receivers(message):
-            push = Push([*head, message.channel, message.text])
+        for start, receivers in self._receivers(message):
+            push = Push([*start, message.channel, message.text])
             for receive in [*receivers]:
                 receive(push)
 
@@ -222,7 +222,7 @@ class LocalRelay:
 
     async def publish(self, messages: Sequence[Message]) -> None:
         """Deliver the messages."""
-        async for message in in_turns(messages):
+        async for message in in_time_slices(messages):
             self._channels.publish(message)
 
     async def catch_up(self) -> None:

@@ -6,9 +6,9 @@ from zkv.gateway.redis.commands import (
     hash_expiry,
     hashes,
     hyperloglog,
+    keyless,
     keys,
     lists,
-    names,
     scripting,
     sets,
     sorted_set_algebra,
@@ -25,7 +25,7 @@ __all__ = ["COMMANDS"]
 
 GROUPS = {
     "string": (strings, bits),
-    "generic": (keys, names, sorting),
+    "generic": (keys, keyless, sorting),
     "hash": (hashes, hash_expiry),
     "list": (lists,),
     "set": (sets,),

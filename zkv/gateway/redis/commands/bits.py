@@ -4,10 +4,10 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
-from zkv.gateway.redis.commands.needs import READ, WRITE
 from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.commands.registry import Context, command, first_key
-from zkv.gateway.redis.commands.work import check_string
+from zkv.gateway.redis.commands.required_rights import READ, WRITE
+from zkv.gateway.redis.commands.work_limits import check_string
 from zkv.gateway.redis.protocol import numbers as n
 from zkv.gateway.redis.protocol.replies import SYNTAX_ERROR, RedisError, Reply
 

@@ -5,8 +5,8 @@ from typing import Final
 
 from zkv.documents.meter import each
 from zkv.gateway.redis.model.event_rows import EventLog
+from zkv.gateway.redis.model.key_entry import Entry, KeyState
 from zkv.gateway.redis.model.tables import SYSTEM_DATABASE
-from zkv.gateway.redis.model.view import Entry, KeyState
 
 Words = Sequence[bytes]
 Named = tuple[str, str]  # the class and the name of an event
@@ -67,20 +67,20 @@ def add_events(
     `own`: see Context.add_event.
     """
     for entry, before in each(used.items()):
-        after, head = entry.state(), entry.address
+        after, address = entry.state(), entry.address
         is_changed = after != before or name in _ALWAYS or own
-        if not is_changed or head.database == SYSTEM_DATABASE or not (before.exists or after.exists):
+        if not is_changed or address.database == SYSTEM_DATABASE or not (before.exists or after.exists):
             continue
-        is_first = head.database == database and bool(arguments) and entry.key == arguments[0]
+        is_first = address.database == database and bool(arguments) and entry.key == arguments[0]
         if after.exists and (not before.exists or name in _TRANSFERS or name == "restore"):
-            log.add(head, "n", "new")
+            log.add(address, "n", "new")
         if name in _TRANSFERS:
-            log.add(head, "g", f"{_TRANSFERS[name]}_{'to' if after.exists else 'from'}")
+            log.add(address, "g", f"{_TRANSFERS[name]}_{'to' if after.exists else 'from'}")
             continue
         for flag, event in [("h", one) for one in own] or _events(name, arguments, before, after, is_first=is_first):
-            log.add(head, flag, event)
+            log.add(address, flag, event)
         if not after.exists:
-            log.add(head, "g", "del")
+            log.add(address, "g", "del")
 
 
 def _events(name: str, arguments: Words, before: KeyState, after: KeyState, *, is_first: bool) -> Iterator[Named]:

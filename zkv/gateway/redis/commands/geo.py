@@ -5,13 +5,13 @@ from itertools import chain, pairwise
 from math import asin, cos, degrees, floor, inf, isfinite, pi, radians, sin, sqrt
 from typing import Final, NamedTuple
 
-from zkv.gateway.redis.commands.needs import READ, WRITE
 from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.commands.registry import Context, command, first_key, two_keys
+from zkv.gateway.redis.commands.required_rights import READ, WRITE
 from zkv.gateway.redis.commands.sorted_set_ranges import store
 from zkv.gateway.redis.commands.sorted_sets import zadd
 from zkv.gateway.redis.model.collections import SortedSet
-from zkv.gateway.redis.model.missing import together
+from zkv.gateway.redis.model.missing_rows import together
 from zkv.gateway.redis.protocol import numbers as n
 from zkv.gateway.redis.protocol.replies import NULL_ARRAY, SYNTAX_ERROR, RedisError, Reply
 

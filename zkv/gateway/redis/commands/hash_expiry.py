@@ -5,12 +5,12 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from zkv.gateway.redis.commands.hashes import hmget
-from zkv.gateway.redis.commands.needs import READ, WRITE
 from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.commands.registry import Context, command, first_key, from_place
+from zkv.gateway.redis.commands.required_rights import READ, WRITE
 from zkv.gateway.redis.model.collections import HashValue
 from zkv.gateway.redis.model.large_strings import Received, String
-from zkv.gateway.redis.model.missing import together
+from zkv.gateway.redis.model.missing_rows import together
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol import numbers as n
 from zkv.gateway.redis.protocol.replies import RedisError, Reply, above_limit

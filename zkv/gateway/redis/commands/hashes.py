@@ -2,13 +2,13 @@
 
 from collections.abc import Sequence
 
-from zkv.gateway.redis.commands.needs import READ, WRITE
 from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.commands.registry import Context, command, first_key, from_place, wrong_arity
+from zkv.gateway.redis.commands.required_rights import READ, WRITE
 from zkv.gateway.redis.commands.sampling import sample, sample_live, scan_page
 from zkv.gateway.redis.model.collections import HashValue
 from zkv.gateway.redis.model.large_strings import String
-from zkv.gateway.redis.model.missing import together
+from zkv.gateway.redis.model.missing_rows import together
 from zkv.gateway.redis.protocol import numbers as n
 from zkv.gateway.redis.protocol.replies import OK, SYNTAX_ERROR, RedisError, Reply
 

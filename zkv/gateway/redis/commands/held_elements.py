@@ -11,8 +11,8 @@ from typing import Any, Final, NamedTuple, cast
 
 from zkv.gateway.redis.commands.hashes import hdel
 from zkv.gateway.redis.commands.lists import numbered_keys
-from zkv.gateway.redis.commands.needs import WRITE
 from zkv.gateway.redis.commands.registry import COMMANDS, Command, Context, first_key
+from zkv.gateway.redis.commands.required_rights import WRITE
 from zkv.gateway.redis.model.collections import HashValue, ListValue
 from zkv.gateway.redis.model.rows import hash_tag
 from zkv.gateway.redis.protocol import limits

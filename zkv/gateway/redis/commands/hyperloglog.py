@@ -5,8 +5,8 @@ from math import log
 from typing import Final
 
 from zkv.documents.meter import each
-from zkv.gateway.redis.commands.needs import READ, WRITE
 from zkv.gateway.redis.commands.registry import Context, all_keys, command, first_key
+from zkv.gateway.redis.commands.required_rights import READ, WRITE
 from zkv.gateway.redis.protocol.numbers import INT_MAX
 from zkv.gateway.redis.protocol.replies import OK, RedisError, Reply
 

@@ -3,9 +3,9 @@
 from collections.abc import Sequence
 
 from zkv.gateway.redis.commands.flags import ONLY_KEYS
-from zkv.gateway.redis.commands.needs import READ, WRITE
 from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.commands.registry import Context, all_keys, command, first_key, two_keys
+from zkv.gateway.redis.commands.required_rights import READ, WRITE
 from zkv.gateway.redis.model.collections import Collection, HashValue
 from zkv.gateway.redis.model.dump import dump_value, load_value
 from zkv.gateway.redis.model.keys import Keys

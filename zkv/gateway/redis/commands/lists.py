@@ -4,7 +4,6 @@ from collections.abc import Iterator, Sequence
 from itertools import islice
 
 from zkv.gateway.redis.commands.flags import BLOCKS
-from zkv.gateway.redis.commands.needs import READ, WRITE
 from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.commands.registry import (
     Blocked,
@@ -16,6 +15,7 @@ from zkv.gateway.redis.commands.registry import (
     from_place,
     two_keys,
 )
+from zkv.gateway.redis.commands.required_rights import READ, WRITE
 from zkv.gateway.redis.model.collections import ListValue
 from zkv.gateway.redis.model.keys import C
 from zkv.gateway.redis.model.large_elements import loaded_bytes_max

@@ -9,14 +9,15 @@ from typing import Any, Final, NamedTuple, Protocol, TypeVar
 from zkv.core.access.rules import Right
 from zkv.gateway.redis.commands.event_names import add_events
 from zkv.gateway.redis.commands.flags import PUBLISHES, RUNS_SCRIPT
-from zkv.gateway.redis.commands.needs import Need
+from zkv.gateway.redis.commands.required_rights import Need
 from zkv.gateway.redis.model.event_setting import has_command_events
+from zkv.gateway.redis.model.key_entry import Entry, KeyRead, KeyState
 from zkv.gateway.redis.model.keys import Keys
 from zkv.gateway.redis.model.large_elements import shown_elements
 from zkv.gateway.redis.model.large_strings import LargeElement, LargeString, Received, String, string_of
-from zkv.gateway.redis.model.store import RowAddress
+from zkv.gateway.redis.model.row_store import RowAddress
 from zkv.gateway.redis.model.tables import SYSTEM_DATABASE
-from zkv.gateway.redis.model.view import DatabaseRights, Entry, KeyRead, KeyState, View
+from zkv.gateway.redis.model.working_set import DatabaseRights, WorkingSet
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.replies import RedisError, Reply, above_limit
 
@@ -66,7 +67,7 @@ class Context(Keys):
 
     def __init__(
         self,
-        view: View,
+        working_set: WorkingSet,
         database: int,
         random: Callable[[], float],
         subscribers: Callable[[Message], int],
@@ -74,7 +75,7 @@ class Context(Keys):
         version: int = 2,
         rights: Rights | None = None,
     ) -> None:
-        super().__init__(view, database, rights if rights is not None and rights.is_limited else None)
+        super().__init__(working_set, database, rights if rights is not None and rights.is_limited else None)
         self.random = random
         self._subscribers = subscribers
         self.version = version  # of the protocol, for the few replies that differ in more than their types
@@ -89,51 +90,53 @@ class Context(Keys):
     @property
     def now_ms(self) -> int:
         """The time in ms since the epoch. It does not change during the execution."""
-        return self._view.now_ms
+        return self._working_set.now_ms
 
     @property
     def fields_ms(self) -> int:
         """The same for the TTLs of fields. It can be that of an earlier attempt."""
-        return self._view.fields_ms
+        return self._working_set.fields_ms
 
     def call(self, command: "Command", arguments: Sequence[bytes]) -> Reply:
         """Run a command, and note its events or its lookups. Raises RedisError."""
-        view = self._view
+        working_set = self._working_set
         if command.flags & RUNS_SCRIPT:  # its commands come here, too
             return command.run(self, *arguments)
         if not command.writes:
             reply = command.run(self, *arguments) if self.reads is None else self._read(command, arguments, self.reads)
-            view.count_lookups(self.database, command.keys(arguments))
-        elif view.events is None or not has_command_events(view.events.flags):
+            working_set.count_lookups(self.database, command.keys(arguments))
+        elif working_set.events is None or not has_command_events(working_set.events.flags):
             reply = command.run(self, *arguments)
         else:
-            used = view.watched_entries = dict[Entry, KeyState]()
+            used = working_set.watched_entries = dict[Entry, KeyState]()
             self._events = []
             try:
                 reply = command.run(self, *arguments)
             finally:
-                view.watched_entries = None
-            add_events(view.events, command.name, arguments, used, self.database, self._events)
-        if not view.has_large_elements or isinstance(reply, Blocked):
+                working_set.watched_entries = None
+            add_events(working_set.events, command.name, arguments, used, self.database, self._events)
+        if not working_set.has_large_elements or isinstance(reply, Blocked):
             return reply
-        return shown_elements(reply, partial(view.shown, may_stream=self.may_stream, is_copied=self.may_write))
+        return shown_elements(reply, partial(working_set.shown, may_stream=self.may_stream, is_copied=self.may_write))
 
     def _read(self, command: "Command", arguments: Sequence[bytes], reads: dict[RowAddress, KeyRead]) -> Reply:
-        used = self._view.watched_entries = dict[Entry, KeyState]()
+        used = self._working_set.watched_entries = dict[Entry, KeyState]()
         try:
             return command.run(self, *arguments)
         finally:
-            self._view.watched_entries = None
-            reads |= {one.address: self._view.read_of(one) for one in used if one.address.database != SYSTEM_DATABASE}
+            self._working_set.watched_entries = None
+            reads |= {
+                one.address: self._working_set.read_of(one) for one in used if one.address.database != SYSTEM_DATABASE
+            }
 
     @contextmanager
     def without_events(self) -> Iterator[None]:
         """What the block changes has no keyspace events."""
-        watched, self._view.watched_entries = self._view.watched_entries, None
+        watched, self._working_set.watched_entries = self._working_set.watched_entries, None
         try:
             yield
         finally:
-            self._view.watched_entries = watched
+            self._working_set.watched_entries = watched
 
     def add_event(self, name: str) -> None:
         """Name an event of the command's hash that does not follow from the name of the command."""
@@ -144,18 +147,18 @@ class Context(Keys):
         """The elements that arguments stand for."""
         if Received not in map(type, words):
             return words
-        self._view.has_large_elements = True
+        self._working_set.has_large_elements = True
         return [LargeElement(one.parts) if isinstance(one, LargeString) else one for one in map(string_of, words)]
 
     def are_equal(self, one: String, other: String) -> bool:
         """Compare elements, which can be large."""
-        return len(one) == len(other) and self._view.digest(one) == self._view.digest(other)
+        return len(one) == len(other) and self._working_set.digest(one) == self._working_set.digest(other)
 
     def shown(self, string: String | None) -> Reply:
         """The reply with a string, or with null."""
         if not isinstance(string, LargeString):
             return string
-        return self._view.shown(string, may_stream=self.may_stream and not self.may_write)
+        return self._working_set.shown(string, may_stream=self.may_stream and not self.may_write)
 
     def other_database(self, database: int) -> Keys:
         """The keys of a database that the command changes, or of the scripts. Raises RedisError."""
@@ -163,7 +166,7 @@ class Context(Keys):
             reachable("Another database", database, is_cluster=self.is_cluster)
             if self.rights is not None:
                 self.rights.require_write(database)
-        return Keys(self._view, database, self.rights)
+        return Keys(self._working_set, database, self.rights)
 
     def publish(self, message: Message) -> int:
         """Send a message after the commit. Returns the number of its subscribers. Raises RedisError."""
@@ -182,8 +185,8 @@ F = TypeVar("F", bound=Run)
 class Command:
     """`arity`: the number of words with the name; negative: at least so many. `flags`: see flags.py.
 
-    `run` executes it on a view, also in a transaction or a script. `run_in_session` gets the session and the arguments.
-    A command with both uses the latter outside transactions and scripts.
+    `run` executes it on a working set, also in a transaction or a script. `run_in_session` gets the session and the
+    arguments. A command with both uses the latter outside transactions and scripts.
     """
 
     name: str
@@ -203,7 +206,7 @@ class Command:
 
     @property
     def needs_session(self) -> bool:
-        """Whether it cannot run on a view."""
+        """Whether it cannot run on a working set."""
         return self.run is without_session
 
     def accepts(self, arguments: Sequence[bytes]) -> bool:

@@ -6,8 +6,8 @@ from typing import Any, Final, NamedTuple, TypeVar
 from zkv.documents.meter import each
 from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.model.collections import Collection
-from zkv.gateway.redis.model.key_heads import Head
-from zkv.gateway.redis.model.missing import together
+from zkv.gateway.redis.model.key_listing import ListedKey
+from zkv.gateway.redis.model.missing_rows import together
 from zkv.gateway.redis.model.scan_cursors import next_items
 from zkv.gateway.redis.model.tree_writes import PagedList
 from zkv.gateway.redis.protocol import limits
@@ -61,9 +61,9 @@ class ScanOptions(NamedTuple):
     length: int
     kind: str
 
-    def selects(self, head: Head) -> bool:
+    def selects(self, key: ListedKey) -> bool:
         """Whether SCAN returns this key."""
-        return head.kind != "" and self.kind in ("", head.kind) and self.pattern.fullmatch(head.name)
+        return key.kind != "" and self.kind in ("", key.kind) and self.pattern.fullmatch(key.name)
 
 
 def scan_options(cursor: bytes, words: Sequence[bytes], *, has_type: bool = False) -> ScanOptions:

@@ -6,9 +6,9 @@ from typing import Final
 import msgspec
 
 from zkv.gateway.redis.commands.flags import RUNS_SCRIPT
-from zkv.gateway.redis.commands.needs import READ, WRITE, WRITE_FUNCTIONS
 from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.commands.registry import Context, command, counted_keys, no_keys
+from zkv.gateway.redis.commands.required_rights import READ, WRITE, WRITE_FUNCTIONS
 from zkv.gateway.redis.commands.scripts.context import ScriptContext
 from zkv.gateway.redis.commands.scripts.messages import Function
 from zkv.gateway.redis.commands.scripts.runner import READ_ONLY, Code, Library, code_of

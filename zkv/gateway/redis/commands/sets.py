@@ -3,11 +3,11 @@
 from collections.abc import Collection, Sequence
 
 from zkv.gateway.redis.commands.lists import numbered_keys
-from zkv.gateway.redis.commands.needs import READ, WRITE
 from zkv.gateway.redis.commands.registry import Context, all_keys, command, counted_keys, first_key, two_keys
+from zkv.gateway.redis.commands.required_rights import READ, WRITE
 from zkv.gateway.redis.commands.sampling import sample, scan_page
 from zkv.gateway.redis.model.collections import SetValue, SortedSet, new
-from zkv.gateway.redis.model.missing import together
+from zkv.gateway.redis.model.missing_rows import together
 from zkv.gateway.redis.protocol import numbers as n
 from zkv.gateway.redis.protocol.replies import SYNTAX_ERROR, Members, RedisError, Reply
 

@@ -5,14 +5,14 @@ from math import isnan
 from typing import cast
 
 from zkv.documents.meter import each, ordered
-from zkv.gateway.redis.commands.needs import READ, WRITE
 from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.commands.registry import Context, command, counted_keys
+from zkv.gateway.redis.commands.required_rights import READ, WRITE
 from zkv.gateway.redis.commands.sets import common_members, scores_of
 from zkv.gateway.redis.commands.sorted_set_ranges import store
-from zkv.gateway.redis.commands.work import check_repeated_keys
+from zkv.gateway.redis.commands.work_limits import check_repeated_keys
 from zkv.gateway.redis.model.collections import SetValue, SortedSet, new
-from zkv.gateway.redis.model.missing import together
+from zkv.gateway.redis.model.missing_rows import together
 from zkv.gateway.redis.protocol import numbers as n
 from zkv.gateway.redis.protocol.replies import SYNTAX_ERROR, WRONG_TYPE, Pairs, RedisError, Reply
 

@@ -7,11 +7,11 @@ from math import inf, nextafter
 from typing import NamedTuple
 
 from zkv.gateway.redis.commands.lists import bounds
-from zkv.gateway.redis.commands.needs import READ, WRITE
 from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.commands.registry import Context, command, first_key, two_keys
+from zkv.gateway.redis.commands.required_rights import READ, WRITE
 from zkv.gateway.redis.model.collections import SortedSet, new
-from zkv.gateway.redis.model.missing import together
+from zkv.gateway.redis.model.missing_rows import together
 from zkv.gateway.redis.protocol import numbers as n
 from zkv.gateway.redis.protocol.replies import SYNTAX_ERROR, Pairs, RedisError, Reply
 

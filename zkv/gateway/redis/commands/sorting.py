@@ -4,10 +4,10 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from zkv.documents.meter import each, ordered
-from zkv.gateway.redis.commands.needs import READ, WRITE
 from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.commands.registry import Context, command, first_key
-from zkv.gateway.redis.commands.work import check_passes
+from zkv.gateway.redis.commands.required_rights import READ, WRITE
+from zkv.gateway.redis.commands.work_limits import check_passes
 from zkv.gateway.redis.model.collections import Collection, HashValue, ListValue, SetValue, SortedSet, new
 from zkv.gateway.redis.protocol import numbers as n
 from zkv.gateway.redis.protocol.replies import SYNTAX_ERROR, WRONG_TYPE, RedisError, Reply

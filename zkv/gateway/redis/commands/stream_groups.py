@@ -6,9 +6,9 @@ from typing import Any, NamedTuple
 
 from zkv.gateway.redis.commands.flags import BLOCKS
 from zkv.gateway.redis.commands.lists import has_waited, wait
-from zkv.gateway.redis.commands.needs import READ, WRITE
 from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.commands.registry import Context, command, first_key
+from zkv.gateway.redis.commands.required_rights import READ, WRITE
 from zkv.gateway.redis.commands.streams import (
     FIRST_ID,
     LAST_ID,
@@ -26,7 +26,7 @@ from zkv.gateway.redis.commands.streams import (
     streams_reply,
 )
 from zkv.gateway.redis.model.collections import StreamValue
-from zkv.gateway.redis.model.missing import together
+from zkv.gateway.redis.model.missing_rows import together
 from zkv.gateway.redis.model.pending_entries import Pending, PendingEntries
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol import numbers as n

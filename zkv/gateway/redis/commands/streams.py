@@ -6,12 +6,12 @@ from typing import Any, Final, NamedTuple, cast
 
 from zkv.gateway.redis.commands.flags import BLOCKS
 from zkv.gateway.redis.commands.lists import read_awaited, wait
-from zkv.gateway.redis.commands.needs import READ, WRITE
 from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.commands.registry import Context, command, first_key, from_place, wrong_arity
-from zkv.gateway.redis.commands.work import check_repeated_keys
+from zkv.gateway.redis.commands.required_rights import READ, WRITE
+from zkv.gateway.redis.commands.work_limits import check_repeated_keys
 from zkv.gateway.redis.model.collections import StreamValue
-from zkv.gateway.redis.model.missing import together
+from zkv.gateway.redis.model.missing_rows import together
 from zkv.gateway.redis.protocol import numbers as n
 from zkv.gateway.redis.protocol.replies import NULL_ARRAY, OK, SYNTAX_ERROR, RedisError, Reply
 

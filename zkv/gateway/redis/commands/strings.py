@@ -4,7 +4,6 @@ from typing import Final
 
 from zkv.documents.meter import each
 from zkv.gateway.redis.commands.flags import BLIND, ONE_STRING
-from zkv.gateway.redis.commands.needs import READ, WRITE
 from zkv.gateway.redis.commands.options import Options, expiry_ms
 from zkv.gateway.redis.commands.registry import (
     Context,
@@ -15,6 +14,7 @@ from zkv.gateway.redis.commands.registry import (
     two_keys,
     wrong_arity,
 )
+from zkv.gateway.redis.commands.required_rights import READ, WRITE
 from zkv.gateway.redis.model.collections import Collection
 from zkv.gateway.redis.model.large_strings import Zeros, joined, string_of
 from zkv.gateway.redis.protocol import limits

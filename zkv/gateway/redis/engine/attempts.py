@@ -3,8 +3,8 @@
 Every result takes the same way out: replies, writes, and exceptions. A result that rests on a cached or guessed row is
 used only after a commit that required the version of that row, or a load that found it.
 
-A script waits for a worker, a long execution pauses, and the cache can change meanwhile. The rule still holds: a view
-keeps each row as it first saw it, and the commit requires the versions of all rows from the cache.
+A script waits for a worker, a long execution pauses, and the cache can change meanwhile. The rule still holds: a
+working set keeps each row as it first saw it, and the commit requires the versions of all rows from the cache.
 """
 
 import asyncio
@@ -26,7 +26,7 @@ from zkv.gateway.redis.engine.reserved_keys import ReservedKeys
 from zkv.gateway.redis.model.collections import HashValue
 from zkv.gateway.redis.model.event_rows import key_of
 from zkv.gateway.redis.model.expired_keys import delete_expired
-from zkv.gateway.redis.model.missing import (
+from zkv.gateway.redis.model.missing_rows import (
     Missing,
     MissingContent,
     MissingDigest,
@@ -36,13 +36,13 @@ from zkv.gateway.redis.model.missing import (
     UnrecordedExpiry,
 )
 from zkv.gateway.redis.model.recent_rows import NewKeys, RecentRows
+from zkv.gateway.redis.model.row_store import Loaded, Placed, RowAddress, Rows, StoredRow, version_of
 from zkv.gateway.redis.model.rows import now_ms
-from zkv.gateway.redis.model.store import Loaded, Placed, RowAddress, Rows, StoredRow, version_of
 from zkv.gateway.redis.model.used_rows import UsedRows
-from zkv.gateway.redis.model.view import LargeWrite, View
+from zkv.gateway.redis.model.working_set import LargeWrite, WorkingSet
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.replies import Abandoned, RedisError
-from zkv.gateway.redis.protocol.turns import briefly, in_slices, on_rows, slices_of
+from zkv.gateway.redis.protocol.time_slices import briefly, in_slices, on_rows, slices_of
 from zkv.limits import BATCH_OPERATIONS_MAX
 from zkv.net import machine
 
@@ -55,14 +55,16 @@ _HASHES_MAX: Final = 16  # whose expired fields one execution records at the sam
 class _Run(Generic[T]):
     """One run of the commands that has found its rows. `writes` None: the commands have changed nothing."""
 
-    def __init__(self, view: View, result: T, writes: Sequence[Placed] | None) -> None:
-        self.view = view
+    def __init__(self, working_set: WorkingSet, result: T, writes: Sequence[Placed] | None) -> None:
+        self.working_set = working_set
         self.result = result
         self.writes = writes
 
 
 class Attempts(Generic[T]):
-    """The attempts of one execution. Each loads the rows that are wanted, runs the commands on a new view, and commits.
+    """The attempts of one execution.
+
+    Each loads the rows that are wanted, runs the commands on a new working set, and commits.
 
     An attempt ends early if the commands miss a row, and its commit fails if another client has changed one. The next
     attempt then has more rows, or newer ones.
@@ -73,10 +75,10 @@ class Attempts(Generic[T]):
     - a result or an error without writes counts only after its rows were checked to be of one moment (rules 40 and 41)
     - after a commit with an unknown effect, there is no further attempt
 
-    `run` executes the commands on a view. `used` has the rows so far. `is_divisible`: the commands need not take effect
-    together. `is_shared`: they are of several clients. `long_executions` limits the runs that pause.
-    `has_watch`: see ReservedKeys.
-    `written`: the rows of the commit, after `result` has returned. The caller calls `release` in any case.
+    `run` executes the commands on a working set. `used` has the rows so far. `is_divisible`: the commands need not take
+    effect together. `is_shared`: they are of several clients. `long_executions` limits the runs that pause.
+    `has_watch`: see ReservedKeys. `written`: the rows of the commit, after `result` has returned. The caller calls
+    `release` in any case.
     """
 
     def __init__(
@@ -84,7 +86,7 @@ class Attempts(Generic[T]):
         rows: Rows,
         recent: RecentRows,
         used: UsedRows,
-        run: Callable[[View], T | Coroutine[Any, Any, T]],
+        run: Callable[[WorkingSet], T | Coroutine[Any, Any, T]],
         long_executions: asyncio.Semaphore,
         *,
         is_divisible: bool,
@@ -100,14 +102,14 @@ class Attempts(Generic[T]):
         self._is_divisible = is_divisible
         self._may_have_parts = not (is_divisible or is_shared)  # smaller commits need no locks
         self._began_s = machine.monotonic_s()
-        self._generation = machine.token_bytes(8)  # see View
+        self._generation = machine.token_bytes(8)  # see WorkingSet
         self._conflicts = 0.0
         self._has_watch = has_watch
         self._reserved: ReservedKeys | None = None  # None: no commit of loaded rows has failed
         self._has_writes = False  # the last execution that has ended
         self._may_only_read = used.has_reads  # otherwise a snapshot is of no use: the commit checks the versions
         self._snapshot_ms = 0  # when the snapshot began that has the loaded rows; 0: they are not of a snapshot
-        self._view: View | None = None
+        self._working_set: WorkingSet | None = None
         self._copies: dict[RowAddress, tuple[LargeWrite, LargeValue]] = {}  # uploads that no commit has named
         self._reply_copies: ReplyCopies | None = None
         self.written: dict[RowAddress, StoredRow | None] = {}
@@ -119,7 +121,7 @@ class Attempts(Generic[T]):
         """
         try:
             while True:
-                self._drop_view()
+                self._drop_working_set()
                 while self._used.wanted:
                     await self._load()
                 run = await self._run()
@@ -133,8 +135,8 @@ class Attempts(Generic[T]):
     def release(self, error: BaseException | None = None) -> None:
         """The execution has ended. An `error` becomes a reply, so its traceback must not keep the rows in memory."""
         if self._used.charge.size:
-            if self._view is not None:
-                self._view.close()
+            if self._working_set is not None:
+                self._working_set.close()
             self._used.charge.set(0)
         if error is not None:
             self._used.restart()
@@ -149,12 +151,12 @@ class Attempts(Generic[T]):
     @property
     def lookups(self) -> tuple[int, int]:
         """The hits and misses of the last execution."""
-        return (0, 0) if self._view is None else (self._view.hits, self._view.misses)
+        return (0, 0) if self._working_set is None else (self._working_set.hits, self._working_set.misses)
 
     @property
     def is_streamed(self) -> bool:
         """Whether a reply of the last execution has a LargeString."""
-        return self._view is not None and self._view.is_streamed
+        return self._working_set is not None and self._working_set.is_streamed
 
     def version(self, address: RowAddress, *, after_commit: bool) -> int:
         """The version of a row before or after the commit; 0: there is no row, or it is not known."""
@@ -163,10 +165,10 @@ class Attempts(Generic[T]):
                 return version_of(rows[address])
         return 0
 
-    def _drop_view(self) -> None:
-        if self._view is not None and self._used.charge.size:
-            self._view.close()
-        self._view = None
+    def _drop_working_set(self) -> None:
+        if self._working_set is not None and self._used.charge.size:
+            self._working_set.close()
+        self._working_set = None
 
     # Load -----------------------------------------------------------------------------------------------------------
 
@@ -183,7 +185,7 @@ class Attempts(Generic[T]):
             return
         self._count_conflict()  # a script can name other keys in each snapshot
         began_ms = now_ms()
-        rows = await self._rows.snapshot(used.all_heads())
+        rows = await self._rows.snapshot(used.all_metadata())
         if rows is not None:
             await on_rows(len(rows), used.replace, rows)
             self._snapshot_ms = began_ms
@@ -211,8 +213,8 @@ class Attempts(Generic[T]):
     # Run ------------------------------------------------------------------------------------------------------------
 
     async def _run(self) -> _Run[T] | None:
-        """Run the commands on a new view. None: they must run again. Raises RedisError if they are refused."""
-        view = self._view = View(
+        """Run the commands on a new working set. None: they must run again. Raises RedisError if they are refused."""
+        working_set = self._working_set = WorkingSet(
             self._used,
             self._snapshot_ms or now_ms(),
             self._generation,
@@ -220,42 +222,45 @@ class Attempts(Generic[T]):
             event_flags=self._rows.events.for_writes(),
         )
         try:
-            result: Any = await self._run_long(view) if self._is_long else briefly(self._run_commands, view)
+            result: Any = (
+                await self._run_long(working_set) if self._is_long else briefly(self._run_commands, working_set)
+            )
             if isinstance(result, Coroutine):  # there are scripts
                 result = await result
-            is_large = self._is_long or view.key_count > BATCH_OPERATIONS_MAX
-            writes = await in_slices(View.writes, view) if is_large else view.writes()
+            is_large = self._is_long or working_set.key_count > BATCH_OPERATIONS_MAX
+            writes = await in_slices(WorkingSet.writes, working_set) if is_large else working_set.writes()
         except NotBrief:
             self._is_long = True
             return None
         except Exception as error:
             failure = error
         else:
-            has_writes = bool(writes or view.flushed or view.large_writes)
-            self._may_only_read |= not (has_writes or view.guessed)
-            return _Run(view, result, writes if has_writes else None)
+            has_writes = bool(writes or working_set.flushed or working_set.large_writes)
+            self._may_only_read |= not (has_writes or working_set.guessed)
+            return _Run(working_set, result, writes if has_writes else None)
         try:
             if isinstance(failure, Missing | MissingNames):
-                await self._want(view, failure)
-            elif await self._confirm_refusal(view):
+                await self._want(working_set, failure)
+            elif await self._confirm_refusal(working_set):
                 raise _refusal(failure) from failure
         finally:
-            del failure  # its traceback refers to this frame, which would keep the view until a garbage collection
+            # Its traceback refers to this frame, which would keep the working set until a garbage collection.
+            del failure
         return None
 
-    async def _run_long(self, view: View) -> T | Coroutine[Any, Any, T]:
+    async def _run_long(self, working_set: WorkingSet) -> T | Coroutine[Any, Any, T]:
         async with self._long_executions:
-            view.now_ms = self._snapshot_ms or now_ms()
-            return await in_slices(self._run_commands, view)
+            working_set.now_ms = self._snapshot_ms or now_ms()
+            return await in_slices(self._run_commands, working_set)
 
-    async def _want(self, view: View, missing: Missing | MissingNames) -> None:
+    async def _want(self, working_set: WorkingSet, missing: Missing | MissingNames) -> None:
         """Fetch what a run has missed, or note the rows for the next load."""
         used = self._used
-        used.wanted = [*view.guessed]
+        used.wanted = [*working_set.guessed]
         if isinstance(missing, MissingContent | MissingDigest):
             await self._load_content(missing)
         elif isinstance(missing, UnrecordedExpiry):
-            await self._expire_fields(view)
+            await self._expire_fields(working_set)
         elif isinstance(missing, MissingIsUpgraded):
             await self._rows.read_is_upgraded()
             used.knows_is_upgraded = True
@@ -265,7 +270,7 @@ class Attempts(Generic[T]):
         elif self._snapshot_ms:  # it has all pages that exist
             used.loaded |= dict.fromkeys(missing.addresses)
         else:
-            used.wanted = [*dict.fromkeys((*missing.addresses, *missing.ahead, *view.guessed))]
+            used.wanted = [*dict.fromkeys((*missing.addresses, *missing.ahead, *working_set.guessed))]
 
     async def _load_content(self, missing: MissingContent | MissingDigest) -> None:
         used, spans = self._used, missing.spans if isinstance(missing, MissingContent) else ()
@@ -285,33 +290,38 @@ class Attempts(Generic[T]):
     async def _commit(self, run: _Run[T]) -> bool:
         """Let a run take effect. False: the commands must run again. Raises RedisError if the commit is too large."""
         try:
-            return await self._confirm(run.view, run.writes)
+            return await self._confirm(run.working_set, run.writes)
         except (TooLarge, NotPossible) as error:
             if error.effect != "none":
                 raise
             what = error.what
         if self._used.assumed:  # loaded pages need no check, which makes the commit smaller
             self._used.restart()
-        elif await self._confirm_refusal(run.view):
+        elif await self._confirm_refusal(run.working_set):
             raise RedisError(f"ERR zkv: {what}")
         return False
 
-    async def _confirm(self, view: View, writes: Sequence[Placed] | None) -> bool:
-        """Write if the rows are still as the view has them, or without writes only check that. False: they are not."""
+    async def _confirm(self, working_set: WorkingSet, writes: Sequence[Placed] | None) -> bool:
+        """Write if the rows are still as the working set has them, or without writes only check that.
+
+        False: they are not.
+        """
         used, self._has_writes = self._used, writes is not None
-        if not await on_rows(len(view.guessed), partial(used.accept, has_writes=self._has_writes), view.guessed):
+        if not await on_rows(
+            len(working_set.guessed), partial(used.accept, has_writes=self._has_writes), working_set.guessed
+        ):
             return False
-        if used.assumed and (writes is None or view.expired):
+        if used.assumed and (writes is None or working_set.expired):
             seen = used.loaded | used.assumed
             used.restart()
             await self._load()
-            if view.expired or not await on_rows(len(seen), used.has_loaded, seen):
+            if working_set.expired or not await on_rows(len(seen), used.has_loaded, seen):
                 return False
-        if view.expired and not self._snapshot_ms:
-            await self._delete_expired(view)
-        elif (view.copied or self._reply_copies) and not await self._copy_replies(view):
+        if working_set.expired and not self._snapshot_ms:
+            await self._delete_expired(working_set)
+        elif (working_set.copied or self._reply_copies) and not await self._copy_replies(working_set):
             pass
-        elif await (self._holds(view) if writes is None else self._write(view, writes)):
+        elif await (self._holds(working_set) if writes is None else self._write(working_set, writes)):
             return True
         if used.assumed:
             await on_rows(len(used.assumed), UsedRows.conflict, used)
@@ -322,28 +332,30 @@ class Attempts(Generic[T]):
         await on_rows(len(used.loaded) + len(used.assumed), partial(UsedRows.restart, keeps_content=True), used)
         return False
 
-    async def _confirm_refusal(self, view: View) -> bool:
+    async def _confirm_refusal(self, working_set: WorkingSet) -> bool:
         """Whether an error that replaces all replies rests on current rows."""
-        view.copied.clear()
-        return await self._confirm(view, None)
+        working_set.copied.clear()
+        return await self._confirm(working_set, None)
 
-    async def _delete_expired(self, view: View) -> None:
+    async def _delete_expired(self, working_set: WorkingSet) -> None:
         """Delete keys before a reply treats them as expired, so that no gateway with an earlier time uses them."""
         self._release_keys()
         try:
-            await delete_expired(self._rows, view.expired)
+            await delete_expired(self._rows, working_set.expired)
         except ZkvError as error:
             raise error.with_effect("none") from None  # of the commands
 
-    async def _expire_fields(self, view: View) -> None:
+    async def _expire_fields(self, working_set: WorkingSet) -> None:
         """Record the expiry of fields before a reply hides them, in all hashes that were loaded."""
         self._release_keys()
         used, had_full_disk = self._used, self._used.has_full_disk
-        used.fields_ms = view.fields_ms
-        heads = await on_rows(len(used.loaded) + len(used.assumed), used.due_hashes, used.fields_ms)
+        used.fields_ms = working_set.fields_ms
+        hashes = await on_rows(len(used.loaded) + len(used.assumed), used.due_hashes, used.fields_ms)
         used.restart()
-        for start in range(0, len(heads), _HASHES_MAX):
-            some = [expire_fields(self._rows, self._recent, one, used.fields_ms) for one in heads[start:][:_HASHES_MAX]]
+        for start in range(0, len(hashes), _HASHES_MAX):
+            some = [
+                expire_fields(self._rows, self._recent, one, used.fields_ms) for one in hashes[start:][:_HASHES_MAX]
+            ]
             for result in await asyncio.gather(*some, return_exceptions=True):
                 if is_full_disk(result) and not had_full_disk:  # a second time, WATCH needs the record
                     used.has_full_disk = True
@@ -351,36 +363,38 @@ class Attempts(Generic[T]):
                     raise result.with_effect("none") if isinstance(result, ZkvError) else result
         self._count_conflict(_SMALL_CONFLICT)
 
-    async def _copy_replies(self, view: View) -> bool:
+    async def _copy_replies(self, working_set: WorkingSet) -> bool:
         self._reply_copies = self._reply_copies or ReplyCopies(self._rows.large)
         try:
-            await self._reply_copies.make(view.copied)
+            await self._reply_copies.make(working_set.copied)
         except ValueReplaced:
             return False
         return True
 
-    async def _holds(self, view: View) -> bool:
+    async def _holds(self, working_set: WorkingSet) -> bool:
         try:
-            return self._used.is_one_moment or await self._rows.hold(view.required)
+            return self._used.is_one_moment or await self._rows.hold(working_set.required)
         except (TooLarge, NotPossible):  # only a snapshot helps
             self._conflicts, self._may_only_read = max(self._conflicts, limits.READ_CONFLICTS_MAX), True
             return False
 
-    async def _write(self, view: View, writes: Sequence[Placed]) -> bool:
-        if view.large_writes or self._copies:
-            self._used.fields_ms = view.fields_ms
+    async def _write(self, working_set: WorkingSet, writes: Sequence[Placed]) -> bool:
+        if working_set.large_writes or self._copies:
+            self._used.fields_ms = working_set.fields_ms
             try:
-                writes = [*writes, *await self._uploaded(view.large_writes)]
+                writes = [*writes, *await self._uploaded(working_set.large_writes)]
             except ValueReplaced:
                 return False
         reservation = None if self._reserved is None else self._reserved.reservation
-        versions = await self._rows.commit(view.required, writes, view.flushed, self._may_have_parts, reservation)
+        versions = await self._rows.commit(
+            working_set.required, writes, working_set.flushed, self._may_have_parts, reservation
+        )
         if versions is None:
-            await self._note_failure(view, writes)
+            await self._note_failure(working_set, writes)
             return False
-        if view.left_pages:
-            self._rows.sweep_at(view.left_pages)
-        if view.flushed:
+        if working_set.left_pages:
+            self._rows.sweep_at(working_set.left_pages)
+        if working_set.flushed:
             self._recent.clear()
         self.written = {}
         for some in slices_of(len(writes)):
@@ -393,17 +407,19 @@ class Attempts(Generic[T]):
             }
             self.written |= written
             self._recent.written(written)
-        if view.large_writes:  # with an unknown version, the cache forgets a row
-            self._recent.written({one.address: StoredRow(b"", 0) for one in view.large_writes})
+        if working_set.large_writes:  # with an unknown version, the cache forgets a row
+            self._recent.written({one.address: StoredRow(b"", 0) for one in working_set.large_writes})
         return True
 
-    async def _note_failure(self, view: View, writes: Sequence[Placed]) -> None:
+    async def _note_failure(self, working_set: WorkingSet, writes: Sequence[Placed]) -> None:
         """An outdated cache or guess shows no contention."""
         if self._used.assumed:
             return
         if self._reserved is None:
             self._reserved = ReservedKeys(self._rows, self._began_s, has_watch=self._has_watch)
-        await on_rows(len(view.required) + len(writes), partial(self._reserved.note_failure, view.required), writes)
+        await on_rows(
+            len(working_set.required) + len(writes), partial(self._reserved.note_failure, working_set.required), writes
+        )
 
     async def _uploaded(self, writes: Sequence[LargeWrite]) -> list[Placed]:
         """Uploads of an earlier attempt are used again. Otherwise a busy key would change during each of them."""
@@ -429,21 +445,23 @@ class Attempts(Generic[T]):
             raise RedisError(f"LOADING zkv: other clients changed {name} during each of {self._conflicts:.0f} attempts")
 
 
-async def expire_fields(rows: Rows, recent: RecentRows, head: RowAddress, until_ms: int, count: int = 0) -> bool:
-    """Record in a head row that fields have expired, unless it has all up to a time. Returns whether it has written.
+async def expire_fields(rows: Rows, recent: RecentRows, address: RowAddress, until_ms: int, count: int = 0) -> bool:
+    """Record in a metadata row that fields have expired, unless it has all up to a time.
+
+    Returns whether it has written.
 
     `count`: in any case, delete so many expired fields if there are some. Raises as `Attempts.result`.
     """
 
-    def run(view: View) -> bool:
-        value = view.entry(head.database, key_of(head.key)).value
+    def run(working_set: WorkingSet) -> bool:
+        value = working_set.entry(address.database, key_of(address.key)).value
         if not isinstance(value, HashValue) or not (value.times.is_due(until_ms) or (count and value.times.expired)):
             return False
         value.now_ms, value.to_delete, value.has_new_extra = max(value.now_ms, until_ms), count or 1, True
         return True
 
     used = UsedRows(recent, NewKeys(), ("", 0))
-    used.want([head])
+    used.want([address])
     attempts = Attempts[bool](rows, recent, used, run, asyncio.Semaphore(), is_divisible=count > 1)
     try:
         return await attempts.result()

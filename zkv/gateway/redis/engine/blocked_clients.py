@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from itertools import chain
 
 from zkv.gateway.redis.engine.command_batch import CommandBatch
-from zkv.gateway.redis.model.store import RowAddress, StoredRow
+from zkv.gateway.redis.model.row_store import RowAddress, StoredRow
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.replies import Reply
 from zkv.net import machine

@@ -7,9 +7,9 @@ from zkv.documents.meter import each
 from zkv.errors import ZkvError
 from zkv.gateway.redis.commands.registry import Command, Rights
 from zkv.gateway.redis.commands.scripts.runner import Runner
-from zkv.gateway.redis.model.rows import head_key
-from zkv.gateway.redis.model.store import RowAddress, Versions
-from zkv.gateway.redis.model.view import KeyRead
+from zkv.gateway.redis.model.key_entry import KeyRead
+from zkv.gateway.redis.model.row_store import RowAddress, Versions
+from zkv.gateway.redis.model.rows import metadata_key
 from zkv.gateway.redis.protocol.replies import RedisError, Reply
 
 
@@ -22,7 +22,7 @@ class Call(NamedTuple):
 
 
 class CommandBatch:
-    """Commands of one client. `watched`: versions that head rows must have, or the reply is a null array.
+    """Commands of one client. `watched`: versions that metadata rows must have, or the reply is a null array.
 
     `rights`: what their client may do; None: everything. `is_last_attempt`: a blocking command does not wait.
     `is_transaction`: they take effect together. Otherwise they take effect in order, and usually together.
@@ -61,11 +61,14 @@ class CommandBatch:
         self.awaited: Versions = {}  # a blocked command waits until one of these rows has another version
 
     def list_keys(self) -> None:
-        """Set `keys` to the head rows of the keys that the commands name. Raises RedisError if a key is too long."""
+        """Set `keys` to the metadata rows of the keys that the commands name.
+
+        Raises RedisError if a key is too long.
+        """
         for command, arguments, database in self.calls:
             names = command.keys(arguments)
             for name in names if len(names) == 1 else each(names):
-                self.keys[RowAddress(database, head_key(name))] = None
+                self.keys[RowAddress(database, metadata_key(name))] = None
 
     @property
     def is_divisible(self) -> bool:

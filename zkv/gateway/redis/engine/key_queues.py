@@ -51,11 +51,11 @@ class KeyQueues:
         """Wait until no other command has the key. Raises Unavailable."""
         if self.try_lock(key):
             return
-        turn = self.join(key, None)
+        waiter = self.join(key, None)
         try:
-            await turn
+            await waiter
         except asyncio.CancelledError:
-            if turn.done() and not turn.cancelled() and turn.exception() is None:
+            if waiter.done() and not waiter.cancelled() and waiter.exception() is None:
                 self.release(key, None)
             raise
 

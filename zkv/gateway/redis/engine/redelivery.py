@@ -14,7 +14,7 @@ from zkv.errors import StartError
 from zkv.gateway.redis.commands.held_elements import RELEASE, Held, holding_pops
 from zkv.gateway.redis.commands.registry import Command
 from zkv.gateway.redis.engine.command_batch import Call, CommandBatch
-from zkv.gateway.redis.engine.execution import Executor
+from zkv.gateway.redis.engine.executor import Executor
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.patterns import compile_glob
 from zkv.gateway.redis.protocol.replies import RedisError

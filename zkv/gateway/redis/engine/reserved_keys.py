@@ -1,6 +1,6 @@
 """Reserves the keys of commands whose commits fail, so that a further attempt finds them unchanged (rule 74).
 
-Each change of a page also changes its head row, so only head rows are reserved.
+Each change of a page also changes its metadata row, so only metadata rows are reserved.
 """
 
 from collections.abc import Collection, Sequence
@@ -10,8 +10,8 @@ from zkv.core.client.transactions.reservation import Reservation
 from zkv.core.shard.commands import Put
 from zkv.documents.meter import each
 from zkv.gateway.redis.model.event_rows import key_of
-from zkv.gateway.redis.model.rows import is_head
-from zkv.gateway.redis.model.store import Placed, RowAddress, Rows, RowsByAddress, Versions, version_of
+from zkv.gateway.redis.model.row_store import Placed, RowAddress, Rows, RowsByAddress, Versions, version_of
+from zkv.gateway.redis.model.rows import is_metadata
 from zkv.gateway.redis.protocol import limits
 from zkv.net import machine
 
@@ -57,7 +57,7 @@ class ReservedKeys:
         is_slow = machine.monotonic_s() - self._began_s >= limits.UNRESERVED_S and self._failures > self._has_watch
         self._reserves = is_slow or self._failures >= limits.UNRESERVED_CONFLICTS
         self.lost += self.is_held
-        self._required = {one: version for one, version in each(required.items()) if is_head(one.key)}
+        self._required = {one: version for one, version in each(required.items()) if is_metadata(one.key)}
         self._written |= {RowAddress(database, cast(Put, one).key) for database, one in each(writes)}
 
     def note_load(self, rows: RowsByAddress) -> None:
@@ -75,7 +75,9 @@ class ReservedKeys:
             age_s = machine.monotonic_s() - self._began_s
             self.reservation = Reservation(age_s, max(limits.REQUEST_S - age_s, _WAIT_S_MIN))
         if self.reservation.is_held:
-            await self._rows.reserve(self.reservation, [one for one in addresses if is_head(one.key)], self._written)
+            await self._rows.reserve(
+                self.reservation, [one for one in addresses if is_metadata(one.key)], self._written
+            )
 
     def release(self) -> None:
         """The attempt has ended, or it writes its keys by another request than its commit."""

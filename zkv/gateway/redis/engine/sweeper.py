@@ -1,10 +1,10 @@
 """Deletes rows that belong to no key, and expired fields.
 
 A key that expires, or that a plain SET replaces, leaves the pages of its old value. New pages are written together with
-their head row, and no later value has their prefix. A rename writes their owner row in the same commit. So if no head
-row names the pages and their owner row has not changed since, none ever will. A trim leaves garbage rows.
-A restore sends pages and owner rows only after their head row is acknowledged, so its speed does not matter.
-Each deletion has conditions, so any number of gateways can sweep at the same time.
+their metadata row, and no later value has their prefix. A rename writes their owner row in the same commit. So if no
+head row names the pages and their owner row has not changed since, none ever will. A trim leaves garbage rows. A
+restore sends pages and owner rows only after their metadata row is acknowledged, so its speed does not matter. Each
+deletion has conditions, so any number of gateways can sweep at the same time.
 """
 
 import asyncio
@@ -21,9 +21,9 @@ from zkv.gateway.redis.engine.attempts import expire_fields, is_full_disk
 from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.model.expired_keys import delete_expired
 from zkv.gateway.redis.model.field_times import earliest
-from zkv.gateway.redis.model.garbage import Garbage
+from zkv.gateway.redis.model.garbage_pages import Garbage
 from zkv.gateway.redis.model.recent_rows import RecentRows
-from zkv.gateway.redis.model.store import PagesOfKey, RowAddress, version_of
+from zkv.gateway.redis.model.row_store import PagesOfKey, RowAddress, version_of
 from zkv.gateway.redis.model.tables import DATABASES, scan_pages, table_name
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.replies import RedisError
@@ -32,7 +32,7 @@ from zkv.net import machine
 
 log = logging.getLogger("zkv")
 
-_RESTORE_S: Final = 10.0  # the restore of release 0.3.0 sends a page together with its head row
+_RESTORE_S: Final = 10.0  # the restore of release 0.3.0 sends a page together with its metadata row
 _PARTS: Final = 3  # the most paged lists of a value
 
 
@@ -45,7 +45,7 @@ class Sweeper:
     def __init__(self, client: AsyncClient, rows: ClusterRows | None = None) -> None:
         self._client = client
         self._rows = rows or ClusterRows(client)
-        self._waiting_s: dict[tuple[RowAddress, int], float] = {}  # since when an owner row has named no head row
+        self._waiting_s: dict[tuple[RowAddress, int], float] = {}  # since when an owner row has named no metadata row
 
     async def run(self) -> None:
         """Sweep until the task is cancelled."""
@@ -76,23 +76,23 @@ class Sweeper:
     async def _sweep_key(self, pages: PagesOfKey) -> None:
         (database, key), generation = pages
         prefix = RowAddress(database, r.pages_prefix(key, generation))
-        head = (await self._rows.load([pages.head])).rows[pages.head]
-        if head is not None and r.generation_of(head.value) == generation:
-            if not r.has_expired(head.value, r.now_ms()):
+        metadata = (await self._rows.load([pages.metadata])).rows[pages.metadata]
+        if metadata is not None and r.generation_of(metadata.value) == generation:
+            if not r.has_expired(metadata.value, r.now_ms()):
                 await self._delete_garbage(prefix)
-                next_ms = earliest(r.expiry_of(head.value), r.field_times(head.value).sweep_ms)
+                next_ms = earliest(r.expiry_of(metadata.value), r.field_times(metadata.value).sweep_ms)
                 self._rows.sweep_at({pages: next_ms} if next_ms else {})
-                await self._delete_fields(pages.head, head.value)
+                await self._delete_fields(pages.metadata, metadata.value)
                 return
-            await delete_expired(self._rows, {pages.head: head.version})
+            await delete_expired(self._rows, {pages.metadata: metadata.version})
         await self._sweep_pages(prefix, waits=False)
 
-    async def _delete_fields(self, head: RowAddress, row: bytes) -> None:
-        """Delete expired fields if the head row has some. Each commit calls `sweep_at` for the further ones."""
+    async def _delete_fields(self, metadata: RowAddress, row: bytes) -> None:
+        """Delete expired fields if the metadata row has some. Each commit calls `sweep_at` for the further ones."""
         now_ms, count = r.now_ms(), limits.SWEEP_FIELDS_MAX
         for _ in range(limits.SWEEP_COMMITS_MAX if 0 < r.field_times(row).sweep_ms <= now_ms else 0):
             try:
-                if not count or not await expire_fields(self._rows, RecentRows(), head, now_ms, count):
+                if not count or not await expire_fields(self._rows, RecentRows(), metadata, now_ms, count):
                     return
             except RedisError:  # the fields are large, or clients have changed the hash
                 count //= 2
@@ -119,7 +119,7 @@ class Sweeper:
         return deleted
 
     async def _scan(self, database: int) -> list[RowAddress]:
-        """Delete what has expired. Returns the prefixes with garbage rows, or without a head row in their slot."""
+        """Delete what has expired. Returns the prefixes with garbage rows, or without a metadata row in their slot."""
         found: dict[bytes, None] = {}
         slot, prefixes = b"", set[bytes]()
         async for page in scan_pages(self._client, table_name(database)):
@@ -127,10 +127,10 @@ class Sweeper:
             for key, version, row in page.rows:
                 if key[: r.SLOT_BYTES] != slot:
                     slot, prefixes = key[: r.SLOT_BYTES], set()
-                if r.is_head(key) and r.has_expired(row, now_ms):
+                if r.is_metadata(key) and r.has_expired(row, now_ms):
                     (markers if r.is_marker(row) else expired)[RowAddress(database, key)] = version
-                elif r.is_head(key):  # head rows come first in a slot
-                    prefixes.add(r.prefix_of_head(key, row))
+                elif r.is_metadata(key):  # metadata rows come first in a slot
+                    prefixes.add(r.pages_prefix_of(key, row))
                     await self._delete_fields(RowAddress(database, key), row)
                 elif r.generation_of_page(key) and (
                     r.prefix_of_page(key) not in prefixes or r.part_of_garbage(key) is not None
@@ -151,21 +151,21 @@ class Sweeper:
         return deleted
 
     async def _has_key(self, prefix: RowAddress, *, waits: bool) -> bool:
-        """Whether a head row names the pages, or may have done so during this call.
+        """Whether a metadata row names the pages, or may have done so during this call.
 
         `waits`: also if a program that copies the rows in the order of their keys may still write one.
         """
         database, owner = prefix.database, (await self._rows.load([prefix])).rows[prefix]
         if owner is None:
-            heads = scan_pages(self._client, table_name(database), prefix=r.heads_prefix(prefix.key[: r.SLOT_BYTES]))
-            named = {r.prefix_of_head(key, row) async for page in heads for key, _, row in page.rows}
+            scan = scan_pages(self._client, table_name(database), prefix=r.metadata_prefix(prefix.key[: r.SLOT_BYTES]))
+            named = {r.pages_prefix_of(key, row) async for page in scan for key, _, row in page.rows}
         else:
             address, now_s = RowAddress(database, owner.value), machine.monotonic_s()
-            head = (await self._rows.load([address])).rows[address]
-            named = set() if head is None else {r.prefix_of_head(address.key, head.value)}
-            if prefix.key in named:  # no copy is still to write this head row
+            metadata = (await self._rows.load([address])).rows[address]
+            named = set() if metadata is None else {r.pages_prefix_of(address.key, metadata.value)}
+            if prefix.key in named:  # no copy is still to write this metadata row
                 self._waiting_s[prefix, owner.version] = -inf
-            is_ahead = waits and address > prefix and (head is None or r.is_marker(head.value))
+            is_ahead = waits and address > prefix and (metadata is None or r.is_marker(metadata.value))
             if is_ahead and now_s < self._waiting_s.setdefault((prefix, owner.version), now_s) + limits.RENAMED_PAGES_S:
                 return True
         return prefix.key in named or version_of((await self._rows.load([prefix])).rows[prefix]) != version_of(owner)

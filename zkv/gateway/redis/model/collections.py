@@ -7,8 +7,8 @@ from typing import Any, ClassVar, Final, cast
 
 from zkv.gateway.redis.model.field_times import NO_TIMES, FieldTimes, earliest
 from zkv.gateway.redis.model.large_strings import LargeString, String
-from zkv.gateway.redis.model.missing import UnrecordedExpiry, together
-from zkv.gateway.redis.model.store import PagesOfKey
+from zkv.gateway.redis.model.missing_rows import UnrecordedExpiry, together
+from zkv.gateway.redis.model.row_store import PagesOfKey
 from zkv.gateway.redis.model.tree_writes import PagedList
 
 Field = tuple[Any, ...]  # an item of a hash
@@ -22,7 +22,7 @@ def whole_item(item: object) -> object:
 class Collection:
     """A value of several items. `keys`: for each of its paged lists, the sort key of an item, or None.
 
-    `extra` is stored with the head row. `origin`: where it was read; None: it is new.
+    `extra` is stored with the metadata row. `origin`: where it was read; None: it is new.
     """
 
     name: ClassVar[str]
@@ -56,7 +56,7 @@ class Collection:
 
     @property
     def has_stored_pages(self) -> bool:
-        """Whether there are rows besides the head row."""
+        """Whether there are rows besides the metadata row."""
         return any(one.stored_pages() for one in self.lists)
 
     def __len__(self) -> int:
@@ -105,9 +105,9 @@ class ListValue(Collection):
 class HashValue(Collection):
     """Items (field, value) or (field, value, expiry time), in the order of the fields.
 
-    From the first TTL on, a second list has the items (expiry time, field), and `extra` has the `times`.
-    A field counts as expired only when the head row says so (rule 72). Before that, its use raises UnrecordedExpiry.
-    `now_ms`: the time of the execution; 0: no further field expires. `to_delete`: see `expire`.
+    From the first TTL on, a second list has the items (expiry time, field), and `extra` has the `times`. A field counts
+    as expired only when the metadata row says so (rule 72). Before that, its use raises UnrecordedExpiry. `now_ms`: the
+    time of the execution; 0: no further field expires. `to_delete`: see `expire`.
     """
 
     name = "hash"

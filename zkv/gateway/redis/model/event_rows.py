@@ -12,10 +12,10 @@ import msgspec
 from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.documents.meter import each
 from zkv.gateway.redis.model import rows as r
-from zkv.gateway.redis.model.store import Placed, RowAddress
+from zkv.gateway.redis.model.row_store import Placed, RowAddress
 from zkv.gateway.redis.protocol import limits
 
-_KIND: Final = b"v"  # after the head rows and pages of a slot
+_KIND: Final = b"v"  # after the metadata rows and pages of a slot
 _EVENT_BYTES: Final = 32  # besides the key
 
 
@@ -38,17 +38,17 @@ class EventLog:
         self.flags = flags
         self._by_slot: dict[tuple[int, bytes], list[Event]] = {}
 
-    def add(self, head: RowAddress, flag: str, name: str) -> None:
-        """The key with this head row has had an event."""
+    def add(self, address: RowAddress, flag: str, name: str) -> None:
+        """The key with this metadata row has had an event."""
         if flag in self.flags:
-            event = Event(flag, name, key_of(head.key))
-            self._by_slot.setdefault((head.database, head.key[: r.SLOT_BYTES]), []).append(event)
+            event = Event(flag, name, key_of(address.key))
+            self._by_slot.setdefault((address.database, address.key[: r.SLOT_BYTES]), []).append(event)
 
     def writes(self, expired: Sequence[RowAddress]) -> list[Placed]:
-        """The rows of the events. `expired`: head rows that had expired before, and that the commit removes."""
+        """The rows of the events. `expired`: metadata rows that had expired before, and that the commit removes."""
         first = EventLog(self.flags)
-        for head in expired:
-            first.add(head, "x", "expired")
+        for address in expired:
+            first.add(address, "x", "expired")
         slots = {one: first._by_slot.get(one, []) + events for one, events in each(self._by_slot.items())}
         return [
             (database, PutWithTtl(slot + _KIND + number.to_bytes(2, "big"), row, limits.EVENT_ROW_TTL_MS))
@@ -63,7 +63,7 @@ class EventLog:
 
 
 def key_of(row_key: bytes) -> bytes:
-    """The key that has this head row."""
+    """The key that has this metadata row."""
     return row_key[r.SLOT_BYTES + 1 :]
 
 

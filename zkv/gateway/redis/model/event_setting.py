@@ -25,21 +25,21 @@ class EventSetting:
         self.renewal: Callable[[], Awaitable[None]] | None = None
         self._is_possible = is_possible
         self._sent = ""
-        self._plain_until_s = inf
+        self._shortcut_until_s = inf
 
     def learn(self, flags: str, until_s: float) -> None:
         """The setting was read."""
         self.flags, self.known_until_s, self._sent = flags, until_s, sent_flags(flags)
-        self._plain_until_s = until_s if _OF_STRINGS.isdisjoint(self._sent) else -inf
+        self._shortcut_until_s = until_s if _OF_STRINGS.isdisjoint(self._sent) else -inf
 
     @property
     def is_known(self) -> bool:
         """Whether `flags` hold now."""
         return machine.monotonic_s() < self.known_until_s
 
-    def allows_plain_writes(self) -> bool:
+    def allows_shortcut_writes(self) -> bool:
         """Whether it is certain that a write of a string has no event."""
-        return machine.monotonic_s() < self._plain_until_s
+        return machine.monotonic_s() < self._shortcut_until_s
 
     def for_writes(self) -> str:
         """The flags of the events that a commit must store; empty: none."""

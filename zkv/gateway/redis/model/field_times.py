@@ -1,4 +1,4 @@
-"""What the head row of a hash records about the TTLs of its fields."""
+"""What the metadata row of a hash records about the TTLs of its fields."""
 
 import struct
 from typing import Final, NamedTuple

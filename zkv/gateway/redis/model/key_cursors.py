@@ -18,12 +18,12 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from zkv.core.shardmap.table_layouts import is_same_redis_slot
 from zkv.gateway.redis.model import rows as r
-from zkv.gateway.redis.model.key_heads import ALL_NAMES, Head, HeadList, Names, last_row_key, read_heads
+from zkv.gateway.redis.model.key_listing import ALL_NAMES, KeyListing, ListedKey, Names, last_row_key, list_keys
 from zkv.gateway.redis.protocol import limits
 from zkv.net import machine
 
 if TYPE_CHECKING:
-    from zkv.gateway.redis.model.store import Rows
+    from zkv.gateway.redis.model.row_store import Rows
 
 _LEAST_KEYS: Final = (0, 100, 1_000, 5_000)  # of a reply, by setbacks; after a further one, it has the rest of the slot
 _DIGESTS: Final = 2**53 // (r.SLOTS * len(_LEAST_KEYS))
@@ -73,7 +73,7 @@ class Places:
 class KeyPage(NamedTuple):
     """The heads for one reply, and its cursor with the place that it stands for."""
 
-    heads: Sequence[Head]
+    listed: Sequence[ListedKey]
     cursor: int = 0
     following: Place = Place(b"")
 
@@ -81,15 +81,13 @@ class KeyPage(NamedTuple):
 async def next_keys(rows: "Rows", database: int, cursor: int, names: Names, count: int) -> KeyPage:
     """About `count` heads from a cursor on."""
     place = await find_place(rows, database, cursor, names)
-    heads = await read_heads(
-        rows, database, names, place.row_key, heads_needed(place, count), _reply_keys(place, count)
-    )
-    page = cut_page(heads, place, names, count)
+    listed = await list_keys(rows, database, names, place.row_key, keys_needed(place, count), _reply_keys(place, count))
+    page = cut_page(listed, place, names, count)
     rows.places.returned(database, page)
     return page
 
 
-def heads_needed(place: Place, count: int) -> int:
+def keys_needed(place: Place, count: int) -> int:
     """How many heads `cut_page` must get, unless no further ones follow, or a slot begins after those of a reply."""
     return _reply_keys(place, count) + limits.SCAN_EXTRA_KEYS + 1
 
@@ -98,14 +96,16 @@ def _reply_keys(place: Place, count: int) -> int:
     return max(min(count, limits.SCAN_KEYS), _LEAST_KEYS[place.setbacks], place.least, place.passed // _PASSED_PER_KEY)
 
 
-def cut_page(heads: Sequence[Head], place: Place, names: Names, count: int) -> KeyPage:
+def cut_page(listed: Sequence[ListedKey], place: Place, names: Names, count: int) -> KeyPage:
     """The page of the heads from a place on. It has some more than `count` if it then ends with a slot."""
     least = _reply_keys(place, count)
-    ends = (at for at in range(least, len(heads)) if not is_same_redis_slot(heads[at - 1].row_key, heads[at].row_key))
+    ends = (
+        at for at in range(least, len(listed)) if not is_same_redis_slot(listed[at - 1].row_key, listed[at].row_key)
+    )
     stop = next(ends, None)
-    if stop is None and len(heads) < heads_needed(place, count):
-        return KeyPage(heads)
-    shown, row_key = heads[: stop or least], heads[stop or least].row_key
+    if stop is None and len(listed) < keys_needed(place, count):
+        return KeyPage(listed)
+    shown, row_key = listed[: stop or least], listed[stop or least].row_key
     slot = names.slot_from(row_key)
     if slot is None:
         return KeyPage(shown)
@@ -139,7 +139,7 @@ async def find_place(rows: "Rows", database: int, cursor: int, names: Names) -> 
         last = await last_row_key(rows, database, names, slot)
     if setbacks < len(_LEAST_KEYS):
         return Place(row_key, setbacks, last, passed=passed)
-    remaining = sum([len(page) async for page in HeadList(database, names, row_key).pages(rows)])
+    remaining = sum([len(page) async for page in KeyListing(database, names, row_key).pages(rows)])
     return Place(row_key, setbacks - 1, last, 2 * remaining)
 
 
@@ -147,7 +147,7 @@ async def _search(rows: "Rows", database: int, names: Names, slot: int, digest: 
     """A pass that alternates between gateways is just beyond the last cursor of each, so the search begins there."""
     latest = rows.places.get(database, slot, _LATEST)
     for start in [*([latest] if latest else []), Place(b"")]:
-        async for page in HeadList(database, names, start.row_key).pages(rows):
+        async for page in KeyListing(database, names, start.row_key).pages(rows):
             if found := [one.row_key for one in page if _digest(one.row_key) == digest]:
                 return Place(found[0], last=start.last, passed=start.passed)
             if latest and start is not latest and page and page[-1].row_key >= latest.row_key:
@@ -158,18 +158,18 @@ async def _search(rows: "Rows", database: int, names: Names, slot: int, digest: 
 async def sample_keys(rows: "Rows", database: int) -> list[bytes]:
     """Some keys from a random slot on, for RANDOMKEY. The samples of a slot with many keys go through it in turn."""
     count, start = limits.SAMPLED_KEYS, r.slot_prefix(int(machine.random() * r.SLOTS))
-    heads = await _read_around(rows, database, ALL_NAMES, start, count)
-    if len(heads) == count and (slot := ALL_NAMES.slot_from(heads[-1].row_key)) is not None:
-        before = [one for one in heads if not one.row_key.startswith(r.slot_prefix(slot))]
+    listed = await _read_around(rows, database, ALL_NAMES, start, count)
+    if len(listed) == count and (slot := ALL_NAMES.slot_from(listed[-1].row_key)) is not None:
+        before = [one for one in listed if not one.row_key.startswith(r.slot_prefix(slot))]
         if (ended := rows.places.get(database, slot, _SAMPLED)) is not None:
             names = ALL_NAMES.in_slot(slot)
-            heads = before + await _read_around(rows, database, names, ended.row_key, count - len(before))
-        if len(heads) > len(before):
-            rows.places.add(database, slot, _SAMPLED, Place(heads[-1].row_key + b"\0"))
-    return [one.name for one in heads if one.kind]
+            listed = before + await _read_around(rows, database, names, ended.row_key, count - len(before))
+        if len(listed) > len(before):
+            rows.places.add(database, slot, _SAMPLED, Place(listed[-1].row_key + b"\0"))
+    return [one.name for one in listed if one.kind]
 
 
-async def _read_around(rows: "Rows", database: int, names: Names, start: bytes, count: int) -> list[Head]:
+async def _read_around(rows: "Rows", database: int, names: Names, start: bytes, count: int) -> list[ListedKey]:
     """After the last of the names, their first ones follow."""
-    heads = await read_heads(rows, database, names, start, count)
-    return heads + [one for one in await read_heads(rows, database, names, b"", count - len(heads)) if one[0] < start]
+    listed = await list_keys(rows, database, names, start, count)
+    return listed + [one for one in await list_keys(rows, database, names, b"", count - len(listed)) if one[0] < start]

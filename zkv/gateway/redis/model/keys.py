@@ -1,4 +1,4 @@
-"""The keys of one database, opened for one client. Commands reach a view only through them."""
+"""The keys of one database, opened for one client. Commands reach a working set only through them."""
 
 from collections.abc import Iterable
 from typing import TypeVar, cast
@@ -6,10 +6,11 @@ from typing import TypeVar, cast
 from zkv.documents.meter import tick
 from zkv.gateway.redis.model.collections import Collection, Value, new
 from zkv.gateway.redis.model.key_cursors import KeyPage
-from zkv.gateway.redis.model.key_heads import ALL_NAMES, Names
+from zkv.gateway.redis.model.key_entry import Entry
+from zkv.gateway.redis.model.key_listing import ALL_NAMES, Names
 from zkv.gateway.redis.model.large_strings import LargeString, String
 from zkv.gateway.redis.model.rows import SLOT_BYTES
-from zkv.gateway.redis.model.view import DatabaseRights, Entry, View
+from zkv.gateway.redis.model.working_set import DatabaseRights, WorkingSet
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.replies import WRONG_TYPE, RedisError, above_limit
 
@@ -22,8 +23,8 @@ class Keys:
     The first use raises RedisError if the client may not read the database.
     """
 
-    def __init__(self, view: View, database: int, rights: DatabaseRights | None) -> None:
-        self._view = view
+    def __init__(self, working_set: WorkingSet, database: int, rights: DatabaseRights | None) -> None:
+        self._working_set = working_set
         self._rights = self._unchecked = rights
         self.database = database
 
@@ -31,21 +32,21 @@ class Keys:
         """Use the keys of another database from now on."""
         self.database, self._unchecked = database, self._rights
 
-    def _opened(self) -> View:
+    def _opened(self) -> WorkingSet:
         tick()
         if self._unchecked is not None:
-            self._view.open(self.database, self._unchecked)
+            self._working_set.open(self.database, self._unchecked)
             self._unchecked = None
-        return self._view
+        return self._working_set
 
     @property
     def is_upgraded(self) -> bool:
-        """See View."""
-        return self._view.is_upgraded
+        """See WorkingSet."""
+        return self._working_set.is_upgraded
 
     def require_field_ttls(self) -> None:
-        """See View."""
-        self._view.require_field_ttls()
+        """See WorkingSet."""
+        self._working_set.require_field_ttls()
 
     def _entry(self, key: bytes) -> Entry:
         return self._opened().entry(self.database, key)
@@ -70,7 +71,7 @@ class Keys:
         """The bytes of a string, to compute with. Raises RedisError."""
         if len(string) > limits.COMPUTED_STRING_BYTES_MAX:
             raise above_limit("the value for this command", limits.COMPUTED_STRING_BYTES_MAX)
-        return self._view.content(string)
+        return self._working_set.content(string)
 
     def read(self, key: bytes, kind: type[C]) -> C | None:
         """The collection, or None. Raises RedisError for another type."""
@@ -84,24 +85,24 @@ class Keys:
         value = self.read(key, kind)
         if value is None:
             value = new(kind)
-            self._view.set(self._entry(key), value)
+            self._working_set.set(self._entry(key), value)
         return cast(C, value)
 
     def set(self, key: bytes, value: Value, expires_ms: int = 0) -> None:
         """Replace the key, whatever it was."""
-        self._view.set(self._opened().replaced(self.database, key), value, expires_ms)
+        self._working_set.set(self._opened().replaced(self.database, key), value, expires_ms)
 
     def update(self, key: bytes, value: String) -> None:
         """Change a string that was read. It keeps its time of expiry."""
         entry = self._entry(key)
-        self._view.set(entry, value, entry.expires_ms)
+        self._working_set.set(entry, value, entry.expires_ms)
 
     def delete(self, key: bytes) -> bool:
         """Delete the key. Returns whether it existed."""
         entry = self._entry(key)
         if entry.value is None:
             return False
-        self._view.delete(entry)
+        self._working_set.delete(entry)
         return True
 
     def rename(self, key: bytes, name: bytes) -> None:
@@ -111,32 +112,32 @@ class Keys:
         assert value is not None
         if isinstance(value, Collection) and value.origin is not None:
             is_near = entry.address.key[:SLOT_BYTES] == target.address.key[:SLOT_BYTES]
-            if not self._view.is_upgraded or not (is_near or value.size > limits.RENAME_COPIED_BYTES):
+            if not self._working_set.is_upgraded or not (is_near or value.size > limits.RENAME_COPIED_BYTES):
                 value = value.copy()
-        self._view.set(target, value, entry.expires_ms)
-        self._view.delete(entry)
+        self._working_set.set(target, value, entry.expires_ms)
+        self._working_set.delete(entry)
 
     def expires_ms(self, key: bytes) -> int:
         """The time of expiry, in ms since the epoch; 0: there is none, or no such key."""
         return self._entry(key).expires_ms
 
     def names(self, wanted: Names = ALL_NAMES) -> dict[bytes, str]:
-        """See View."""
+        """See WorkingSet."""
         return self._opened().names(self.database, wanted)
 
     def count_keys(self) -> int:
-        """See View."""
+        """See WorkingSet."""
         return self._opened().count_keys(self.database)
 
     def some_names(self) -> list[bytes]:
-        """See View."""
+        """See WorkingSet."""
         return self._opened().some_names(self.database)
 
     def scan(self, cursor: int, wanted: Names, count: int) -> KeyPage:
-        """See View."""
+        """See WorkingSet."""
         return self._opened().scan(self.database, cursor, wanted, count)
 
     def flush(self, databases: Iterable[int]) -> None:
         """Delete all keys of some databases."""
         for database in databases:
-            Keys(self._view, database, self._rights)._opened().flush(database)
+            Keys(self._working_set, database, self._rights)._opened().flush(database)

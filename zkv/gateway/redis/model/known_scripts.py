@@ -9,8 +9,8 @@ from collections.abc import Iterable
 from typing import Final
 
 from zkv.gateway.redis.model import rows as r
+from zkv.gateway.redis.model.row_store import RowAddress, Rows, version_of
 from zkv.gateway.redis.model.sized_cache import SizedCache
-from zkv.gateway.redis.model.store import RowAddress, Rows, version_of
 from zkv.gateway.redis.protocol import limits
 from zkv.net import machine
 
@@ -78,4 +78,4 @@ class KnownScripts:
         await asyncio.sleep(limits.SCRIPTS_KNOWN_S * limits.CLOCK_MARGIN)
 
     def _address(self, key: bytes) -> RowAddress:
-        return RowAddress(self._database, r.head_key(key))
+        return RowAddress(self._database, r.metadata_key(key))

@@ -5,7 +5,7 @@ from typing import Protocol
 
 from zkv.core.shard.large_values.messages import LargeValue, StoredValue
 from zkv.gateway.redis.model.large_strings import LargeString, Part, Span
-from zkv.gateway.redis.model.store import RowAddress
+from zkv.gateway.redis.model.row_store import RowAddress
 
 
 class LargeContent(Protocol):
@@ -18,7 +18,7 @@ class LargeContent(Protocol):
         """Iterate over the bytes of a string. Raises ValueReplaced."""
 
     async def digest(self, string: LargeString) -> bytes:
-        """See View.digest. Raises ValueReplaced."""
+        """See WorkingSet.digest. Raises ValueReplaced."""
 
     async def upload(self, address: RowAddress, header: bytes, parts: AsyncIterator[bytes]) -> StoredValue:
         """Upload the row of a string, which no key has before a commit names it."""

@@ -4,10 +4,10 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from zkv.core.shard.large_values.messages import LargeValue
-from zkv.gateway.redis.model.store import RowAddress
+from zkv.gateway.redis.model.row_store import RowAddress
 from zkv.gateway.redis.protocol import limits
 
-HEADER_BYTES: Final = 9  # of a head row: the type and the time of expiry
+HEADER_BYTES: Final = 9  # of a metadata row: the type and the time of expiry
 _SPAN_BYTES: Final = 200  # the memory of a part, besides its content
 _JOINED_BYTES: Final = 16 * 1024  # shorter neighbours become one part
 _ZEROS_BYTES: Final = 1024 * 1024

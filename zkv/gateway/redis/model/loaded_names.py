@@ -9,9 +9,9 @@ from functools import partial
 from typing import Final
 
 from zkv.gateway.redis.model.key_cursors import KeyPage, Place, Places, find_place, sample_keys, slot_place
-from zkv.gateway.redis.model.key_heads import ALL_NAMES, Head, HeadList, Names
-from zkv.gateway.redis.model.missing import MissingNames
-from zkv.gateway.redis.model.store import Rows
+from zkv.gateway.redis.model.key_listing import ALL_NAMES, KeyListing, ListedKey, Names
+from zkv.gateway.redis.model.missing_rows import MissingNames
+from zkv.gateway.redis.model.row_store import Rows
 from zkv.gateway.redis.protocol import limits
 
 NAME_BYTES: Final = 128  # the memory of the name of a key, besides its text
@@ -29,7 +29,7 @@ class LoadedNames:
         self.size = 0
         self._database = database
         self._whole: dict[Names, Mapping[bytes, str]] = {}
-        self._lists: list[HeadList] = []
+        self._lists: list[KeyListing] = []
         self._cursors: dict[int, Place] = {}
         self._places: Places | None = None
         self._sample: Sequence[bytes] | None = None
@@ -81,20 +81,20 @@ class LoadedNames:
         if self._places is not None:
             self._places.returned(self._database, page)
 
-    def heads(self, names: Names, start: bytes, count: int) -> list[Head]:
+    def listed(self, names: Names, start: bytes, count: int) -> list[ListedKey]:
         """So many heads from a row key on, or as many as there are."""
         found = next((one for one in self._lists if one.names in (names, ALL_NAMES) and one.reaches(start)), None)
         if found is None and len(self._lists) <= _LISTS_MAX:
             is_last = len(self._lists) == _LISTS_MAX
-            self._lists.append(HeadList(self._database, *((ALL_NAMES, b"") if is_last else (names, start))))
+            self._lists.append(KeyListing(self._database, *((ALL_NAMES, b"") if is_last else (names, start))))
         found = found or self._lists[-1]
-        heads = found.heads_from(start, count)
-        if len(heads) < count and found.end is not None:
-            more = max(count - len(heads), min(_GROWTH * len(found.heads), limits.KEYS_MAX))
-            raise MissingNames(partial(self._load_heads, found, more))
-        return heads
+        listed = found.listed_from(start, count)
+        if len(listed) < count and found.end is not None:
+            more = max(count - len(listed), min(_GROWTH * len(found.listed), limits.KEYS_MAX))
+            raise MissingNames(partial(self._load_listing, found, more))
+        return listed
 
-    async def _load_heads(self, found: HeadList, count: int, rows: Rows) -> None:
-        known, self._places = len(found.heads), rows.places
+    async def _load_listing(self, found: KeyListing, count: int, rows: Rows) -> None:
+        known, self._places = len(found.listed), rows.places
         await found.read(rows, count)
-        self.size += sum([NAME_BYTES + len(one.row_key) for one in found.heads[known:]])
+        self.size += sum([NAME_BYTES + len(one.row_key) for one in found.listed[known:]])

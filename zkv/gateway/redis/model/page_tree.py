@@ -1,4 +1,4 @@
-"""Reads a list of items that lie in a tree of pages. The root is part of the key's head row.
+"""Reads a list of items that lie in a tree of pages. The root is part of the key's metadata row.
 
 A page that is not in memory comes from a `Source`, which can raise `Missing` to ask for rows.
 """
@@ -9,7 +9,7 @@ from itertools import accumulate, chain
 from typing import Any, Final, Generic, Protocol, TypeVar, cast
 
 from zkv.documents.meter import tick
-from zkv.gateway.redis.model.missing import OutdatedPage
+from zkv.gateway.redis.model.missing_rows import OutdatedPage
 from zkv.gateway.redis.model.pages import Branch, Leaf, cut, text_of
 from zkv.gateway.redis.protocol import limits
 

@@ -11,7 +11,7 @@ from typing import Any
 
 from zkv.documents.meter import ordered
 from zkv.gateway.redis.model.collections import StreamValue
-from zkv.gateway.redis.model.missing import together
+from zkv.gateway.redis.model.missing_rows import together
 from zkv.gateway.redis.model.tree_writes import PagedList
 from zkv.gateway.redis.protocol import limits
 

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping
 from typing import Final
 
 from zkv.documents.meter import each
-from zkv.gateway.redis.model.store import RowAddress, StoredRow
+from zkv.gateway.redis.model.row_store import RowAddress, StoredRow
 from zkv.gateway.redis.protocol import limits
 
 _OVERHEAD_BYTES: Final = 300  # of an entry without its row

@@ -1,19 +1,22 @@
 """How keys lie in a zkv table, and the encoding of their rows.
 
-A key's head row has its type, its time of expiry and, if it is small, its whole value. Larger collections have a row
-for each page. All rows of a key begin with the hash slot of its name, as in Redis Cluster, and the delimiter of the
+A key's metadata row has its type, its time of expiry and, if it is small, its whole value. Larger collections have a
+row for each page. All rows of a key begin with the hash slot of its name, as in Redis Cluster, and the delimiter of the
 table. So they are in one shard with all keys of the same hash tag, until the slot outgrows it (see `group_cuts`).
 
-A large key that is renamed keeps its pages in the slot where they are. Its head row then names that slot, and an owner
-row, whose key is the prefix of the pages, names the head row. Garbage rows name pages that a trim has cut off.
+A large key that is renamed keeps its pages in the slot where they are. Its metadata row then names that slot, and an
+owner row, whose key is the prefix of the pages, names the metadata row. Garbage rows name pages that a trim has cut
+off.
 
 A string above the size of a row is a large value of zkv. Its type and time of expiry are read from the first bytes,
 which its header has. A new time of expiry changes only these. A page with a large element is a large value too.
 
-A hash whose fields all have a TTL has the expiry time of the last one in its head row, so it expires as any key does.
+A hash whose fields all have a TTL has the expiry time of the last one in its metadata row, so it expires as any key
+does.
 
-A watched key that does not exist has a marker in place of its head row. Each write of the key replaces or deletes the
-marker, so its version shows that the key has not existed since. The marker's time of expiry is for the sweeper only.
+A watched key that does not exist has a marker in place of its metadata row. Each write of the key replaces or deletes
+the marker, so its version shows that the key has not existed since. The marker's time of expiry is for the sweeper
+only.
 """
 
 from binascii import crc_hqx
@@ -46,7 +49,7 @@ _RECENT_KEYS: Final = 2_000  # whose row keys are not computed again; at most 16
 _STRING: Final = ord("s")
 _MARKER: Final = ord("w")
 _LASTING_STRING: Final = b"s" + bytes(8)  # the header of a string that does not expire
-# What a head row stands for; see `state_of`
+# What a metadata row stands for; see `state_of`
 NO_KEY: Final = 0
 EXPIRED: Final = 1
 LIVE_STRING: Final = 2
@@ -65,13 +68,13 @@ decode_page: Final[Callable[[bytes], list[Any]]] = msgspec.msgpack.Decoder(list[
 decode_branch: Final[Callable[[bytes], _Columns]] = msgspec.msgpack.Decoder(_Columns).decode
 decode_garbage: Final[Callable[[bytes], list[PageName]]] = msgspec.msgpack.Decoder(list[PageName]).decode
 _pack = msgspec.msgpack.Encoder().encode
-_unpack_head = msgspec.msgpack.Decoder(tuple[bytes, list[list[msgspec.Raw]], Any]).decode
+_unpack_metadata = msgspec.msgpack.Decoder(tuple[bytes, list[list[msgspec.Raw]], Any]).decode
 _unpack_number = msgspec.msgpack.Decoder(int).decode
 _unpack_directory = msgspec.msgpack.Decoder(list[tuple[int, int, int, _Item | None]]).decode
 
 
-class Head(NamedTuple):
-    """A decoded head row. `generation` names the rows of the pages; empty: there are none.
+class Metadata(NamedTuple):
+    """A decoded metadata row. `generation` names the rows of the pages; empty: there are none.
 
     If they are not in the slot of the key, their slot follows its GENERATION_BYTES.
     """
@@ -94,7 +97,7 @@ def hash_tag(key: bytes) -> bytes | None:
 
 
 @lru_cache(_RECENT_KEYS)
-def head_key(key: bytes) -> bytes:
+def metadata_key(key: bytes) -> bytes:
     """Return the row key of the head of a key. Raises RedisError if the key is too long."""
     if len(key) > KEY_BYTES_MAX:
         raise RedisError(f"ERR the key is larger than {KEY_BYTES_MAX} bytes, the maximum of zkv")
@@ -132,8 +135,8 @@ def slot_prefix(slot: int) -> bytes:
     return SLOT_FORMAT % slot
 
 
-def heads_prefix(slot: bytes) -> bytes:
-    """Return the prefix of the head rows of a slot. `slot`: the first SLOT_BYTES of a row key."""
+def metadata_prefix(slot: bytes) -> bytes:
+    """Return the prefix of the metadata rows of a slot. `slot`: the first SLOT_BYTES of a row key."""
     return slot + b"h"
 
 
@@ -147,42 +150,42 @@ def prefix_of_page(row_key: bytes) -> bytes:
     return row_key[: SLOT_BYTES + 1 + GENERATION_BYTES]
 
 
-def prefix_of_head(row_key: bytes, row: bytes) -> bytes:
-    """Return that prefix for a head row; empty for a string or a marker."""
+def pages_prefix_of(row_key: bytes, row: bytes) -> bytes:
+    """Return that prefix for a metadata row; empty for a string or a marker."""
     generation = generation_of(row)
     return generation and pages_prefix(row_key, generation)
 
 
 def generation_at(prefix: bytes, row_key: bytes) -> bytes:
-    """Return the generation by which this head row names the pages with a prefix."""
+    """Return the generation by which this metadata row names the pages with a prefix."""
     slot = prefix[:SLOT_BYTES]
     return prefix[SLOT_BYTES + 1 :] + (b"" if row_key.startswith(slot) else slot)
 
 
-def is_head(row_key: bytes) -> bool:
-    """Whether this is the row key of a head row or a marker."""
+def is_metadata(row_key: bytes) -> bool:
+    """Whether this is the row key of a metadata row or a marker."""
     return row_key.startswith(b"h", SLOT_BYTES)
 
 
 def generation_of_page(row_key: bytes) -> bytes | None:
-    """Return the generation in the row key of a page; None for a head row."""
+    """Return the generation in the row key of a page; None for a metadata row."""
     return row_key[SLOT_BYTES + 1 : SLOT_BYTES + 9] if row_key[SLOT_BYTES : SLOT_BYTES + 1] == b"p" else None
 
 
 def generation_of(row: bytes) -> bytes:
-    """Return the generation of the pages that a head row names; empty for a string or a marker."""
-    generation: bytes = b"" if row[0] not in _TYPES else _unpack_head(row[HEADER_BYTES:])[0]
+    """Return the generation of the pages that a metadata row names; empty for a string or a marker."""
+    generation: bytes = b"" if row[0] not in _TYPES else _unpack_metadata(row[HEADER_BYTES:])[0]
     return generation
 
 
 def name_of(row_key: bytes, row: bytes, at_ms: int) -> tuple[bytes, str] | None:
-    """Return the key and the name of its type, if this is the head row of a key that exists at that time."""
-    kind = kind_of(row, at_ms) if is_head(row_key) else ""
+    """Return the key and the name of its type, if this is the metadata row of a key that exists at that time."""
+    kind = kind_of(row, at_ms) if is_metadata(row_key) else ""
     return (row_key[SLOT_BYTES + 1 :], kind) if kind else None
 
 
 def kind_of(row: bytes, at_ms: int) -> str:
-    """Return the name of the type of a head row; empty if its key does not exist at that time."""
+    """Return the name of the type of a metadata row; empty if its key does not exist at that time."""
     state = state_of(row, at_ms)
     return "string" if state == LIVE_STRING else _TYPES[row[0]].name if state == LIVE_COLLECTION else ""
 
@@ -193,7 +196,7 @@ def now_ms() -> int:
 
 
 def state_of(row: bytes, at_ms: int) -> int:
-    """Return what a head row stands for at this time. Only its first HEADER_BYTES are needed.
+    """Return what a metadata row stands for at this time. Only its first HEADER_BYTES are needed.
 
     NO_KEY: it is a marker. EXPIRED: the row must be deleted before a reply treats the key as absent.
     """
@@ -207,18 +210,18 @@ def state_of(row: bytes, at_ms: int) -> int:
 
 
 def has_expired(row: bytes, at_ms: int) -> bool:
-    """Whether a head row has expired. The cluster deletes it later, and much later after an outage or a restore."""
+    """Whether a metadata row has expired. The cluster deletes it later, and much later after an outage or a restore."""
     return 0 < expiry_of(row) <= at_ms
 
 
 def expiry_of(row: bytes) -> int:
-    """Return the expiry time of a head row, in ms since the epoch; 0: it has none."""
+    """Return the expiry time of a metadata row, in ms since the epoch; 0: it has none."""
     return int.from_bytes(row[1:HEADER_BYTES], "big")
 
 
 def field_times(row: bytes) -> FieldTimes:
-    """Return what a head row records about the TTLs of fields."""
-    return decode_times(_unpack_head(row[HEADER_BYTES:])[2]) if _TYPES.get(row[0]) is HashValue else NO_TIMES
+    """Return what a metadata row records about the TTLs of fields."""
+    return decode_times(_unpack_metadata(row[HEADER_BYTES:])[2]) if _TYPES.get(row[0]) is HashValue else NO_TIMES
 
 
 def encode_marker(expires_ms: int) -> bytes:
@@ -227,39 +230,39 @@ def encode_marker(expires_ms: int) -> bytes:
 
 
 def is_marker(row: bytes) -> bool:
-    """Whether a head row is a marker."""
+    """Whether a metadata row is a marker."""
     return row[0] == _MARKER
 
 
 def encode_string(value: bytes, expires_ms: int = 0) -> bytes:
-    """Return the head row of a string. `expires_ms`: since the epoch; 0: never."""
+    """Return the metadata row of a string. `expires_ms`: since the epoch; 0: never."""
     return b"s" + expires_ms.to_bytes(8, "big") + value
 
 
-def put_head(row_key: bytes, row: bytes, at_ms: int) -> Put | PutWithTtl:
-    """Return the write of a head row at this time. The cluster deletes the row after its key has expired."""
+def put_metadata(row_key: bytes, row: bytes, at_ms: int) -> Put | PutWithTtl:
+    """Return the write of a metadata row at this time. The cluster deletes the row after its key has expired."""
     left_ms = ttl_ms(row, at_ms)
     return PutWithTtl(row_key, row, left_ms) if left_ms else Put(row_key, row)
 
 
 def ttl_ms(row: bytes, at_ms: int) -> int:
-    """Return the TTL of a head row that is written at this time; 0: none."""
+    """Return the TTL of a metadata row that is written at this time; 0: none."""
     expires_ms = expiry_of(row)
     return expires_ms and min(max(expires_ms - at_ms, 1), TTL_MS_MAX)
 
 
 def is_string(row: bytes) -> bool:
-    """Whether a head row is that of a string. Its value follows after HEADER_BYTES."""
+    """Whether a metadata row is that of a string. Its value follows after HEADER_BYTES."""
     return row[0] == _STRING
 
 
-def decode_head(row: bytes, source: Callable[[bytes, int], Source]) -> Head:
-    """Decode a head row that is no marker. `source` gets the generation and the number of a paged list."""
+def decode_metadata(row: bytes, source: Callable[[bytes, int], Source]) -> Metadata:
+    """Decode a metadata row that is no marker. `source` gets the generation and the number of a paged list."""
     expires_ms = expiry_of(row)
     if row[0] == _STRING:
-        return Head(row[HEADER_BYTES:], expires_ms, b"")
+        return Metadata(row[HEADER_BYTES:], expires_ms, b"")
     kind = _TYPES[row[0]]
-    generation, lists, extra = _unpack_head(row[HEADER_BYTES:])
+    generation, lists, extra = _unpack_metadata(row[HEADER_BYTES:])
     keys = kind.keys if len(lists) <= len(kind.keys) else (*kind.keys, whole_item)
     decoded = [_decode_list(one, source(generation, part), keys[part]) for part, one in enumerate(lists)]
     decoded += [
@@ -269,11 +272,11 @@ def decode_head(row: bytes, source: Callable[[bytes, int], Source]) -> Head:
     if extra is not None and isinstance(value, HashValue):
         value.times = decode_times(extra)
         expires_ms = value.times.key_ms
-    return Head(value, expires_ms, generation)
+    return Metadata(value, expires_ms, generation)
 
 
 def encode_collection(value: Collection, expires_ms: int, generation: bytes) -> bytes:
-    """Return the head row of a collection. A third paged list is left out until it is used: 0.2.0 has none.
+    """Return the metadata row of a collection. A third paged list is left out until it is used: 0.2.0 has none.
 
     A gateway of 0.2.0 fails at such a list, and at the second one of a hash, before it uses or changes the value.
     """
@@ -312,8 +315,8 @@ def encode_in_parts(value: object) -> list[Part]:
         return [_LONG_STRING + len(value).to_bytes(4, "big"), value]
     if not isinstance(value, list | tuple) or item_bytes(value) <= min(_COPIED_BYTES_MAX, limits.PIECE_BYTES):
         return [_pack(value)]
-    head = _pack([None] * len(value))[: -len(value)]
-    return [head, *[part for one in value for part in encode_in_parts(one)]]
+    array_header = _pack([None] * len(value))[: -len(value)]
+    return [array_header, *[part for one in value for part in encode_in_parts(one)]]
 
 
 def _encode_list(value: PagedList[Any]) -> tuple[object, ...]:

@@ -10,10 +10,10 @@ from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.model.collections import Collection
 from zkv.gateway.redis.model.large_elements import loaded_bytes_max
 from zkv.gateway.redis.model.large_strings import LargeString
-from zkv.gateway.redis.model.missing import Missing, MissingPage
+from zkv.gateway.redis.model.missing_rows import Missing, MissingPage
 from zkv.gateway.redis.model.page_tree import Key
 from zkv.gateway.redis.model.pages import Branch, Leaf
-from zkv.gateway.redis.model.store import RowAddress
+from zkv.gateway.redis.model.row_store import RowAddress
 from zkv.gateway.redis.model.tree_writes import PagedList, PageName
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.replies import above_limit
@@ -33,13 +33,13 @@ class PageRows(Protocol):
 
 
 class StoredPages:
-    """The pages of one paged list of the key with this head row. See `Source`."""
+    """The pages of one paged list of the key with this metadata row. See `Source`."""
 
-    __slots__ = ("_generation", "_head", "_part", "_rows")
+    __slots__ = ("_generation", "_metadata", "_part", "_rows")
 
-    def __init__(self, rows: PageRows, head: RowAddress, generation: bytes, part: int) -> None:
+    def __init__(self, rows: PageRows, metadata: RowAddress, generation: bytes, part: int) -> None:
         self._rows = rows
-        self._head = head
+        self._metadata = metadata
         self._generation = generation
         self._part = part
 
@@ -63,11 +63,11 @@ class StoredPages:
 
     def absent(self) -> Exception:
         """See Source.absent."""
-        return MissingPage(self._head.key[r.SLOT_BYTES + 1 :])
+        return MissingPage(self._metadata.key[r.SLOT_BYTES + 1 :])
 
     def _address(self, level: int, number: int) -> RowAddress:
-        prefix = r.pages_prefix(self._head.key, self._generation)
-        return RowAddress(self._head.database, r.page_key(prefix, self._part, level, number))
+        prefix = r.pages_prefix(self._metadata.key, self._generation)
+        return RowAddress(self._metadata.database, r.page_key(prefix, self._part, level, number))
 
 
 class LargePage(NamedTuple):

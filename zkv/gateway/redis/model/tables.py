@@ -18,7 +18,7 @@ from zkv.core.shard.commands import OPERATION_BYTES
 from zkv.core.shard.large_values.messages import LargeValue, StoredValue
 from zkv.core.shardmap.table_layouts import is_redis_database
 from zkv.errors import AccessDeniedError, NoSuchTable, ZkvError
-from zkv.gateway.redis.model.rows import is_head
+from zkv.gateway.redis.model.rows import is_metadata
 from zkv.gateway.redis.protocol import limits
 from zkv.monitoring import gateways
 
@@ -103,10 +103,10 @@ async def scan_pages(
         yield page._replace(rows=tuple(rows))
 
 
-async def scan_heads(
+async def scan_metadata(
     client: AsyncClient, table: str, start: bytes, end: bytes, limit: int, *, reverse: bool = False, enough: int = 0
 ) -> tuple[list[tuple[bytes, bytes]], bytes | None]:
-    """See Rows.heads. It is one request, which shows a range of one shard at one moment."""
+    """See Rows.metadata_rows. It is one request, which shows a range of one shard at one moment."""
     window = ScanWindow(start, end, b"", limit, reverse, None, only_keys=True, enough=enough)
     size = len(start) + len(end) + OPERATION_BYTES
     request = KeyRequest[ScanPage](SCAN, table, LINEARIZABLE, (window,), lambda page, _: page, size)
@@ -114,7 +114,7 @@ async def scan_heads(
         page = await client.ask(with_headers(request), timeout_s=limits.REQUEST_S)
     except NoSuchTable:
         return [], None
-    return [(key, first_bytes(value)) for key, _, value in page.rows if is_head(key)], page.position
+    return [(key, first_bytes(value)) for key, _, value in page.rows if is_metadata(key)], page.position
 
 
 async def has_table(client: AsyncClient, table: str) -> bool:

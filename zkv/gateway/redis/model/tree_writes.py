@@ -1,13 +1,13 @@
 """An ordered list of items in a tree of pages. A change writes one leaf and the branches above it.
 
-No two pages of a list ever have the same number. Items leave a leaf only for a later one, or together with the leaf,
-so the number of a leaf can be the cursor of a scan. A list with one small leaf is stored in the head row as a whole.
+No two pages of a list ever have the same number. Items leave a leaf only for a later one, or together with the leaf, so
+the number of a leaf can be the cursor of a scan. A list with one small leaf is stored in the metadata row as a whole.
 """
 
 from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple, TypeVar, cast
 
-from zkv.gateway.redis.model.missing import together
+from zkv.gateway.redis.model.missing_rows import together
 from zkv.gateway.redis.model.page_tree import Key, PageTree, Path, Source
 from zkv.gateway.redis.model.pages import Branch, Leaf, cut, item_bytes, no_children, separator_of, text_of
 from zkv.gateway.redis.protocol import limits
@@ -51,7 +51,7 @@ class PagedList(PageTree[T]):
         return self.edits > 0
 
     def begin_with(self, items: list[T]) -> None:
-        """Give an empty list the items of its head row."""
+        """Give an empty list the items of its metadata row."""
         self.root.add(0, self._new_leaf(items), self._key_of(items[0]))
         self._length = len(items)
 
@@ -293,7 +293,7 @@ class PagedList(PageTree[T]):
 
     @property
     def is_inline(self) -> bool:
-        """Whether the head row has all items: there is at most one leaf, and it is small."""
+        """Whether the metadata row has all items: there is at most one leaf, and it is small."""
         root = self.root
         return not root.numbers or (root.level == len(root.numbers) == 1 and root.sizes[0] <= limits.PAGE_BYTES)
 

@@ -1,7 +1,7 @@
 """The rows that one execution of commands uses, and whether they show one moment.
 
-Each change of a page also changes its head row. So a page belongs to a version of its head row if both were read at one
-moment, or if the head row had that version before and after the page was read.
+Each change of a page also changes its metadata row. So a page belongs to a version of its metadata row if both were
+read at one moment, or if the metadata row had that version before and after the page was read.
 """
 
 from collections.abc import Collection, Iterable, Sequence
@@ -13,8 +13,8 @@ from zkv.gateway.redis.model.large_elements import loaded_bytes_max
 from zkv.gateway.redis.model.large_strings import Part, Span
 from zkv.gateway.redis.model.loaded_names import LoadedNames
 from zkv.gateway.redis.model.recent_rows import CommandKind, NewKeys, RecentRows
-from zkv.gateway.redis.model.rows import field_times, is_head
-from zkv.gateway.redis.model.store import Loaded, RowAddress, RowsByAddress, StoredRow, version_of
+from zkv.gateway.redis.model.row_store import Loaded, RowAddress, RowsByAddress, StoredRow, version_of
+from zkv.gateway.redis.model.rows import field_times, is_metadata
 from zkv.gateway.redis.protocol import limits
 from zkv.limits import SMALL_WORK_BYTES
 
@@ -52,9 +52,9 @@ class UsedRows:
         self._row_bytes = 0
         self._unmeasured = 0  # bytes that were loaded since `_row_bytes` was measured
 
-    def count(self, view_bytes: int) -> None:
-        """Count the rows and the memory of their view for the process. Raises Overloaded."""
-        self.charge.require(self._row_bytes + view_bytes)
+    def count(self, working_set_bytes: int) -> None:
+        """Count the rows and the memory of their working set for the process. Raises Overloaded."""
+        self.charge.require(self._row_bytes + working_set_bytes)
 
     def _measure(self) -> None:
         self._row_bytes = sum([ROW_BYTES + (len(row.value) if row else 0) for row in each(self.loaded.values())])
@@ -73,7 +73,7 @@ class UsedRows:
         room = min(sum(map(len, self.content.values())), limits.LOADED_STRINGS_BYTES)
         spans: list[Span] = []
         for address, row in self.loaded.items():
-            if row is None or row.large is None or is_head(address.key) or address == needed:
+            if row is None or row.large is None or is_metadata(address.key) or address == needed:
                 continue
             if row.large.size > min(room, loaded_bytes_max()):
                 continue
@@ -111,37 +111,37 @@ class UsedRows:
         """Whether the key probably does not exist."""
         if self.recent is None or not self._new_keys.are_expected(self._command):
             return False
-        return is_head(address.key) and not self.recent.has_seen(address) and address not in self.assumed
+        return is_metadata(address.key) and not self.recent.has_seen(address) and address not in self.assumed
 
     def next_load(self) -> Sequence[RowAddress]:
-        """The wanted rows. A command that only reads loads its head rows again with them, which saves their check.
+        """The wanted rows. A command that only reads loads its metadata rows again with them, which saves their check.
 
-        Once a head row has changed, it loads the pages again too, so that the load is of use after another change.
+        Once a metadata row has changed, it loads the pages again too, so that the load is of use after another change.
         """
         if not self.only_reads or not self.loaded:
             return self.wanted
-        again = [*self.loaded] if self._has_changed else _heads(self.loaded)
+        again = [*self.loaded] if self._has_changed else _metadata_among(self.loaded)
         return [*again, *self.wanted] if len(again) + len(self.wanted) <= limits.LOAD_ROWS_MAX else self.wanted
 
-    def all_heads(self) -> Sequence[RowAddress]:
-        """The head rows that were loaded or are wanted."""
-        return _heads(dict.fromkeys((*self.loaded, *self.wanted)))
+    def all_metadata(self) -> Sequence[RowAddress]:
+        """The metadata rows that were loaded or are wanted."""
+        return _metadata_among(dict.fromkeys((*self.loaded, *self.wanted)))
 
     def due_hashes(self, at_ms: int) -> list[RowAddress]:
-        """The head rows that do not record the expiry of a field by this time."""
+        """The metadata rows that do not record the expiry of a field by this time."""
         rows = each((self.loaded | self.assumed).items())
-        return [one for one, row in rows if row and is_head(one.key) and field_times(row.value).is_due(at_ms)]
+        return [one for one, row in rows if row and is_metadata(one.key) and field_times(row.value).is_due(at_ms)]
 
     def add(self, load: Loaded) -> bool:
-        """These rows were loaded. Returns False if a head row has changed, so that earlier loads are of no use."""
-        rows, known = load.rows, _heads(self.loaded)
+        """These rows were loaded. Returns False if a metadata row has changed, so that earlier loads are of no use."""
+        rows, known = load.rows, _metadata_among(self.loaded)
         has_changed = any(one in rows and version_of(rows[one]) != version_of(self.loaded[one]) for one in each(known))
         if has_changed:
             self.loaded, self._has_changed = {}, True
         self.wanted = ()
-        if not load.is_one_moment and not self.loaded and not self.assumed:  # a page can be older than its head row
-            self.wanted = [one for one in each(rows) if not is_head(one.key)]
-            rows = {one: rows[one] for one in each(_heads(rows))}
+        if not load.is_one_moment and not self.loaded and not self.assumed:  # a page can be older than its metadata row
+            self.wanted = [one for one in each(rows) if not is_metadata(one.key)]
+            rows = {one: rows[one] for one in each(_metadata_among(rows))}
         self.loaded.update(rows)
         self._unmeasured += load.size
         if self._unmeasured > SMALL_WORK_BYTES:
@@ -176,11 +176,11 @@ class UsedRows:
             one: data for one, data in self.content.items() if (row := rows.get(one.address)) and row.large == one.row
         }
         used = [*dict.fromkeys((*self.loaded, *self.assumed, *self.wanted))]
-        self.wanted = used if len(used) <= limits.LOAD_ROWS_MAX else _heads(used)
+        self.wanted = used if len(used) <= limits.LOAD_ROWS_MAX else _metadata_among(used)
         self.loaded, self.assumed, self.names, self.recent = {}, {}, {}, None
         self.has_restarted = True
         self.content, self._row_bytes = kept, sum(map(len, kept.values()))
 
 
-def _heads(addresses: Collection[RowAddress]) -> list[RowAddress]:
-    return [one for one in each(addresses) if is_head(one.key)]
+def _metadata_among(addresses: Collection[RowAddress]) -> list[RowAddress]:
+    return [one for one in each(addresses) if is_metadata(one.key)]

@@ -41,11 +41,11 @@ PIPELINE_SCRIPTS_S = 0.1  # after scripts of a pipeline have run for so long, th
 SHARED_SCRIPT_S = 0.5  # a script whose runs have used so much CPU time runs again only with a commit of its own
 SHARED_MISSES_MAX = 6  # runs that end at a missing page; then scripts that share a commit are executed in two halves
 PIPELINE_BYTES_MAX = 256 * 1024  # of the commands of a pipeline in one commit
-PLAIN_COMMANDS_MAX = 1_000  # GETs or SETs of a pipeline in one request
-PLAIN_REPLY_BYTES = 4 * 1024 * 1024  # of the values of these GETs; with more, fewer GETs share a request
-PLAIN_REPLIES_BYTES = 64 * 1024 * 1024  # the same for all such requests in progress
-PLAIN_SLOW_ENTRIES_MAX = 8  # of the GETs or SETs of one request in SLOWLOG; the others have the same duration
-PLAIN_COMMANDS_MIN = 8  # fewer GETs before a SET, or SETs before a GET, are executed together with it
+SHORTCUT_COMMANDS_MAX = 1_000  # GETs or SETs of a pipeline in one request
+SHORTCUT_REPLY_BYTES = 4 * 1024 * 1024  # of the values of these GETs; with more, fewer GETs share a request
+SHORTCUT_REPLIES_BYTES = 64 * 1024 * 1024  # the same for all such requests in progress
+SHORTCUT_SLOW_ENTRIES_MAX = 8  # of the GETs or SETs of one request in SLOWLOG; the others have the same duration
+SHORTCUT_COMMANDS_MIN = 8  # fewer GETs before a SET, or SETs before a GET, are executed together with it
 
 PIPELINE_CONFLICTS_MAX = 2  # then the commands of a pipeline are executed in two halves
 READ_CONFLICTS_MAX = 8  # then a command that only reads uses a snapshot
@@ -54,9 +54,9 @@ CONFLICTS_MAX = 30  # then a command fails, if REQUEST_S has passed too
 RESERVED_CONFLICTS_MAX = 3  # the same for conflicts in spite of a reservation
 UNRESERVED_CONFLICTS = 4  # then commands reserve their keys; quick ones mostly succeed before that
 UNRESERVED_S = 0.05  # commands that have taken so long reserve their keys after a conflict
-KEY_TURN_S = 0.2  # after commits of one key for so long without a break, a gateway pauses for the other gateways
+KEY_STREAK_S = 0.2  # after commits of one key for so long without a break, a gateway pauses for the other gateways
 KEY_SHARED_S = 10.0  # so long after a conflict; later, it pauses less often
-LONE_TURNS = 5  # then only after so many turns
+UNSHARED_STREAKS = 5  # then only after so many turns
 
 # How long a job list of `--redeliver` keeps a popped element without an acknowledgement. Then the next blocking pop
 # returns it to the list.
@@ -81,7 +81,7 @@ WATCH_S = 600.0  # how long the marker of a watched key that does not exist is k
 CUT_INTERVAL_S = 10.0  # between two searches for keys that have outgrown their shard
 SWEEP_INTERVAL_S = 300.0  # between two passes of the sweeper
 SWEEP_FULL_DISK_S = 20.0  # between two passes while full disks refuse writes
-RENAMED_PAGES_S = 6 * 3_600.0  # a pass spares renamed pages so long, unless an earlier pass has seen their head row
+RENAMED_PAGES_S = 6 * 3_600.0  # a pass spares renamed pages so long, unless an earlier pass has seen their metadata row
 SWEEP_KEYS_S = 2.0  # between two sweeps of the keys whose pages this gateway expects to be left
 SWEEP_KEYS_MAX = 10_000  # of such keys; the next pass finds the pages of the others
 SWEEP_ROWS_MAX = 500  # deleted in one request

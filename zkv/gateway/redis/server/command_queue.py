@@ -7,7 +7,7 @@ from typing import Final, Protocol
 
 from zkv.errors import ZkvError
 from zkv.gateway.redis.commands.registry import find_command
-from zkv.gateway.redis.engine.execution import error_reply
+from zkv.gateway.redis.engine.executor import error_reply
 from zkv.gateway.redis.engine.shortcut.caller import KnownReply
 from zkv.gateway.redis.engine.shortcut.shortcut import Shortcut
 from zkv.gateway.redis.engine.statistics import Statistics, Tally
@@ -184,11 +184,11 @@ class CommandQueue:
         busy_s = seconds - blocked_s
         share_s = busy_s / (answered or 1)
         if share_s >= statistics.slow_s:
-            self._add_slow(min(answered, max(len(tallies), limits.PLAIN_SLOW_ENTRIES_MAX)), share_s)
+            self._add_slow(min(answered, max(len(tallies), limits.SHORTCUT_SLOW_ENTRIES_MAX)), share_s)
         data = b"".join(replies)
         self.remove(answered)
         self._client.write(data)
-        if self._together_max != _UNLIMITED or not answered or len(data) > limits.PLAIN_REPLY_BYTES:
+        if self._together_max != _UNLIMITED or not answered or len(data) > limits.SHORTCUT_REPLY_BYTES:
             self._limit_together(answered, len(data))
         for name, reply, count in tallies:
             if count:
@@ -202,9 +202,9 @@ class CommandQueue:
 
     def _limit_together(self, answered: int, size: int) -> None:
         """After large replies, fewer commands are started together. After small ones, twice as many."""
-        if not answered or size > limits.PLAIN_REPLY_BYTES:
-            self._together_max = max(answered * limits.PLAIN_REPLY_BYTES // (size + 1), 1)
-        elif 2 * size <= limits.PLAIN_REPLY_BYTES:
+        if not answered or size > limits.SHORTCUT_REPLY_BYTES:
+            self._together_max = max(answered * limits.SHORTCUT_REPLY_BYTES // (size + 1), 1)
+        elif 2 * size <= limits.SHORTCUT_REPLY_BYTES:
             self._together_max = 2 * self._together_max if self._together_max < _COMMANDS_MAX else _UNLIMITED
 
     def _add_slow(self, count: int, seconds: float) -> None:

@@ -10,7 +10,7 @@ from zkv.gateway import limits as gateway_limits
 from zkv.gateway.client_log import UnexpectedError
 from zkv.gateway.connections.connection import UNCOUNTED_BYTES, Connection
 from zkv.gateway.connections.registry import ConnectionSet
-from zkv.gateway.redis.engine.execution import error_reply
+from zkv.gateway.redis.engine.executor import error_reply
 from zkv.gateway.redis.engine.redelivery import Deliveries
 from zkv.gateway.redis.engine.shortcut.reads import is_get
 from zkv.gateway.redis.engine.shortcut.shortcut import Shortcut
@@ -18,11 +18,11 @@ from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.parser import CommandParser, LongWord, SpeaksHttp
 from zkv.gateway.redis.protocol.replies import RedisError, encode
 from zkv.gateway.redis.server.command_queue import CommandQueue
-from zkv.gateway.redis.server.sessions import transfers
+from zkv.gateway.redis.server.sessions import string_transfers
 from zkv.gateway.redis.server.sessions.session import Session, Wire
 from zkv.net import machine
 
-_LONE_BYTES: Final = UNCOUNTED_BYTES // 2
+_SINGLE_BYTES: Final = UNCOUNTED_BYTES // 2
 _NO_LOGIN: Final = "the command is too large for a client without a login"
 
 
@@ -51,7 +51,7 @@ class RedisConnection(Connection):
         self._deliveries = deliveries
         self._queue = CommandQueue(self, self._metrics, shortcut)
         self._pending = self._queue.pending
-        self._parser = CommandParser(self._pending, transfers.takes_value)
+        self._parser = CommandParser(self._pending, string_transfers.takes_value)
         self._task: asyncio.Task[None] | None = None
         self._was_admitted = False
 
@@ -147,7 +147,7 @@ class RedisConnection(Connection):
         is_idle = self._has_input and self.can_write and not (self._pending or self._unread or self._task)
         if self._deliveries is not None and self._deliveries.sent and is_idle and not self._parser.unfinished_bytes:
             self._deliveries.acknowledge(self.received_bytes())
-        words = self._parser.only_command(data) if is_idle and len(data) < _LONE_BYTES else None
+        words = self._parser.only_command(data) if is_idle and len(data) < _SINGLE_BYTES else None
         if words is None:
             super().data_received(data)
             return
@@ -219,7 +219,7 @@ class RedisConnection(Connection):
 
     async def _receive(self, value: LongWord) -> None:
         try:
-            word = await transfers.receive(self._session, value.before, value.length, value.incoming)
+            word = await string_transfers.receive(self._session, value.before, value.length, value.incoming)
         except InvalidRequest:  # as with any incomplete command, there is no reply
             return
         after, self._task = self._parser.end_value(word), None

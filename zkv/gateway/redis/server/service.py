@@ -10,30 +10,30 @@ from zkv.gateway.background import keep_running
 from zkv.gateway.redis.cluster.cluster_rows import ClusterRows
 from zkv.gateway.redis.cluster.events.channel_names import databases_of
 from zkv.gateway.redis.cluster.events.feeds import EventFeeds
-from zkv.gateway.redis.cluster.group_cuts import keep_cutting
-from zkv.gateway.redis.cluster.keyspace import Keyspace
+from zkv.gateway.redis.cluster.key_counts import Keyspace
 from zkv.gateway.redis.cluster.maxmemory import MaxMemory
-from zkv.gateway.redis.cluster.peers import Peers
+from zkv.gateway.redis.cluster.message_relay import Peers
 from zkv.gateway.redis.cluster.pubsub import Channels, LocalRelay, Relay
+from zkv.gateway.redis.cluster.slot_cuts import keep_cutting
 from zkv.gateway.redis.cluster.table_drops import TableDrops
 from zkv.gateway.redis.commands.scripts.runner import Lua
 from zkv.gateway.redis.commands.scripts.worker_handles import LocalWorker, Worker, WorkerProcess
-from zkv.gateway.redis.engine.execution import Executor
+from zkv.gateway.redis.engine.executor import Executor
 from zkv.gateway.redis.engine.redelivery import Deliveries, Redelivery
 from zkv.gateway.redis.engine.rights import Rights
 from zkv.gateway.redis.engine.shortcut.shortcut import Shortcut
 from zkv.gateway.redis.engine.sweeper import Sweeper
-from zkv.gateway.redis.engine.tracking.changes import changed_heads
-from zkv.gateway.redis.model.store import Rows
+from zkv.gateway.redis.engine.tracking.changes import changed_keys
+from zkv.gateway.redis.model.row_store import Rows
 from zkv.gateway.redis.server.connection import RedisConnection
 from zkv.gateway.redis.server.server_info import ServerInfo
-from zkv.gateway.redis.server.sessions import descriptions
+from zkv.gateway.redis.server.sessions import command_descriptions
 from zkv.gateway.redis.server.sessions.session import Session, Sessions, Wire
 from zkv.gateway.redis.server.topology.listeners import Listeners, Roles
 from zkv.gateway.redis.server.topology.modes import STANDALONE, Mode, SentinelMode
 from zkv.gateway.service import Listener
 
-COMMAND_MODULES = (descriptions,)  # it imports all commands
+COMMAND_MODULES = (command_descriptions,)  # it imports all commands
 
 
 class RedisServer:
@@ -142,7 +142,7 @@ class RedisService:
         self._server.redelivery.use_for(job_lists)
         self._events = self._server.info.events = EventFeeds(client, rows.events, channels)
         self._server.info.client = client
-        self._server.tracked.changes = partial(changed_heads, client)
+        self._server.tracked.changes = partial(changed_keys, client)
         self._rows = rows
         self._sweeper = Sweeper(client, rows)
         self._drops = TableDrops(client)

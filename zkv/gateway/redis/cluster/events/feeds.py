@@ -22,7 +22,7 @@ from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.model.event_rows import Event, decode_events, is_event_row, key_of
 from zkv.gateway.redis.model.event_setting import UNKNOWN_FLAGS, EventSetting, sent_flags
 from zkv.gateway.redis.protocol import limits
-from zkv.gateway.redis.protocol.turns import in_turns
+from zkv.gateway.redis.protocol.time_slices import in_time_slices
 from zkv.net import machine
 
 _RETRY_S: Final = 0.5
@@ -177,7 +177,7 @@ class EventFeeds:
     async def _deliver(self, database: int, batch: ChangeBatch) -> None:
         present = self._known.flags
         found = [_events_of(change, cause) for change, cause in zip(batch.changes, batch.causes, strict=True)]
-        async for flags, event in in_turns([(flags, event) for flags, events in found for event in events]):
+        async for flags, event in in_time_slices([(flags, event) for flags, events in found for event in events]):
             for message in messages_of(database, event, present if flags == UNKNOWN_FLAGS else flags):
                 self._channels.publish_event(message, database, event.key)
 
@@ -186,6 +186,6 @@ def _events_of(change: Change, cause: int) -> tuple[str, list[Event]]:
     """As `decode_events`, for any change."""
     if is_event_row(change.key) and isinstance(change.stored, bytes):
         return decode_events(change.stored)
-    if cause in _OF_CAUSES and r.is_head(change.key):
+    if cause in _OF_CAUSES and r.is_metadata(change.key):
         return UNKNOWN_FLAGS, [Event(*_OF_CAUSES[cause], key_of(change.key))]
     return "", []

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from zkv.gateway.redis.commands.registry import Context
-from zkv.gateway.redis.commands.scripts.memory import ViewMemory
+from zkv.gateway.redis.commands.scripts.memory import WorkingSetMemory
 from zkv.gateway.redis.model.known_scripts import Scripts
 
 if TYPE_CHECKING:
@@ -19,5 +19,5 @@ class ScriptContext(Context):
 
     runner: "Runner"
     scripts: Scripts
-    used: ViewMemory
+    used: WorkingSetMemory
     function_call: Sequence[bytes] = ()

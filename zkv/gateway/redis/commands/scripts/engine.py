@@ -9,7 +9,7 @@ from typing import Any, Final
 from zkv.gateway.redis.commands.scripts import messages as m
 from zkv.gateway.redis.commands.scripts.libraries.arguments import command_word
 from zkv.gateway.redis.commands.scripts.libraries.host import library_host
-from zkv.gateway.redis.commands.scripts.statements import statement_lines
+from zkv.gateway.redis.commands.scripts.unused_results import statement_lines
 
 _PRELUDE: Final = Path(__file__).with_name("prelude.lua").read_bytes()
 

@@ -43,13 +43,13 @@ class Pool:
         if job.user in self._waiting and self._waiting_bytes[job.user] + size > limits.WAITING_SCRIPTS_BYTES_MAX:
             raise TooMuchWaits
         self._waiting_bytes[job.user] += size
-        turn: asyncio.Future[Worker] = asyncio.get_running_loop().create_future()
-        self._waiting.setdefault(job.user, {}).setdefault(job, deque()).append(turn)
+        waiter: asyncio.Future[Worker] = asyncio.get_running_loop().create_future()
+        self._waiting.setdefault(job.user, {}).setdefault(job, deque()).append(waiter)
         try:
-            return await turn
+            return await waiter
         except asyncio.CancelledError:
-            if not turn.cancelled() and turn.done():
-                self.give_back(turn.result())
+            if not waiter.cancelled() and waiter.done():
+                self.give_back(waiter.result())
             raise
         finally:
             self._waiting_bytes[job.user] -= size
@@ -64,10 +64,10 @@ class Pool:
         if job.user in self._waiting:
             self._move_to_end(job)
         while self._waiting and (following := self._next_job()) is not None:
-            turn = self._waiting[following.user][following].popleft()
+            waiter = self._waiting[following.user][following].popleft()
             self._move_to_end(following)
-            if not turn.cancelled():
-                turn.set_result(self._assign(following))
+            if not waiter.cancelled():
+                waiter.set_result(self._assign(following))
 
     def busy(self, also: Container[Worker] = ()) -> list[tuple[Worker, Job]]:
         """The workers that have had their job for some time, and these."""
@@ -94,8 +94,8 @@ class Pool:
 
     def _move_to_end(self, job: Job) -> None:
         jobs = self._waiting.pop(job.user)
-        if turns := jobs.pop(job, None):
-            jobs[job] = turns
+        if waiters := jobs.pop(job, None):
+            jobs[job] = waiters
         if jobs:
             self._waiting[job.user] = jobs
 

@@ -1,4 +1,4 @@
-"""Runs the scripts of a client on workers, executes their commands on a view, and keeps their budget."""
+"""Runs the scripts of a client on workers, executes their commands on a working set, and keeps their budget."""
 
 import asyncio
 from collections.abc import Callable, Sequence
@@ -11,13 +11,13 @@ from zkv.gateway import client_log
 from zkv.gateway.redis.commands.flags import NOT_IN_SCRIPTS, PUBLISHES, RUNS_SCRIPT
 from zkv.gateway.redis.commands.registry import SUBCOMMANDS, Blocked, find_command
 from zkv.gateway.redis.commands.scripts import messages as m
+from zkv.gateway.redis.commands.scripts.busy_scripts import RunningScripts
 from zkv.gateway.redis.commands.scripts.context import ScriptContext
 from zkv.gateway.redis.commands.scripts.pool import Job, Pool, TooMuchWaits
-from zkv.gateway.redis.commands.scripts.running import RunningScripts
 from zkv.gateway.redis.commands.scripts.values import LuaValues, TooLargeForLua, one_line, reply_of
 from zkv.gateway.redis.commands.scripts.worker_handles import Worker, WorkerFailed
 from zkv.gateway.redis.model.known_scripts import Scripts
-from zkv.gateway.redis.model.missing import Missing, MissingNames, MissingPage, OutdatedPage
+from zkv.gateway.redis.model.missing_rows import Missing, MissingNames, MissingPage, OutdatedPage
 from zkv.gateway.redis.model.sized_cache import SizedCache
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.replies import Abandoned, RedisError, Reply

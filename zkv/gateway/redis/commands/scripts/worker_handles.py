@@ -14,7 +14,7 @@ import msgspec
 import zkv
 from zkv.gateway.redis.commands.scripts import messages as m
 from zkv.gateway.redis.protocol import limits
-from zkv.gateway.redis.protocol.turns import Turn
+from zkv.gateway.redis.protocol.time_slices import TimeSlice
 from zkv.net import machine
 
 _MAIN: Final = "zkv.gateway.redis.commands.scripts.worker_main"
@@ -135,10 +135,10 @@ class WorkerProcess(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         """Handle the messages that are complete. Questions are answered here, which saves a turn of the loop."""
         self._input += data
-        turn = Turn()
+        time_slice = TimeSlice()
         try:
             while self._handle_next() and self._input:
-                if turn.is_over():
+                if time_slice.is_over():
                     asyncio.get_running_loop().call_soon(self.data_received, b"")
                     return
         except Exception as error:  # `run` raises it

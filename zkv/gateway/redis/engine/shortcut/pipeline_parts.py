@@ -16,7 +16,7 @@ from zkv.gateway.redis.engine.statistics import Statistics
 from zkv.gateway.redis.model.rows import SLOT_BYTES
 from zkv.gateway.redis.protocol.replies import OK, encode
 
-Part = dict[bytes, bytes]  # head rows by their keys
+Part = dict[bytes, bytes]  # metadata rows by their keys
 
 SET_REPLY: Final = encode(OK, 2)
 

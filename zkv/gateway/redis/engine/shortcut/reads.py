@@ -18,10 +18,10 @@ from zkv.errors import NoSuchTable, ZkvError
 from zkv.gateway.large_replies import LARGE_BYTES, LargeReplies
 from zkv.gateway.read_cache import ask_cached
 from zkv.gateway.redis.cluster.row_readers import RowReader
-from zkv.gateway.redis.engine.execution import Executor
+from zkv.gateway.redis.engine.executor import Executor
 from zkv.gateway.redis.engine.shortcut.caller import Caller, Done, pass_outcome, reply_after
 from zkv.gateway.redis.model import rows as r
-from zkv.gateway.redis.model.store import RowAddress
+from zkv.gateway.redis.model.row_store import RowAddress
 from zkv.gateway.redis.model.tables import TABLES
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.parser import Words
@@ -66,7 +66,7 @@ class _BoundedReader(RowReader):
         request, size = self._request, sum(map(len, filter(None, rows)))
         if request is None:
             return rows
-        is_large = self.size + size > limits.PLAIN_REPLY_BYTES or self._total.size > limits.PLAIN_REPLIES_BYTES
+        is_large = self.size + size > limits.SHORTCUT_REPLY_BYTES or self._total.size > limits.SHORTCUT_REPLIES_BYTES
         is_large = is_large or (self.size + size > SMALL_WORK_BYTES and size > self._total.process.left())
         if self.is_full or (is_large and len(rows) < request.remaining):
             self.is_full = True
@@ -93,11 +93,11 @@ class Reads:
         self._total = Charge()  # see _BoundedReader
         self._large_replies = LargeReplies()
 
-    def start_lone(self, session: Caller, words: Words, done: Done) -> int:
+    def start_single(self, session: Caller, words: Words, done: Done) -> int:
         """Start the only pending command, whose name is GET."""
         if len(words) != 2 or len(words[1]) > r.KEY_BYTES_MAX:
             return 0
-        return self._start_one(session, r.head_key(words[1]), done)
+        return self._start_one(session, r.metadata_key(words[1]), done)
 
     def start_pipeline(self, session: Caller, front: Iterable[Words | RedisError], done: Done) -> int:
         """Start the GETs at the front. An execution is faster for GETs and SETs that alternate."""
@@ -107,10 +107,10 @@ class Reads:
             if not isinstance(words, list) or room < 0:
                 break
             if len(words) != 2 or words[0] not in GET or len(words[1]) > r.KEY_BYTES_MAX:
-                if words[0] in SET and len(keys) < limits.PLAIN_COMMANDS_MIN:
+                if words[0] in SET and len(keys) < limits.SHORTCUT_COMMANDS_MIN:
                     return 0
                 break
-            key = r.head_key(words[1])
+            key = r.metadata_key(words[1])
             keys.append(key)
             room -= len(key) + OPERATION_BYTES
         if len(keys) < 2:
@@ -195,10 +195,10 @@ def is_get(words: Words | RedisError) -> bool:
 def _first_rows(rows: list[bytes | None]) -> tuple[list[bytes | None], int]:
     """The rows up to the first that exceeds the size of a reply, and their size. Many GETs can ask for the same one."""
     size = sum(map(len, filter(None, rows)))
-    if size <= limits.PLAIN_REPLY_BYTES:
+    if size <= limits.SHORTCUT_REPLY_BYTES:
         return rows, size
     sizes = [*accumulate([len(row or b"") for row in rows])]
-    last = bisect(sizes, limits.PLAIN_REPLY_BYTES)
+    last = bisect(sizes, limits.SHORTCUT_REPLY_BYTES)
     return rows[: last + 1], sizes[last]
 
 

@@ -6,7 +6,7 @@ from functools import partial
 from itertools import islice, takewhile
 
 from zkv.client.aio import AsyncClient
-from zkv.gateway.redis.engine.execution import Executor
+from zkv.gateway.redis.engine.executor import Executor
 from zkv.gateway.redis.engine.shortcut.caller import Caller, Done, Mode
 from zkv.gateway.redis.engine.shortcut.reads import GET, Reads
 from zkv.gateway.redis.engine.shortcut.writes import WRITES, Writes
@@ -47,9 +47,9 @@ class Shortcut:
         mode = session.mode
         if len(pending) == 1 and (not mode.redirects or _is_served(mode, words)):
             if write is None:
-                return self._reads.start_lone(session, words, done)
-            return self._writes.start_lone(session, write, words, done)
-        front: Iterable[Words | RedisError] = islice(pending, min(most, limits.PLAIN_COMMANDS_MAX))
+                return self._reads.start_single(session, words, done)
+            return self._writes.start_single(session, write, words, done)
+        front: Iterable[Words | RedisError] = islice(pending, min(most, limits.SHORTCUT_COMMANDS_MAX))
         if mode.redirects:
             front = takewhile(partial(_is_served, mode), front)
         if write is None:

@@ -1,4 +1,4 @@
-"""Writes of short strings without an execution. The handlers of the commands run here as they do on a view.
+"""Writes of short strings without an execution. The handlers of the commands run here as they do on a working set.
 
 A lone write such as INCR can read the row that the gateway has used last, and then requires that row's version
 (rule 40). The SETs at the front of a pipeline read nothing. They are one commit, or one for each shard if the mode of
@@ -18,15 +18,15 @@ from zkv.errors import ZkvError
 from zkv.gateway.redis.commands.all import COMMANDS
 from zkv.gateway.redis.commands.flags import ONE_STRING
 from zkv.gateway.redis.commands.registry import Command, Context
-from zkv.gateway.redis.engine.execution import Executor, is_outage
+from zkv.gateway.redis.engine.executor import Executor, is_outage
 from zkv.gateway.redis.engine.shortcut.caller import Caller, Done, pass_outcome, reply_after
+from zkv.gateway.redis.engine.shortcut.group_commit import WriteGroups
 from zkv.gateway.redis.engine.shortcut.pipeline_parts import SET_REPLY, Part, PartOutcomes, by_shard
 from zkv.gateway.redis.engine.shortcut.reads import GET, REQUEST_BYTES_MAX, SET
-from zkv.gateway.redis.engine.shortcut.write_groups import WriteGroups
 from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.model.collections import Value
 from zkv.gateway.redis.model.large_strings import Received, String
-from zkv.gateway.redis.model.store import RowAddress, StoredRow, version_of
+from zkv.gateway.redis.model.row_store import RowAddress, StoredRow, version_of
 from zkv.gateway.redis.model.tables import TABLES
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.parser import Words
@@ -45,7 +45,10 @@ class _NeedsExecution(Exception):
 
 
 class _NewString(Context):
-    """Takes the place of a view for a command that replaces a short string. `row`: the head row that it writes."""
+    """Takes the place of a working set for a command that replaces a short string.
+
+    `row`: the metadata row that it writes.
+    """
 
     row = b""
 
@@ -124,13 +127,13 @@ class _Pipeline:
                 break
             try:
                 if words[0] in SET and len(words) > 2 and type(words[2]) is bytes:
-                    key = r.head_key(words[1])
+                    key = r.metadata_key(words[1])
                     run_set(context, *words[1:])
                     rows[key] = context.row
                     replies.append(SET_REPLY)
                     size += len(key) + len(context.row) + OPERATION_BYTES
                     is_slow |= len(words) > 3
-                elif words[0] in GET and len(words) == 2 and (row := rows.get(key := r.head_key(words[1]))):
+                elif words[0] in GET and len(words) == 2 and (row := rows.get(key := r.metadata_key(words[1]))):
                     replies.append(bulk(row[r.HEADER_BYTES :]))
                     size += len(row)
                 else:
@@ -159,15 +162,15 @@ class Writes:
         self._timeout_ms = int(limits.REQUEST_S * 1_000)
         self._groups: dict[tuple[str, int], WriteGroups] = {}
 
-    def start_lone(self, session: Caller, command: Command, words: Words, done: Done) -> int:
+    def start_single(self, session: Caller, command: Command, words: Words, done: Done) -> int:
         """Start the only pending command, which is one of WRITES."""
         executor, arguments = self._executor, words[1:]
         if (session.has_uploaded or session.has_refused_value) and Received in map(type, arguments):
             return 0
-        if not command.accepts(arguments) or not executor.rows.events.allows_plain_writes():
+        if not command.accepts(arguments) or not executor.rows.events.allows_shortcut_writes():
             return 0
         try:
-            key = r.head_key(arguments[0])
+            key = r.metadata_key(arguments[0])
             context = _KnownString(executor, RowAddress(session.database, key), command.name)
             reply = command.run(context, *arguments)
         except (RedisError, _NeedsExecution):  # an error counts only after its row was checked
@@ -177,16 +180,16 @@ class Writes:
             return 0
         session.command = command.name
         encoded = SET_REPLY if reply is OK else encode(reply, session.version)
-        self._put(TABLES[session.database], key, row, version, partial(self._lone_ended, context, encoded, done))
+        self._put(TABLES[session.database], key, row, version, partial(self._single_ended, context, encoded, done))
         return 1
 
     def start_pipeline(self, session: Caller, front: Iterable[Words | RedisError], done: Done) -> int:
         """Start the SETs at the front. Of several SETs of a key, only the last is sent."""
         pipeline = _Pipeline(front)
         count = len(pipeline.replies)
-        if not count or (pipeline.is_slow and count < limits.PLAIN_COMMANDS_MIN):
+        if not count or (pipeline.is_slow and count < limits.SHORTCUT_COMMANDS_MIN):
             return 0
-        if not self._executor.rows.events.allows_plain_writes():
+        if not self._executor.rows.events.allows_shortcut_writes():
             return 0
         session.command = "set"
         table, rows = TABLES[session.database], pipeline.rows
@@ -209,14 +212,14 @@ class Writes:
         groups.write(part, size).add_done_callback(partial(pass_outcome, ended))
 
     def _put(self, table: str, key: bytes, row: bytes, version: int, ended: Callable[[object], None]) -> None:
-        """Write one head row. `ended` gets its new version, a failed condition or a ZkvError."""
+        """Write one metadata row. `ended` gets its new version, a failed condition or a ZkvError."""
         ttl_ms = r.ttl_ms(row, r.now_ms()) if r.expiry_of(row) else 0
         write = put_operation(key, row, version=version, ttl_ms=ttl_ms)
         kind = AtomicRequest if ttl_ms else KeyRequest
         size = len(key) + len(row) + OPERATION_BYTES
         self._call(kind(WRITE, table, MAJORITY, (write,), _as_it_is, size), self._timeout_ms, ended)
 
-    def _lone_ended(self, context: _KnownString, reply: bytes | None, done: Done, outcome: object) -> None:
+    def _single_ended(self, context: _KnownString, reply: bytes | None, done: Done, outcome: object) -> None:
         executor, address, outage = self._executor, context.address, None
         has_read = context.version_read != ANY_VERSION
         if type(outcome) is int:

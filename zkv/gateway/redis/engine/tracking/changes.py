@@ -8,14 +8,14 @@ from zkv.client.aio import AsyncClient
 from zkv.errors import ZkvError
 from zkv.gateway import client_log
 from zkv.gateway.redis.cluster.events.first_changes import begin_feed, look_at
-from zkv.gateway.redis.model.rows import is_head
+from zkv.gateway.redis.model.rows import is_metadata
 
 _RETRY_S: Final = 0.2
 _POLL_S: Final = 10.0
 
 
-async def changed_heads(client: AsyncClient, database: int) -> AsyncIterator[list[tuple[bytes, int]]]:
-    """See Changes. Each change of a key writes its head row. No table is created: a restore may need its name."""
+async def changed_keys(client: AsyncClient, database: int) -> AsyncIterator[list[tuple[bytes, int]]]:
+    """See Changes. Each change of a key writes its metadata row. No table is created: a restore may need its name."""
     while True:
         try:
             drops = (await look_at(client, database)).drops
@@ -27,7 +27,7 @@ async def changed_heads(client: AsyncClient, database: int) -> AsyncIterator[lis
     yield []
     while feed is not None:
         batch = await client.ask(feed.next_request(), timeout_s=_POLL_S)
-        yield [(change.key, change.version) for change in batch.changes if is_head(change.key)]
+        yield [(change.key, change.version) for change in batch.changes if is_metadata(change.key)]
     while (await look_at(client, database)).drops == drops:
         if await begin_feed(client, database, creates=False, causes=False) is not None:
             return  # the new table has not kept its first changes

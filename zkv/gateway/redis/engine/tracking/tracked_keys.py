@@ -12,10 +12,10 @@ from typing import Final, NamedTuple, Protocol
 from zkv.errors import ZkvError
 from zkv.gateway.background import keep_running
 from zkv.gateway.redis.engine.tracking.changes import no_changes
-from zkv.gateway.redis.model.store import RowAddress
-from zkv.gateway.redis.protocol.turns import in_turns
+from zkv.gateway.redis.model.row_store import RowAddress
+from zkv.gateway.redis.protocol.time_slices import in_time_slices
 
-# Yields nothing once it gets each later change of a database, and then the keys and versions of changed head rows.
+# Yields nothing once it gets each later change of a database, and then the keys and versions of changed metadata rows.
 # It ends, or raises ZkvError, if it may miss a change.
 Changes = Callable[[int], AsyncIterator[list[tuple[bytes, int]]]]
 
@@ -26,7 +26,7 @@ _BEGIN_S: Final = 1.0  # reads wait so long for a new changefeed. Later ones are
 class Reader(Protocol):
     """A connection that tracks keys."""
 
-    def invalidate(self, head: RowAddress, version: float = inf) -> None:
+    def invalidate(self, address: RowAddress, version: float = inf) -> None:
         """A key that it has added has got this version. A changefeed can report one that was read already."""
 
     def invalidate_all(self) -> None:
@@ -74,19 +74,19 @@ class TrackedKeys:
                 async with asyncio.timeout_at(feed.patient_until_s):
                     await feed.has_begun.wait()
 
-    def add(self, head: RowAddress, reader: Reader, began: int) -> None:
+    def add(self, address: RowAddress, reader: Reader, began: int) -> None:
         """Track a key whose read began at this serial. The reader learns of a change since then at once."""
-        self._readers.setdefault(head, {})[reader] = None
-        if self.follow(head.database, reader).since > began:
-            reader.invalidate(head)
-        elif (last := self._recent.get(head, self._older)).serial > began:
-            reader.invalidate(head, last.version)
+        self._readers.setdefault(address, {})[reader] = None
+        if self.follow(address.database, reader).since > began:
+            reader.invalidate(address)
+        elif (last := self._recent.get(address, self._older)).serial > began:
+            reader.invalidate(address, last.version)
 
-    def remove(self, head: RowAddress, reader: Reader) -> None:
+    def remove(self, address: RowAddress, reader: Reader) -> None:
         """The reverse of `add`."""
-        del self._readers[head][reader]
-        if not self._readers[head]:
-            del self._readers[head]
+        del self._readers[address][reader]
+        if not self._readers[address]:
+            del self._readers[address]
 
     def leave(self, reader: Reader) -> None:
         """The reader has removed its keys, and tracks no more."""
@@ -94,16 +94,16 @@ class TrackedKeys:
             feed.readers.pop(reader, None)
         self.lose([database for database, feed in self.feeds.items() if not feed.readers])
 
-    def changed(self, heads: Iterable[RowAddress], version: float = inf) -> None:
+    def changed(self, addresses: Iterable[RowAddress], version: float = inf) -> None:
         """These rows have changed."""
         self.serial += 1
-        for head in heads:
-            self._recent[head] = _Change(self.serial, version)
-            self._recent.move_to_end(head)
+        for address in addresses:
+            self._recent[address] = _Change(self.serial, version)
+            self._recent.move_to_end(address)
             if len(self._recent) > _RECENT_MAX:
                 self._older = _Change(self._recent.popitem(last=False)[1].serial, inf)
-            for reader in [*self._readers.get(head, ())]:
-                reader.invalidate(head, version)
+            for reader in [*self._readers.get(address, ())]:
+                reader.invalidate(address, version)
 
     def lose(self, databases: Iterable[int]) -> None:
         """Any key of these databases can have changed. The next read begins a new changefeed."""
@@ -121,7 +121,7 @@ class TrackedKeys:
                 if feed.since == inf:
                     feed.since = self.serial = self.serial + 1
                     feed.has_begun.set()
-                async for key, version in in_turns(changes):
+                async for key, version in in_time_slices(changes):
                     self.changed([RowAddress(database, key)], version)
         except ZkvError:
             pass

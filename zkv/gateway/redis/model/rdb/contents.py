@@ -7,7 +7,7 @@ import msgspec
 
 from zkv.documents.meter import each, ordered
 from zkv.gateway.redis.model.collections import Collection, HashValue, StreamValue, new
-from zkv.gateway.redis.model.missing import together
+from zkv.gateway.redis.model.missing_rows import together
 from zkv.gateway.redis.model.pages import item_bytes
 from zkv.gateway.redis.model.pending_entries import by_consumer
 from zkv.gateway.redis.model.tree_writes import PagedList

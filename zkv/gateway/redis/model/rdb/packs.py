@@ -50,11 +50,11 @@ def _read_elements(data: bytes, at: int, end: int, items: list[bytes]) -> int:
             items.append(b"%d" % ((((first & 31) << 8 | data[at + 1]) ^ 4_096) - 4_096))
             at += 3
         elif first <= 0xF0:
-            head = 5 if first == 0xF0 else 2
-            size = int.from_bytes(data[at + 1 : at + 5], "little") if head == 5 else (first & 15) << 8 | data[at + 1]
-            items.append(data[at + head : at + head + size])
-            at += head + size
-            at += _back_bytes(head + size) + (size in BORDER_LENGTHS and data[at] == 0)
+            header = 5 if first == 0xF0 else 2
+            size = int.from_bytes(data[at + 1 : at + 5], "little") if header == 5 else (first & 15) << 8 | data[at + 1]
+            items.append(data[at + header : at + header + size])
+            at += header + size
+            at += _back_bytes(header + size) + (size in BORDER_LENGTHS and data[at] == 0)
         else:
             size = _LISTPACK_NUMBERS[first]
             items.append(b"%d" % int.from_bytes(data[at + 1 : at + 1 + size], "little", signed=True))
@@ -83,10 +83,10 @@ def _element(item: bytes | int) -> bytes:
         return b"%c\1" % item if 0 <= item < 128 else b"\xf4%b\x09" % item.to_bytes(8, "little", signed=True)
     if len(item) < 64:
         return b"%c%b%c" % (0x80 | len(item), item, len(item) + 1)
-    head = (0xE000 | len(item)).to_bytes(2, "big") if len(item) < 4_096 else b"\xf0" + len(item).to_bytes(4, "little")
-    size = len(head) + len(item)
+    header = (0xE000 | len(item)).to_bytes(2, "big") if len(item) < 4_096 else b"\xf0" + len(item).to_bytes(4, "little")
+    size = len(header) + len(item)
     first, *others = [size >> 7 * place & 127 for place in reversed(range(_back_bytes(size)))]
-    return head + item + bytes([first, *[one | 128 for one in others]])
+    return header + item + bytes([first, *[one | 128 for one in others]])
 
 
 def read_ziplist(data: bytes) -> list[bytes]:

@@ -1,7 +1,7 @@
 """The commands by which clients of a Redis Cluster find the nodes."""
 
-from zkv.gateway.redis.commands.needs import ANY_USER
 from zkv.gateway.redis.commands.registry import COMMANDS
+from zkv.gateway.redis.commands.required_rights import ANY_USER
 from zkv.gateway.redis.model.rows import SLOTS, slot_of
 from zkv.gateway.redis.protocol.replies import OK, RedisError, Reply, Verbatim
 from zkv.gateway.redis.server.sessions.registry import Words, outside_transactions, session_command

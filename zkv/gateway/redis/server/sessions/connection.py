@@ -4,9 +4,9 @@ import re
 from typing import Final
 
 from zkv.gateway.redis.commands.flags import NOT_QUEUED, SECRET, WHILE_SUBSCRIBED
-from zkv.gateway.redis.commands.needs import ANY_USER, INSPECT, MANAGE, NO_LOGIN
 from zkv.gateway.redis.commands.options import Options
 from zkv.gateway.redis.commands.registry import wrong_arity
+from zkv.gateway.redis.commands.required_rights import ANY_USER, INSPECT, MANAGE, NO_LOGIN
 from zkv.gateway.redis.engine.rights import WRONG_PASSWORD
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol import numbers as n

@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING, Final
 from zkv.gateway.redis.commands.flags import RUNS_SCRIPT
 from zkv.gateway.redis.engine.command_batch import CommandBatch
 from zkv.gateway.redis.model.event_rows import key_of
+from zkv.gateway.redis.model.key_entry import KeyRead
+from zkv.gateway.redis.model.row_store import RowAddress
 from zkv.gateway.redis.model.rows import now_ms
-from zkv.gateway.redis.model.store import RowAddress
-from zkv.gateway.redis.model.view import KeyRead
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.replies import Push, Reply
 
@@ -61,9 +61,9 @@ class Tracking:
     def take(self) -> bytes:
         """The command has a reply, or waits for a key. Track what it has read, and return the bytes to write."""
         reads, self._reads = self._reads, {}
-        for head, read in reads.items():
+        for address, read in reads.items():
             if self._due is not None:
-                self._add(head, read)
+                self._add(address, read)
         self._began = None
         return self._messages()
 
@@ -73,11 +73,11 @@ class Tracking:
         self._due = None
         self._all.leave(self)
 
-    def invalidate(self, head: RowAddress, version: float = inf) -> None:
+    def invalidate(self, address: RowAddress, version: float = inf) -> None:
         """See Reader."""
-        if head in self._keys and version > self._keys[head][0].version and self._due is not None:
-            self._remove(head)
-            self._due.append(head)
+        if address in self._keys and version > self._keys[address][0].version and self._due is not None:
+            self._remove(address)
+            self._due.append(address)
             self._send()
 
     def invalidate_all(self) -> None:
@@ -86,27 +86,27 @@ class Tracking:
         self._due = None
         self._send()
 
-    def _add(self, head: RowAddress, read: KeyRead) -> None:
+    def _add(self, address: RowAddress, read: KeyRead) -> None:
         assert self._began is not None
-        if head in self._keys:
-            if self._keys[head][0] != read:  # the client can still have the earlier reply
-                self.invalidate(head)
+        if address in self._keys:
+            if self._keys[address][0] != read:  # the client can still have the earlier reply
+                self.invalidate(address)
             return
-        if not self._hold(len(head.key) + _KEY_BYTES):
+        if not self._hold(len(address.key) + _KEY_BYTES):
             self.invalidate_all()
             return
         left_s, loop = (read.changes_ms - now_ms()) / 1_000, asyncio.get_running_loop()
-        self._keys[head] = read, loop.call_later(left_s, self.invalidate, head) if read.changes_ms else None
-        self._all.add(head, self, self._began)
+        self._keys[address] = read, loop.call_later(left_s, self.invalidate, address) if read.changes_ms else None
+        self._all.add(address, self, self._began)
 
-    def _remove(self, head: RowAddress) -> None:
-        self._all.remove(head, self)
-        if (timer := self._keys.pop(head)[1]) is not None:
+    def _remove(self, address: RowAddress) -> None:
+        self._all.remove(address, self)
+        if (timer := self._keys.pop(address)[1]) is not None:
             timer.cancel()
 
     def _forget(self) -> None:
-        for head in [*self._keys]:
-            self._remove(head)
+        for address in [*self._keys]:
+            self._remove(address)
         self._hold(-self._bytes)
 
     def _hold(self, size: int) -> bool:
@@ -125,18 +125,18 @@ class Tracking:
         due, self._due, session = self._due, [], self._session
         if due == []:
             return b""
-        self._hold(-sum([len(head.key) + _KEY_BYTES for head in due or ()]))
+        self._hold(-sum([len(address.key) + _KEY_BYTES for address in due or ()]))
         target = session.sessions.by_number.get(self.redirect or session.number)
         if target is None and session.version == 3:
             return Push([b"tracking-redir-broken", self.redirect]).encoded(3)
         if target is None or not self._reaches(target):
             asyncio.get_running_loop().call_soon(session.wire.close)
             return b""
-        if due is None or not all(target.rights.may_read(one) for one in {head.database for head in due}):
+        if due is None or not all(target.rights.may_read(one) for one in {address.database for address in due}):
             self._forget()
             due = None
         front = [b"invalidate"] if target.version == 3 else [b"message", b"__redis__:invalidate"]
-        names: list[Reply] = [None] if due is None else [[key_of(head.key)] for head in due]
+        names: list[Reply] = [None] if due is None else [[key_of(address.key)] for address in due]
         pushes = [Push([*front, one]) for one in names]
         if not self.redirect:
             return b"".join([push.encoded(3) for push in pushes])

@@ -3,8 +3,8 @@
 from typing import Final
 
 from zkv.gateway.redis.cluster.maxmemory import Memory
-from zkv.gateway.redis.commands.needs import ANY_USER, INSPECT, MANAGE
 from zkv.gateway.redis.commands.registry import wrong_arity
+from zkv.gateway.redis.commands.required_rights import ANY_USER, INSPECT, MANAGE
 from zkv.gateway.redis.model.tables import DATABASES
 from zkv.gateway.redis.protocol import numbers as n
 from zkv.gateway.redis.protocol.replies import OK, RedisError, Reply

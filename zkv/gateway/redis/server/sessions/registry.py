@@ -4,8 +4,8 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, Final
 
 from zkv.gateway.redis.commands.all import COMMANDS
-from zkv.gateway.redis.commands.needs import Need
 from zkv.gateway.redis.commands.registry import Command, KeyFinder, declare, no_keys, without_session
+from zkv.gateway.redis.commands.required_rights import Need
 from zkv.gateway.redis.protocol.replies import Reply
 
 if TYPE_CHECKING:

@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 
-from zkv.gateway.redis.commands.needs import ANY_USER
+from zkv.gateway.redis.commands.required_rights import ANY_USER
 from zkv.gateway.redis.protocol.replies import NULL_ARRAY, RedisError, Reply
 from zkv.gateway.redis.server.sessions.registry import Words, session_command
 from zkv.gateway.redis.server.sessions.session import Session

@@ -1,13 +1,13 @@
 """Commands on the server and on whole databases."""
 
-from zkv.gateway.redis.commands.names import check_flush_mode
-from zkv.gateway.redis.commands.needs import ANY_USER
+from zkv.gateway.redis.commands.keyless import check_flush_mode
+from zkv.gateway.redis.commands.required_rights import ANY_USER
 from zkv.gateway.redis.commands.sampling import scan_options
-from zkv.gateway.redis.model.key_heads import ALL_NAMES, names_for
+from zkv.gateway.redis.model.key_listing import ALL_NAMES, names_for
 from zkv.gateway.redis.model.tables import DATABASES
 from zkv.gateway.redis.protocol.patterns import compile_glob
 from zkv.gateway.redis.protocol.replies import OK, SYNTAX_ERROR, RedisError, Reply
-from zkv.gateway.redis.protocol.turns import in_turns
+from zkv.gateway.redis.protocol.time_slices import in_time_slices
 from zkv.gateway.redis.server.sessions.registry import Words, outside_transactions, session_command
 from zkv.gateway.redis.server.sessions.session import Session
 from zkv.net import machine
@@ -18,14 +18,14 @@ async def _scan(session: Session, words: Words) -> Reply:
     options = scan_options(words[0], words[1:], has_type=True)
     wanted = names_for(options.pattern).within(session.mode.slots)
     page = await session.databases.scan(session.database, options.cursor, wanted, options.length)
-    return [b"%d" % page.cursor, [one.name async for one in in_turns(page.heads) if options.selects(one)]]
+    return [b"%d" % page.cursor, [one.name async for one in in_time_slices(page.listed) if options.selects(one)]]
 
 
 @outside_transactions("keys")
 async def _keys(session: Session, words: Words) -> Reply:
     pattern = compile_glob(words[0])
     found = await session.databases.names(session.database, names_for(pattern).within(session.mode.slots))
-    return [key async for key, _ in in_turns(found) if pattern.fullmatch(key)]
+    return [key async for key, _ in in_time_slices(found) if pattern.fullmatch(key)]
 
 
 @outside_transactions("randomkey")

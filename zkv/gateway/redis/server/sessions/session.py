@@ -15,18 +15,18 @@ from zkv.gateway.redis.commands.held_elements import Held
 from zkv.gateway.redis.commands.keys import database_number
 from zkv.gateway.redis.commands.registry import SUBCOMMANDS, Blocked, Command, find_command, reachable, wrong_arity
 from zkv.gateway.redis.engine.command_batch import Call, CommandBatch
-from zkv.gateway.redis.engine.execution import Executor, error_reply
+from zkv.gateway.redis.engine.executor import Executor, error_reply
 from zkv.gateway.redis.engine.redelivery import Deliveries
 from zkv.gateway.redis.engine.rights import Rights
 from zkv.gateway.redis.model.large_strings import Received
-from zkv.gateway.redis.model.rows import head_key
-from zkv.gateway.redis.model.store import Versions
+from zkv.gateway.redis.model.row_store import Versions
+from zkv.gateway.redis.model.rows import metadata_key
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.replies import EventPush, Push, RedisError, Reply, above_limit, encode, limited
-from zkv.gateway.redis.protocol.turns import computed, in_slices
+from zkv.gateway.redis.protocol.time_slices import computed, in_slices
 from zkv.gateway.redis.server.server_info import ServerInfo
-from zkv.gateway.redis.server.sessions import deferred, transfers
-from zkv.gateway.redis.server.sessions.databases import Databases
+from zkv.gateway.redis.server.sessions import deferred_commands, string_transfers
+from zkv.gateway.redis.server.sessions.database_access import Databases
 from zkv.gateway.redis.server.sessions.invalidations import Tracking
 from zkv.gateway.redis.server.sessions.registry import NO_REPLY, Words
 from zkv.gateway.redis.server.sessions.state.subscriptions import Subscriptions
@@ -272,7 +272,7 @@ class Session:
                 if not self._may_follow(calls, command):
                     break
                 for key in command.keys(arguments):
-                    head_key(key)  # refuses one that is too long
+                    metadata_key(key)  # refuses one that is too long
                 calls.append(Call(command, arguments, self.database))
             except RedisError:  # its reply follows when the command is executed by itself
                 break
@@ -286,8 +286,8 @@ class Session:
         if (before | command.flags) & RUNS_SCRIPT:
             if command.name == "eval" and any(call.command.name == "evalsha" for call in calls):
                 return False  # or a second run of that EVALSHA could find this script
-            is_plain = self.may_take_shortcut and len(calls) < limits.PIPELINE_SCRIPTS_MAX
-            return is_plain and command.name in _SHARING_SCRIPTS and bool(before & RUNS_SCRIPT)
+            may_join = self.may_take_shortcut and len(calls) < limits.PIPELINE_SCRIPTS_MAX
+            return may_join and command.name in _SHARING_SCRIPTS and bool(before & RUNS_SCRIPT)
         return bool(command.flags & PUBLISHES or not before & PUBLISHES)  # messages are sent after the commit
 
     async def handle_together(self, calls: Sequence[Call]) -> list[bytes]:
@@ -315,7 +315,7 @@ class Session:
         if self.deliveries is not None and not self.silenced and isinstance(held := batch.memory.get(Held), Held):
             self.deliveries.taken.append(held)
         if self.has_uploaded and batch.outage is None:
-            await transfers.end_uploads(self, batch.calls)
+            await string_transfers.end_uploads(self, batch.calls)
         if batch.reply_bytes > LARGE_BYTES:
             self._replies.set(2 * batch.reply_bytes)  # it has taken effect, so it cannot be refused
             await self.executor.large_replies.turn(batch.reply_bytes)
@@ -324,7 +324,7 @@ class Session:
     async def _streamed(self, replies: Sequence[Reply]) -> list[bytes]:
         """Write the replies. Returns what is left to write of each."""
         self._is_streamed = False
-        return await transfers.stream(self, replies, self._replies)
+        return await string_transfers.stream(self, replies, self._replies)
 
     def _encoded(self, replies: Sequence[Reply]) -> list[bytes]:
         encoded = [encode(reply, self.version) for reply in replies]
@@ -350,7 +350,7 @@ class Session:
         return await self._execute_until_ready(Call(command, arguments, self.database))
 
     async def run(self, command: Command, arguments: Words) -> Reply:
-        """Execute one command on a view. An error is its reply."""
+        """Execute one command on a working set. An error is its reply."""
         return await self._execute_until_ready(Call(command, arguments, self.database))
 
     def _admit(self, words: Words) -> tuple[Command, Words]:
@@ -386,7 +386,7 @@ class Session:
             raise RedisError(f"EXECABORT Transaction discarded because of: {error}") from None
 
     def _enqueue(self, call: Call) -> Reply:
-        if call.command.needs_session and not deferred.is_deferred(call.command):
+        if call.command.needs_session and not deferred_commands.is_deferred(call.command):
             raise RedisError("ERR Command not allowed inside a transaction")
         self.transaction.add(call)
         if call.command.name == "select":

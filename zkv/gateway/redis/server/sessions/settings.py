@@ -8,16 +8,16 @@ from zkv.errors import NotPossible, ZkvError
 from zkv.gateway import limits as gateway_limits
 from zkv.gateway.redis.cluster.maxmemory import BYTES, POLICY, invalid_setting
 from zkv.gateway.redis.commands.flags import SECRET
-from zkv.gateway.redis.commands.needs import ANY_USER
 from zkv.gateway.redis.commands.registry import COMMANDS
-from zkv.gateway.redis.engine.execution import error_reply
+from zkv.gateway.redis.commands.required_rights import ANY_USER
+from zkv.gateway.redis.engine.executor import error_reply
 from zkv.gateway.redis.model.event_setting import parse_flags, shown_flags
 from zkv.gateway.redis.model.tables import DATABASES
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol import numbers as n
 from zkv.gateway.redis.protocol.patterns import compile_glob
 from zkv.gateway.redis.protocol.replies import OK, SYNTAX_ERROR, RedisError, Reply
-from zkv.gateway.redis.protocol.turns import in_turns
+from zkv.gateway.redis.protocol.time_slices import in_time_slices
 from zkv.gateway.redis.server.sessions.registry import Words, session_command
 from zkv.gateway.redis.server.sessions.session import Session
 
@@ -43,7 +43,7 @@ def _fixed() -> dict[bytes, bytes]:
 @session_command("config|get", -3, "Read settings", right=ANY_USER)
 async def _config_get(session: Session, words: Words) -> Reply:
     info, settings, found = session.info, _fixed(), set[bytes]()
-    async for pattern in in_turns(words):
+    async for pattern in in_time_slices(words):
         found.update(filter(compile_glob(pattern.lower()).fullmatch, (*settings, *_CHANGEABLE)))
     settings[_SLOWER_THAN] = b"%d" % info.statistics.slower_than_us
     settings[_SLOW_LENGTH] = b"%d" % (info.statistics.slow.maxlen or 0)

@@ -8,13 +8,13 @@ from zkv.errors import ZkvError
 from zkv.gateway.redis.cluster.events.channel_names import databases_of
 from zkv.gateway.redis.cluster.pubsub import KINDS, Channels
 from zkv.gateway.redis.commands.flags import WHILE_SUBSCRIBED
-from zkv.gateway.redis.commands.needs import ANY_USER, LISTEN
 from zkv.gateway.redis.commands.registry import check_channel, wrong_arity
-from zkv.gateway.redis.engine.execution import error_reply
+from zkv.gateway.redis.commands.required_rights import ANY_USER, LISTEN
+from zkv.gateway.redis.engine.executor import error_reply
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.patterns import Glob, compile_glob
 from zkv.gateway.redis.protocol.replies import Push, RedisError, Reply, above_limit, encode
-from zkv.gateway.redis.protocol.turns import in_turns
+from zkv.gateway.redis.protocol.time_slices import in_time_slices
 from zkv.gateway.redis.server.sessions.registry import NO_REPLY, Handler, Words, session_command
 from zkv.gateway.redis.server.sessions.session import Session
 
@@ -69,7 +69,7 @@ async def _follow_events(session: Session, kind: str, names: Sequence[bytes]) ->
 async def _compiled(session: Session, patterns: Sequence[bytes]) -> dict[bytes, Glob]:
     """Raises RedisError if the connection may not have these further patterns."""
     compiled, cost = {}, sum(map(session.subscriptions.channels.cost_of, session.subscriptions.names["psubscribe"]))
-    async for pattern in in_turns(patterns):
+    async for pattern in in_time_slices(patterns):
         compiled[pattern] = compile_glob(pattern)
         cost += compiled[pattern].cost
         if cost > limits.CONNECTION_PATTERNS_MAX:
@@ -118,7 +118,7 @@ async def _names(session: Session, kind: str, words: Words) -> Reply:
         raise RedisError(wrong_arity("pubsub|channels" if kind == "subscribe" else "pubsub|shardchannels"))
     wanted = compile_glob(words[0] if words else b"*")
     names = (await _current_channels(session)).names(kind, everywhere=_is_whole(session))
-    return [name async for name in in_turns(names) if wanted.fullmatch(name)]
+    return [name async for name in in_time_slices(names) if wanted.fullmatch(name)]
 
 
 async def _counts(session: Session, kind: str, names: Words) -> Reply:

@@ -1,7 +1,7 @@
 """Commands for the cache of a client: CLIENT TRACKING, CACHING, GETREDIR and TRACKINGINFO."""
 
-from zkv.gateway.redis.commands.needs import ANY_USER
 from zkv.gateway.redis.commands.options import Options
+from zkv.gateway.redis.commands.required_rights import ANY_USER
 from zkv.gateway.redis.protocol.numbers import integer
 from zkv.gateway.redis.protocol.replies import OK, SYNTAX_ERROR, Members, RedisError, Reply
 from zkv.gateway.redis.server.sessions.invalidations import Tracking

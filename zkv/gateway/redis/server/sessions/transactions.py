@@ -1,13 +1,13 @@
 """MULTI, EXEC and WATCH."""
 
 from zkv.gateway.redis.commands.flags import NOT_QUEUED
-from zkv.gateway.redis.commands.needs import ANY_USER, READ
 from zkv.gateway.redis.commands.registry import all_keys
+from zkv.gateway.redis.commands.required_rights import ANY_USER, READ
 from zkv.gateway.redis.engine.command_batch import CommandBatch
 from zkv.gateway.redis.model import rows as r
-from zkv.gateway.redis.model.store import RowAddress
+from zkv.gateway.redis.model.row_store import RowAddress
 from zkv.gateway.redis.protocol.replies import OK, RedisError, Reply
-from zkv.gateway.redis.server.sessions.deferred import all_replies, is_deferred
+from zkv.gateway.redis.server.sessions.deferred_commands import all_replies, is_deferred
 from zkv.gateway.redis.server.sessions.registry import Words, session_command
 from zkv.gateway.redis.server.sessions.session import Session
 
@@ -56,7 +56,7 @@ async def _exec(session: Session, words: Words) -> Reply:
 async def _watch(session: Session, words: Words) -> Reply:
     if session.transaction.is_open:
         raise RedisError("ERR WATCH inside MULTI is not allowed")
-    addresses = [RowAddress(session.database, r.head_key(key)) for key in words]
+    addresses = [RowAddress(session.database, r.metadata_key(key)) for key in words]
     new = [address for address in dict.fromkeys(addresses) if address not in session.transaction.watched]
     session.transaction.reserve(new)
     session.transaction.watched |= await session.databases.watch(session.database, new)

@@ -15,9 +15,9 @@ from zkv.gateway.redis.server.topology.modes import (
     Address,
     ByShardMode,
     ClusterMode,
+    Membership,
     Mode,
     SentinelMode,
-    View,
 )
 from zkv.gateway.service import Listener
 from zkv.net import machine
@@ -81,13 +81,13 @@ class Listeners:
     def _add_cluster_node(self, listener: Listener) -> None:
         address = self._address(listener)
         mode = self._modes[listener] = ClusterMode(address, lambda: members.is_current(), lambda: machine.monotonic_s())
-        members = self._join(mode, {address: address}, limits.CLUSTER_NODE_TTL_S, mode.set_view)
+        members = self._join(mode, {address: address}, limits.CLUSTER_NODE_TTL_S, mode.set_membership)
 
     def _add_sentinel(self, listener: Listener, master: Address) -> None:
         address, names = self._address(listener), self._roles.master_names
         mode = self._modes[listener] = SentinelMode(address, master, names, lambda: members.is_current())
-        members = self._join(mode, {address: master}, limits.SENTINEL_TTL_S, mode.set_view)
+        members = self._join(mode, {address: master}, limits.SENTINEL_TTL_S, mode.set_membership)
 
-    def _join(self, mode: Mode, own: View, ttl_s: float, on_view: Callable[[View], None]) -> Members:
-        self._members.append(Members(self._client, mode.name, own, ttl_s, on_view))
+    def _join(self, mode: Mode, own: Membership, ttl_s: float, on_membership: Callable[[Membership], None]) -> Members:
+        self._members.append(Members(self._client, mode.name, own, ttl_s, on_membership))
         return self._members[-1]

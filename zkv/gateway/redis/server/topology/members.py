@@ -11,7 +11,7 @@ from zkv.core.client.transactions.waiting import wait_for_range
 from zkv.errors import Timeout, ZkvError
 from zkv.gateway.background import keep_running
 from zkv.gateway.presence import Presence, Renewal
-from zkv.gateway.redis.server.topology.modes import Address, View
+from zkv.gateway.redis.server.topology.modes import Address, Membership
 from zkv.gateway.service import SETTINGS_TABLE
 
 _WATCH_S: Final = 30.0
@@ -30,13 +30,13 @@ class Members:
         mode: str,
         own: Mapping[Address, Address],
         ttl_s: float,
-        on_view: Callable[[View], None],
+        on_membership: Callable[[Membership], None],
     ) -> None:
         self._client = client
         self._prefix = f"{mode}/".encode()
         self._rows = {self._prefix + str(address).encode(): str(data) for address, data in own.items()}
         self._presence = Presence(client, lambda: self._rows, Renewal(ttl_s, ttl_s / 4, ttl_s))
-        self._on_view = on_view
+        self._on_membership = on_membership
         self._is_listed = False
         self._tasks: list[asyncio.Task[None]] = []
 
@@ -72,7 +72,7 @@ class Members:
         found = {row.key: row.value.decode() for row in rows}
         self._is_listed = self._rows.keys() <= found.keys()
         named = {key.removeprefix(self._prefix).decode(): data for key, data in (found | self._rows).items()}
-        self._on_view({Address.parse(name): Address.parse(named[name]) for name in sorted(named)})
+        self._on_membership({Address.parse(name): Address.parse(named[name]) for name in sorted(named)})
         if waits:
             change = wait_for_range(SETTINGS_TABLE, *scan_range(None, None, self._prefix), rows)
             await self._client.ask(change, timeout_s=_WATCH_S)

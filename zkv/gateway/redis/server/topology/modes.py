@@ -36,7 +36,9 @@ class Address(NamedTuple):
         return sha1(str(self).encode(), usedforsecurity=False).hexdigest()
 
 
-View = Mapping[Address, Address]  # the members in one order for all, each with the address at which it serves data
+Membership = Mapping[
+    Address, Address
+]  # the members in one order for all, each with the address at which it serves data
 
 
 class Mode:
@@ -91,10 +93,10 @@ class ClusterMode(Mode):
         self._now_s = now_s
         self._changed_s = now_s()
 
-    def set_view(self, view: View) -> None:
+    def set_membership(self, membership: Membership) -> None:
         """Share the slots among these members."""
-        if [*view] != self.members:
-            self.members, self._changed_s = [*view], self._now_s()
+        if [*membership] != self.members:
+            self.members, self._changed_s = [*membership], self._now_s()
             self.epoch += 1
             self.slots = self.slots_of(self.address)
 
@@ -134,13 +136,13 @@ class SentinelMode(Mode):
         self.master = master
         self.names = names
         self.is_current = is_current
-        self.others: View = {}
+        self.others: Membership = {}
         self.channels = Channels()
         self.relay = LocalRelay(self.channels)
 
-    def set_view(self, view: View) -> None:
+    def set_membership(self, membership: Membership) -> None:
         """Tell the subscribers of each master that has gone: some clients change their master only then."""
-        others = {sentinel: master for sentinel, master in view.items() if master != self.master}
+        others = {sentinel: master for sentinel, master in membership.items() if master != self.master}
         gone = [master for master in dict.fromkeys(self.others.values()) if master not in others.values()]
         self.others = others
         for old in gone:

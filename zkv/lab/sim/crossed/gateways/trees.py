@@ -13,7 +13,7 @@ from zkv.core.client import admin
 from zkv.core.protocol.quotas import WhenFull
 from zkv.documents.store.operations.restores import SavedRow
 from zkv.errors import ZkvError
-from zkv.gateway.redis.model.rows import SLOT_BYTES, head_key
+from zkv.gateway.redis.model.rows import SLOT_BYTES, metadata_key
 from zkv.gateway.redis.model.tables import table_name
 from zkv.lab.loads.backups import restore
 from zkv.lab.loads.driver import Unanswered, Words
@@ -45,7 +45,7 @@ class Trees(Use, RedisLoad):
 
     def tables(self) -> dict[str, Table]:
         """See Use.tables. The gateways create them."""
-        slot = head_key(_TAGS[1].encode())[: SLOT_BYTES - 1]
+        slot = metadata_key(_TAGS[1].encode())[: SLOT_BYTES - 1]
         return dict.fromkeys(_TABLES, Table(None, [slot], _QUOTAS_BYTES))
 
     async def prepare(self) -> None:
@@ -111,7 +111,7 @@ class Trees(Use, RedisLoad):
 
     async def _send(self, family: Family, commands: Sequence[Command]) -> list[Any]:
         """Send the commands as one operation, and record it. Raises Unanswered."""
-        places = [Place(table, head_key(key.encode())) for table, key in _addresses(commands)]
+        places = [Place(table, metadata_key(key.encode())) for table, key in _addresses(commands)]
         operation = Operation(", ".join(map(str, commands)), _change(commands, None), self.scene.now_ns())
         is_read = all(command.name in READS for command in commands)
         with self.scene.coverage.using(self.name, places):

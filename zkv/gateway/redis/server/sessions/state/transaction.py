@@ -4,7 +4,7 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from zkv.gateway.redis.engine.command_batch import Call
-from zkv.gateway.redis.model.store import RowAddress
+from zkv.gateway.redis.model.row_store import RowAddress
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.replies import RedisError, above_limit
 from zkv.gateway.redis.server.sessions.state.held_bytes import ITEM_BYTES, HeldBytes
@@ -63,9 +63,9 @@ class Transaction:
         self._queue_bytes.release()
         self.unwatch()
 
-    def reserve(self, heads: Sequence[RowAddress]) -> None:
+    def reserve(self, addresses: Sequence[RowAddress]) -> None:
         """Count the memory of keys that the caller adds to `watched`. Raises RedisError."""
-        self._watch_bytes.add(sum([len(head.key) + ITEM_BYTES for head in heads]))
+        self._watch_bytes.add(sum([len(address.key) + ITEM_BYTES for address in addresses]))
 
     def unwatch(self) -> None:
         """Forget the watched keys."""

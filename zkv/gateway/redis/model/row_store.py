@@ -12,7 +12,7 @@ from zkv.gateway.redis.model.event_setting import EventSetting
 
 if TYPE_CHECKING:
     from zkv.gateway.redis.model.key_cursors import Places
-    from zkv.gateway.redis.model.key_heads import Names
+    from zkv.gateway.redis.model.key_listing import Names
     from zkv.gateway.redis.model.large_content import LargeContent
 
 Placed = tuple[int, AtomicOperation]  # number of the database, operation
@@ -51,7 +51,7 @@ class Loaded(NamedTuple):
 class PagesOfKey(NamedTuple):
     """The pages of one value of a key."""
 
-    head: RowAddress
+    metadata: RowAddress
     generation: bytes
 
 
@@ -86,8 +86,8 @@ class Rows(Protocol):
     async def load_keys(self, addresses: Sequence[RowAddress]) -> Loaded:
         """As `load`, but a string can be empty although the stored one is not."""
 
-    async def snapshot(self, heads: Sequence[RowAddress]) -> RowsByAddress | None:
-        """Read head rows and all their pages at one moment, whatever is written meanwhile. None: try again."""
+    async def snapshot(self, addresses: Sequence[RowAddress]) -> RowsByAddress | None:
+        """Read metadata rows and all their pages at one moment, whatever is written meanwhile. None: try again."""
 
     async def hold(self, versions: Versions) -> bool:
         """Whether rows that were loaded before all had these versions at one moment of this call.
@@ -126,10 +126,10 @@ class Rows(Protocol):
     async def wait(self, address: RowAddress, version: int, timeout_s: float) -> bool:
         """Return True when the row has another version, or False after the timeout."""
 
-    async def heads(
+    async def metadata_rows(
         self, database: int, start: bytes, end: bytes, limit: int, *, reverse: bool = False, enough: int = 0
     ) -> tuple[list[tuple[bytes, bytes]], bytes | None]:
-        """The first head rows of a range, at most `limit`, each with at least its type and time of expiry.
+        """The first metadata rows of a range, at most `limit`, each with at least its type and time of expiry.
 
         With `enough`, they can end at the first row of a further hash slot after so many rows.
         The second result is where the range continues, also if no row was found; None: it has ended.

@@ -1,8 +1,8 @@
 """What one execution of commands has read and written. Commands work on it as if all keys were in memory.
 
 A key that is not loaded is taken as absent, so that one execution finds most of the keys that it needs. A page that is
-not loaded raises `Missing`. The caller loads the rows and executes the commands again, on a new view. So a command must
-have no effect outside its view.
+not loaded raises `Missing`. The caller loads the rows and executes the commands again, on a new working set. So a
+command must have no effect outside its working set.
 """
 
 from bisect import bisect_left, insort
@@ -18,14 +18,15 @@ from zkv.core.shard.large_values.messages import LargeValue
 from zkv.documents.meter import each
 from zkv.errors import Overloaded
 from zkv.gateway.redis.model import rows as r
-from zkv.gateway.redis.model.collections import Collection, HashValue, StreamValue, Value
+from zkv.gateway.redis.model.collections import Collection, HashValue, Value
 from zkv.gateway.redis.model.event_rows import EventLog, key_of
 from zkv.gateway.redis.model.field_times import earliest
-from zkv.gateway.redis.model.key_cursors import KeyPage, cut_page, heads_needed
-from zkv.gateway.redis.model.key_heads import ALL_NAMES, Head, Names
+from zkv.gateway.redis.model.key_cursors import KeyPage, cut_page, keys_needed
+from zkv.gateway.redis.model.key_entry import Entry, KeyRead, KeyState
+from zkv.gateway.redis.model.key_listing import ALL_NAMES, ListedKey, Names
 from zkv.gateway.redis.model.large_elements import LeafReader, loaded_bytes_max
 from zkv.gateway.redis.model.large_strings import CopiedString, LargeString, Span, String, stored_string
-from zkv.gateway.redis.model.missing import (
+from zkv.gateway.redis.model.missing_rows import (
     MissingContent,
     MissingDigest,
     MissingIsUpgraded,
@@ -33,7 +34,7 @@ from zkv.gateway.redis.model.missing import (
     together,
 )
 from zkv.gateway.redis.model.pages import Leaf
-from zkv.gateway.redis.model.store import PagesOfKey, Placed, RowAddress, StoredRow, version_of
+from zkv.gateway.redis.model.row_store import PagesOfKey, Placed, RowAddress, StoredRow, version_of
 from zkv.gateway.redis.model.stored_pages import PageWrites, StoredPages
 from zkv.gateway.redis.model.tables import SYSTEM_DATABASE
 from zkv.gateway.redis.model.used_rows import UsedRows
@@ -46,7 +47,7 @@ from zkv.limits import (
     TRANSACTION_OPERATIONS_MAX,
 )
 
-_ENTRY_BYTES: Final = 512  # the memory of a key in a view, besides its value
+_ENTRY_BYTES: Final = 512  # the memory of a key in a working set, besides its value
 _ITEM_BYTES: Final = 48  # and that of an item of a page
 _COPIED_BYTES_MAX: Final = TRANSACTION_BYTES_MAX  # of strings into the writes; no commit would take more
 _SAMPLES_MAX: Final = 5  # so many keys can RANDOMKEY pick from one sample
@@ -74,55 +75,7 @@ class DatabaseRights(Protocol):
         """Check that the client may change a database, or this key of it."""
 
 
-class KeyState(NamedTuple):
-    """What the events of a command depend on. `assignments` and `edits` count changes of the key and of its items."""
-
-    exists: bool
-    expires_ms: int
-    assignments: int
-    edits: int = 0
-    length: int = 0
-    groups: int = 0
-    consumers: int = 0
-
-
-class KeyRead(NamedTuple):
-    """`version`: of the head row; 0: none. `changes_ms`: when the key or one of its fields expires next; 0: never."""
-
-    version: int
-    changes_ms: int
-
-
-class Entry:
-    """A key in a view."""
-
-    __slots__ = ("address", "assignments", "expires_ms", "made_bytes", "stored", "value")
-
-    def __init__(self, address: RowAddress) -> None:
-        self.address = address
-        self.value: Value | None = None
-        self.expires_ms = 0
-        self.stored: Collection | None = None  # the collection that was read, also after the key has another value
-        self.assignments = 0  # of a value or an expiry time; deletions count
-        self.made_bytes = 0  # of a value that the execution has made
-
-    @property
-    def key(self) -> bytes:
-        """The name of the key."""
-        return key_of(self.address.key)
-
-    def state(self) -> KeyState:
-        """The present state."""
-        value = self.value
-        if not isinstance(value, Collection):
-            return KeyState(value is not None, self.expires_ms, self.assignments)
-        groups = cast(Any, value.extra)["groups"].values() if isinstance(value, StreamValue) and value.extra else ()
-        edits, consumers = sum([one.edits for one in value.lists]), sum([len(one[2]) for one in groups])
-        counts = edits, len(value.lists[0]), len(groups), consumers
-        return KeyState(not value.is_empty, self.expires_ms, self.assignments, *counts)
-
-
-class View:
+class WorkingSet:
     """The keys of one execution. `generation`: 8 random bytes, the same in all attempts.
 
     Rows that were not loaded are taken from `used.recent`, and added to `used.assumed`.
@@ -130,7 +83,7 @@ class View:
     """
 
     _samples = 0
-    _sorted_heads: list[RowAddress] | None = None  # of the entries, as of the last `scan`
+    _sorted_addresses: list[RowAddress] | None = None  # of the entries, as of the last `scan`
 
     def __init__(
         self, used: UsedRows, now_ms: int, generation: bytes, *, is_upgraded: bool = True, event_flags: str = ""
@@ -140,9 +93,9 @@ class View:
         self.events = EventLog(event_flags) if event_flags else None
         self.watched_entries: dict[Entry, KeyState] | None = None  # as they were before the command with events
         self.hits = self.misses = 0  # of the keys of commands that only read
-        self.guessed: dict[RowAddress, None] = {}  # head rows that were taken as absent
+        self.guessed: dict[RowAddress, None] = {}  # metadata rows that were taken as absent
         self.required: dict[RowAddress, int] = {}  # the versions on which the result depends
-        self.expired: dict[RowAddress, int] = {}  # head rows that were taken as absent, and that no write replaces
+        self.expired: dict[RowAddress, int] = {}  # metadata rows that were taken as absent, and that no write replaces
         self.flushed: list[int] = []  # databases whose stored keys the commit deletes before the writes
         self.left_pages: dict[PagesOfKey, int] = {}  # see Rows.sweep_at
         self.assigned: list[Entry] = []  # the keys of all calls of `set`; scripts count their memory by it
@@ -155,7 +108,7 @@ class View:
         self._bytes = 0  # of the values that were read and made
         self._written_keys = 0
         self._counted = 0  # of these and the replies, for the process
-        self._refusal = ""  # not the error, whose traceback would keep this view until a garbage collection
+        self._refusal = ""  # not the error, whose traceback would keep this working set until a garbage collection
         self._used = used
         self._generation = generation
         self._draws = 0
@@ -237,7 +190,10 @@ class View:
         return self.content(string)
 
     def close(self) -> None:
-        """Free the values at once. Collections refer to their view, so they would wait for a garbage collection."""
+        """Free the values at once.
+
+        Collections refer to their working set, so they would wait for a garbage collection.
+        """
         for entry in self._entries.values():
             entry.value = entry.stored = None
 
@@ -289,7 +245,7 @@ class View:
         entry = self._entries.get((database, key))
         if entry is None:
             self._count(_ENTRY_BYTES + 2 * len(key))
-            entry = self._entries[database, key] = Entry(RowAddress(database, r.head_key(key)))
+            entry = self._entries[database, key] = Entry(RowAddress(database, r.metadata_key(key)))
         return entry
 
     def set(self, entry: Entry, value: Value, expires_ms: int = 0) -> None:
@@ -347,7 +303,7 @@ class View:
         if count is None:
             return len(self.names(database, ALL_NAMES))
         for key in self._used_keys(database):
-            row = self._head(self._entries[database, key].address)
+            row = self._metadata(self._entries[database, key].address)
             count += bool(self._kind(database, key)) - (row is not None and not r.is_marker(row.value))
         return max(count, 0)
 
@@ -364,26 +320,26 @@ class View:
         """About `count` heads from a cursor on."""
         loaded = self._used.names_of(database)
         place = loaded.place(cursor, wanted)
-        start, needed = wanted.first_from(place.row_key), heads_needed(place, count)
+        start, needed = wanted.first_from(place.row_key), keys_needed(place, count)
         if start is None:
             return KeyPage(())
-        kinds = {} if database in self.flushed else dict(loaded.heads(wanted, start, needed))
+        kinds = {} if database in self.flushed else dict(loaded.listed(wanted, start, needed))
         last, added = max(kinds) if len(kinds) == needed else None, 0
-        for row_key in self._used_heads(database, start):
+        for row_key in self._used_row_keys(database, start):
             if added == needed or (last is not None and row_key > last):
                 break
             if (kind := self._kind(database, key_of(row_key))) or row_key in kinds:
                 kinds[row_key], added = kind, added + 1
-        page = cut_page([Head(*one) for one in sorted(kinds.items())[:needed]], place, wanted, count)
+        page = cut_page([ListedKey(*one) for one in sorted(kinds.items())[:needed]], place, wanted, count)
         loaded.returned(page)
         return page
 
     def _used_keys(self, database: int) -> list[bytes]:
         return [key for number, key in each(self._entries) if number == database]
 
-    def _used_heads(self, database: int, start: bytes) -> Iterator[bytes]:
+    def _used_row_keys(self, database: int, start: bytes) -> Iterator[bytes]:
         """The row keys of the keys that the execution has used, in order from `start` on."""
-        known = self._sorted_heads = self._sorted_heads or []
+        known = self._sorted_addresses = self._sorted_addresses or []
         for entry in each([*islice(reversed(self._entries.values()), len(self._entries) - len(known))]):
             insort(known, entry.address)
         first, stop = bisect_left(known, RowAddress(database, start)), bisect_left(known, RowAddress(database + 1, b""))
@@ -394,8 +350,8 @@ class View:
         return "" if value is None else value.name if isinstance(value, Collection) else "string"
 
     def version(self, address: RowAddress) -> int:
-        """The version of a head row or a marker; 0: there is no row, or the key has expired."""
-        row = self._head(address)
+        """The version of a metadata row or a marker; 0: there is no row, or the key has expired."""
+        row = self._metadata(address)
         if row is None or address in self.expired:
             return 0
         if r.field_times(row.value).is_due(self.fields_ms):
@@ -459,8 +415,8 @@ class View:
         writes: list[Placed] = []
         for value in each([one for one in replaced if one.origin not in kept]):
             assert value.origin is not None
-            (database, head), generation = value.origin
-            prefix = r.pages_prefix(head, generation)
+            (database, metadata), generation = value.origin
+            prefix = r.pages_prefix(metadata, generation)
             names = [(part, name) for part, one in enumerate(value.lists) for name in one.stored_pages()]
             deleted = names[: max(room - len(writes), 0)]
             writes += [(database, Delete(prefix))] if len(generation) > r.GENERATION_BYTES else []  # the owner row
@@ -490,7 +446,7 @@ class View:
         used = self._used
         return used.assumed[address] if address in used.assumed else used.loaded[address]
 
-    def _head(self, address: RowAddress) -> StoredRow | None:
+    def _metadata(self, address: RowAddress) -> StoredRow | None:
         row = self._row(address)
         self.required[address] = version_of(row)
         if row is not None and r.state_of(row.value, self.now_ms) == r.EXPIRED:
@@ -498,27 +454,27 @@ class View:
         return row
 
     def _load(self, entry: Entry) -> None:
-        row = self._head(entry.address)
+        row = self._metadata(entry.address)
         if row is None or r.is_marker(row.value):
             return
         self._count(len(row.value))
-        head = r.decode_head(row.value, partial(StoredPages, self, entry.address))
+        metadata = r.decode_metadata(row.value, partial(StoredPages, self, entry.address))
         if row.large is not None:
-            head = head._replace(value=stored_string(entry.address, row.large))
-        if isinstance(head.value, Collection):
-            entry.stored, head.value.origin = head.value, PagesOfKey(entry.address, head.generation)
+            metadata = metadata._replace(value=stored_string(entry.address, row.large))
+        if isinstance(metadata.value, Collection):
+            entry.stored, metadata.value.origin = metadata.value, PagesOfKey(entry.address, metadata.generation)
         if entry.address in self.expired:
             return
-        entry.value, entry.expires_ms = head.value, head.expires_ms
-        if type(head.value) is HashValue and len(head.value.lists) > 1:
-            head.value.now_ms = self.fields_ms
+        entry.value, entry.expires_ms = metadata.value, metadata.expires_ms
+        if type(metadata.value) is HashValue and len(metadata.value.lists) > 1:
+            metadata.value.now_ms = self.fields_ms
             if self._used.has_full_disk:
-                head.value.count_expired()
+                metadata.value.count_expired()
 
     def page(self, address: RowAddress, decode: Callable[[bytes], Sequence[Any]]) -> Sequence[Any] | None:
         """See PageRows.page."""
         row = self._row(address)
-        if address in self._used.assumed:  # a loaded page belongs to the version of its head row
+        if address in self._used.assumed:  # a loaded page belongs to the version of its metadata row
             self.required[address] = version_of(row)
         if row is None:
             return None
@@ -551,7 +507,7 @@ class View:
         return self._write_collection(entry, value)
 
     def _write_collection(self, entry: Entry, value: Collection) -> list[AtomicOperation]:
-        (database, head), origin = entry.address, value.origin
+        (database, metadata), origin = entry.address, value.origin
         expires_ms, sweep_ms = entry.expires_ms, 0
         if type(value) is HashValue and len(value.lists) > 1:
             expires_ms, sweep_ms = value.header_ms, value.times.sweep_ms
@@ -560,13 +516,14 @@ class View:
         leaves = [page for one in value.lists for _, page in one.changed_pages() if isinstance(page, Leaf)]
         sizes = [leaf.size for leaf in leaves]
         self._count(sum(sizes) - sum([leaf.unloaded_bytes for leaf in leaves]))  # they can repeat one large value
-        is_moved = origin is not None and origin.head != entry.address
+        is_moved = origin is not None and origin.metadata != entry.address
         is_usual = origin is not None and len(origin.generation) == r.GENERATION_BYTES and not is_moved
         if origin is None or not ((is_usual and max(sizes, default=0) <= limits.PIECE_BYTES) or value.has_stored_pages):
-            generation, is_moved = blake2b(head, key=self._generation, digest_size=r.GENERATION_BYTES).digest(), False
+            generation = blake2b(metadata, key=self._generation, digest_size=r.GENERATION_BYTES).digest()
+            is_moved = False
         else:
-            generation = r.generation_at(r.pages_prefix(origin.head.key, origin.generation), head)
-        prefix = r.pages_prefix(head, generation)
+            generation = r.generation_at(r.pages_prefix(origin.metadata.key, origin.generation), metadata)
+        prefix = r.pages_prefix(metadata, generation)
         pages = PageWrites(value, prefix, self._generation)
         self.large_writes += [LargeWrite(RowAddress(database, key), b"", content, 0) for key, content in pages.large]
         if pages.has_garbage:
@@ -575,13 +532,13 @@ class View:
             sweep_ms = earliest(sweep_ms, expires_ms)
         if sweep_ms:
             self.left_pages[PagesOfKey(entry.address, generation)] = sweep_ms
-        owner = [Put(prefix, head)] if is_moved else []
+        owner = [Put(prefix, metadata)] if is_moved else []
         return [*pages.operations, *owner, self._put(entry, r.encode_collection(value, expires_ms, generation))]
 
     def _put(self, entry: Entry, row: bytes) -> AtomicOperation:
         if len(row) > limits.VALUE_BYTES_MAX + r.HEADER_BYTES and not _is_users_string(entry):
             raise above_limit("the value", limits.VALUE_BYTES_MAX)
-        return r.put_head(entry.address.key, row, self.now_ms)
+        return r.put_metadata(entry.address.key, row, self.now_ms)
 
 
 def too_much_data() -> RedisError:

@@ -1,4 +1,4 @@
-"""The head rows of a Redis database without their values, from nodes of this protocol and of the one before."""
+"""The metadata rows of a Redis database without their values, from nodes of this protocol and of the one before."""
 
 import pytest
 

@@ -42,7 +42,9 @@ class WriteGroups:
         if not self._commits and self._next is None:
             return self._commit(rows)
         group = self._next
-        if group and (len(group.rows) + len(rows) > limits.PLAIN_COMMANDS_MAX or group.size + size > BATCH_BYTES_MAX):
+        if group and (
+            len(group.rows) + len(rows) > limits.SHORTCUT_COMMANDS_MAX or group.size + size > BATCH_BYTES_MAX
+        ):
             self._send_next()
         if self._next is None:
             loop = asyncio.get_running_loop()
@@ -53,7 +55,7 @@ class WriteGroups:
 
     def _commit(self, rows: Mapping[bytes, bytes]) -> asyncio.Future[None]:
         now_ms = r.now_ms()
-        request = commit_request((), [(self._table, r.put_head(key, row, now_ms)) for key, row in rows.items()])
+        request = commit_request((), [(self._table, r.put_metadata(key, row, now_ms)) for key, row in rows.items()])
         commit = self._client.ask(request, timeout_s=limits.REQUEST_S)
         self._commits += 1
         commit.add_done_callback(self._ended)

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 
 from zkv.core.shard.commands import Delete
 from zkv.gateway.redis.model import rows as r
-from zkv.gateway.redis.model.store import RowAddress, Rows
+from zkv.gateway.redis.model.row_store import RowAddress, Rows
 from zkv.gateway.redis.model.tree_writes import PageName
 from zkv.gateway.redis.protocol import limits
 

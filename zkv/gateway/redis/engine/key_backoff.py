@@ -11,13 +11,13 @@ from typing import Final
 
 from zkv.gateway.redis.protocol import limits
 
-_PAUSE_COMMITS: Final = 8  # another gateway ends a failing attempt, loads the head row and its pages, and commits
+_PAUSE_COMMITS: Final = 8  # another gateway ends a failing attempt, loads the metadata row and its pages, and commits
 _PAUSE_S_MAX: Final = 0.5
 _KEYS_MAX: Final = 1_000
 
 
 @dataclass(slots=True)
-class _Turn:
+class _Streak:
     began_s: float
     ended_s: float  # the last commit
     commit_s: float = 0.0  # a moving average
@@ -28,30 +28,30 @@ class _Turn:
         return min(_PAUSE_COMMITS * self.commit_s, _PAUSE_S_MAX)
 
 
-class BusyKeys:
+class KeyBackoff:
     """The turns of one gateway, for the keys of commands that have shared a commit."""
 
     def __init__(self) -> None:
-        self.turns: dict[Hashable, _Turn] = {}
+        self.streaks: dict[Hashable, _Streak] = {}
 
     def pause_s(self, key: Hashable, now_s: float) -> float:
         """How long the next commit of a key in `turns` must wait."""
-        turn = self.turns[key]
-        is_shared = now_s - turn.conflict_s < limits.KEY_SHARED_S
-        turn_s = max(limits.KEY_TURN_S, 3 * turn.pause_s) * (1 if is_shared else limits.LONE_TURNS)
-        left_s = turn.ended_s + turn.pause_s - now_s
-        if left_s > 0 and now_s - turn.began_s < turn_s:
+        streak = self.streaks[key]
+        is_shared = now_s - streak.conflict_s < limits.KEY_SHARED_S
+        streak_s = max(limits.KEY_STREAK_S, 3 * streak.pause_s) * (1 if is_shared else limits.UNSHARED_STREAKS)
+        left_s = streak.ended_s + streak.pause_s - now_s
+        if left_s > 0 and now_s - streak.began_s < streak_s:
             return 0.0
-        turn.began_s = now_s + max(left_s, 0)
+        streak.began_s = now_s + max(left_s, 0)
         return max(left_s, 0)
 
     def committed(self, key: Hashable, began_s: float, now_s: float, *, has_conflicted: bool) -> None:
         """Commands on the key have taken effect."""
-        turn = self.turns.pop(key, None) or _Turn(began_s, now_s)
-        self.turns[key], turn.ended_s = turn, now_s
+        streak = self.streaks.pop(key, None) or _Streak(began_s, now_s)
+        self.streaks[key], streak.ended_s = streak, now_s
         if has_conflicted:
-            turn.began_s = turn.conflict_s = now_s
+            streak.began_s = streak.conflict_s = now_s
         else:
-            turn.commit_s += (now_s - began_s - turn.commit_s) / (4 if turn.commit_s else 1)
-        if len(self.turns) > _KEYS_MAX:
-            del self.turns[next(iter(self.turns))]
+            streak.commit_s += (now_s - began_s - streak.commit_s) / (4 if streak.commit_s else 1)
+        if len(self.streaks) > _KEYS_MAX:
+            del self.streaks[next(iter(self.streaks))]

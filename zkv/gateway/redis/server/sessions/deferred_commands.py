@@ -10,7 +10,7 @@ from zkv.gateway.redis.commands.registry import Command
 from zkv.gateway.redis.engine.command_batch import Call
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.replies import RedisError, Reply, above_limit, reply_bytes
-from zkv.gateway.redis.protocol.turns import in_turns
+from zkv.gateway.redis.protocol.time_slices import in_time_slices
 
 if TYPE_CHECKING:
     from zkv.gateway.redis.server.sessions.session import Session
@@ -35,7 +35,7 @@ async def all_replies(session: "Session", calls: Sequence[Call], committed: Sequ
     """Run the deferred commands among `calls`. `committed`: the replies of the others."""
     replies: list[Reply] = []
     others, room = iter(committed), limits.PIPELINE_REPLY_BYTES
-    async for call in in_turns(calls):
+    async for call in in_time_slices(calls):
         if not is_deferred(call.command):
             replies.append(next(others))
         elif room < 0 and call.command.name != "select":  # the later commands have used its database

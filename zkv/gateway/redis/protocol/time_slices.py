@@ -20,7 +20,7 @@ T = TypeVar("T")
 _SLICE_ROWS: Final = 2_000
 
 
-class Turn:
+class TimeSlice:
     """The time for which a task has worked since other tasks could run."""
 
     def __init__(self) -> None:
@@ -36,12 +36,12 @@ class Turn:
         self._end_s = machine.monotonic_s() + limits.TURN_S
 
 
-async def in_turns(items: Iterable[T]) -> AsyncIterator[T]:
+async def in_time_slices(items: Iterable[T]) -> AsyncIterator[T]:
     """Iterate over the items. Other tasks run whenever the caller has worked on them for one turn."""
-    turn = Turn()
+    time_slice = TimeSlice()
     for item in items:
-        if turn.is_over():
-            await turn.pause()
+        if time_slice.is_over():
+            await time_slice.pause()
         yield item
 
 

@@ -5,7 +5,7 @@ from typing import TypeVar
 
 from zkv.documents.meter import NotBrief
 from zkv.gateway.redis.model.large_strings import LargeString, Span
-from zkv.gateway.redis.model.store import RowAddress, Rows
+from zkv.gateway.redis.model.row_store import RowAddress, Rows
 
 T = TypeVar("T")
 R = TypeVar("R")
@@ -37,7 +37,7 @@ class MissingDigest(Missing):
 
 
 class UnrecordedExpiry(Missing):
-    """A field has expired by this gateway's clock. The head row of its hash must record that first."""
+    """A field has expired by this gateway's clock. The metadata row of its hash must record that first."""
 
 
 class MissingIsUpgraded(Missing):
@@ -53,7 +53,7 @@ class MissingNames(Exception):
 
 
 class MissingPage(Exception):
-    """A page of this key does not exist. The key has changed since its head row was read, or it is damaged."""
+    """A page of this key does not exist. The key has changed since its metadata row was read, or it is damaged."""
 
     def __init__(self, key: bytes) -> None:
         super().__init__()
@@ -68,7 +68,7 @@ def together(step: Callable[[T], R], items: Iterable[T]) -> list[R]:
     """The result of a step for each item. If steps lack pages, one `Missing` names those of all steps.
 
     So the number of executions grows with the depth of a tree, and not with the items. The steps after the first that
-    lacks a page can meet a half-done change. That does no harm, because the view is discarded.
+    lacks a page can meet a half-done change. That does no harm, because the working set is discarded.
     """
     results: list[R] = []
     addresses: dict[RowAddress, None] = {}

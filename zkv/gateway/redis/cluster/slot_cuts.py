@@ -26,7 +26,7 @@ async def keep_cutting(client: AsyncClient) -> None:
 
 
 async def _cut_oversized(client: AsyncClient) -> None:
-    """The cut lies between the head rows of the slot and its pages."""
+    """The cut lies between the metadata rows of the slot and its pages."""
     for table in [table.name for table in (await client.shard_map()).tables if table.name in TABLES]:
         for key in await run_async(client.ask, keys_to_cut_at(table, b"/")):
             await client.ask(admin.cut_group(table, r.pages_prefix(key, b"")))

@@ -6,8 +6,8 @@ from typing import Final
 from zkv.gateway.redis.commands import registry
 from zkv.gateway.redis.commands.all import GROUPS
 from zkv.gateway.redis.commands.flags import BLOCKS, NOT_IN_SCRIPTS, PUBLISHES, RUNS_SCRIPT
-from zkv.gateway.redis.commands.needs import ANY_USER, LISTEN, READ
 from zkv.gateway.redis.commands.registry import COMMANDS, SUBCOMMANDS, Command, Context, find_command, no_keys
+from zkv.gateway.redis.commands.required_rights import ANY_USER, LISTEN, READ
 from zkv.gateway.redis.protocol.patterns import compile_glob
 from zkv.gateway.redis.protocol.replies import SYNTAX_ERROR, RedisError, Reply
 from zkv.gateway.redis.server.sessions import (

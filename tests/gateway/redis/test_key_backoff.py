@@ -5,7 +5,7 @@ from collections import Counter
 
 import pytest
 
-from zkv.gateway.redis.engine.busy_keys import BusyKeys
+from zkv.gateway.redis.engine.key_backoff import KeyBackoff
 from zkv.gateway.redis.protocol import limits
 
 COMMIT_S = 0.002
@@ -13,7 +13,7 @@ COMMIT_S = 0.002
 
 def pauses(seconds, *, gap_s=0.0, has_conflicted=False):
     """The pauses of a gateway that commits one key again and again."""
-    busy, now_s, found = BusyKeys(), 0.0, []
+    busy, now_s, found = KeyBackoff(), 0.0, []
     busy.committed("jobs", now_s, now_s, has_conflicted=has_conflicted)
     while now_s < seconds:
         pause_s = busy.pause_s("jobs", now_s + gap_s)
@@ -59,7 +59,7 @@ def test_workers_of_two_gateways_both_get_jobs(redis, remote, rows, loop, clock,
         passing.cancel()
 
     monkeypatch.setattr(limits, "PAGE_BYTES", 100)
-    monkeypatch.setattr(limits, "KEY_TURN_S", 0.02)
+    monkeypatch.setattr(limits, "KEY_STREAK_S", 0.02)
     redis("RPUSH", "jobs", *[f"{number:040}" for number in range(600)])
     rows.between = lambda: pause(0.001)
     monkeypatch.setattr(asyncio, "sleep", pause)

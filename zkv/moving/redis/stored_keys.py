@@ -9,10 +9,10 @@ from zkv.client.client import Client
 from zkv.errors import NoSuchTable, NotPossible
 from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.model.collections import Collection
-from zkv.gateway.redis.model.missing import MissingPage, OutdatedPage
+from zkv.gateway.redis.model.missing_rows import MissingPage, OutdatedPage
 from zkv.gateway.redis.model.rdb.contents import items_of
 from zkv.gateway.redis.model.rdb.files import Record
-from zkv.gateway.redis.model.store import RowAddress
+from zkv.gateway.redis.model.row_store import RowAddress
 from zkv.gateway.redis.model.stored_pages import StoredPages
 from zkv.gateway.redis.model.tables import DATABASES, table_name
 from zkv.moving.redis.comparison import shown
@@ -38,33 +38,33 @@ class _Pages:
 
 
 def _record(database: int, key: bytes, row: bytes, load: Callable[[bytes], Mapping[bytes, bytes]]) -> Record:
-    """The content is a text if the pages do not fit the head row. `key`: of that row."""
+    """The content is a text if the pages do not fit the metadata row. `key`: of that row."""
     name = key[r.SLOT_BYTES + 1 :]
     if r.is_string(row):
         return Record(database, name, row[r.HEADER_BYTES :], r.expiry_of(row))
-    head = r.decode_head(row, partial(StoredPages, _Pages(load), RowAddress(database, key)))
-    assert isinstance(head.value, Collection)
+    metadata = r.decode_metadata(row, partial(StoredPages, _Pages(load), RowAddress(database, key)))
+    assert isinstance(metadata.value, Collection)
     try:
-        return Record(database, name, items_of(head.value), head.expires_ms)
+        return Record(database, name, items_of(metadata.value), metadata.expires_ms)
     except (MissingPage, OutdatedPage):
-        return Record(database, name, "a page is missing", head.expires_ms)
+        return Record(database, name, "a page is missing", metadata.expires_ms)
 
 
 def read_records(client: Client, database: int, keys: Sequence[bytes]) -> list[Record]:
     """Read keys, each at a moment of its own."""
-    table, heads, now_ms = table_name(database), [r.head_key(key) for key in keys], r.now_ms()
+    table, row_keys, now_ms = table_name(database), [r.metadata_key(key) for key in keys], r.now_ms()
     rows: dict[bytes, bytes | None] = {}
     with suppress(NoSuchTable):
-        rows = client.mget(heads, table=table)
+        rows = client.mget(row_keys, table=table)
 
     def load(prefix: bytes) -> dict[bytes, bytes]:
         return dict(client.scan(prefix=prefix, table=table))
 
     return [
-        _record(database, head, row, load)
-        if (row := rows.get(head)) is not None and r.name_of(head, row, now_ms)
+        _record(database, metadata, row, load)
+        if (row := rows.get(metadata)) is not None and r.name_of(metadata, row, now_ms)
         else Record(database, key, None)
-        for key, head in zip(keys, heads, strict=True)
+        for key, metadata in zip(keys, row_keys, strict=True)
     ]
 
 
@@ -88,12 +88,12 @@ def _undamaged(record: Record) -> Record:
 
 
 def _records_of(database: int, rows: Iterable[tuple[bytes, bytes]], now_ms: int) -> Iterator[Record]:
-    """The keys in the ordered rows of a table. Only the pages of a renamed key can come before its head row."""
-    waiting: dict[bytes, tuple[bytes, bytes]] = {}  # head rows, by the prefix of their pages
+    """The keys in the ordered rows of a table. Only the pages of a renamed key can come before its metadata row."""
+    waiting: dict[bytes, tuple[bytes, bytes]] = {}  # metadata rows, by the prefix of their pages
     pages: dict[bytes, dict[bytes, bytes]] = {}  # by prefix
     current = b""
     for key, row in rows:
-        prefix = b"" if r.is_head(key) else r.prefix_of_page(key)
+        prefix = b"" if r.is_metadata(key) else r.prefix_of_page(key)
         if prefix != current and current in waiting:
             yield _record(database, *waiting.pop(current), lambda one: pages.pop(one, {}))
         current = prefix
@@ -102,8 +102,8 @@ def _records_of(database: int, rows: Iterable[tuple[bytes, bytes]], now_ms: int)
         elif not prefix and r.name_of(key, row, now_ms):
             record = _record(database, key, row, lambda one: pages.pop(one, {}))
             if isinstance(record.content, str):
-                waiting[r.prefix_of_head(key, row)] = key, row
+                waiting[r.pages_prefix_of(key, row)] = key, row
             else:
                 yield record
-    for head in waiting.values():
-        yield _record(database, *head, lambda one: pages.pop(one, {}))
+    for metadata in waiting.values():
+        yield _record(database, *metadata, lambda one: pages.pop(one, {}))

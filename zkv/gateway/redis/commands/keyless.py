@@ -8,10 +8,10 @@ from collections.abc import Sequence
 from zkv.documents.meter import each
 from zkv.gateway.redis.commands.flags import PUBLISHES, WHILE_SUBSCRIBED
 from zkv.gateway.redis.commands.keys import database_number
-from zkv.gateway.redis.commands.needs import ANY_USER, PUBLISH, READ, WRITE, WRITE_ALL
 from zkv.gateway.redis.commands.registry import Context, Message, command, no_keys, reachable, wrong_arity
+from zkv.gateway.redis.commands.required_rights import ANY_USER, PUBLISH, READ, WRITE, WRITE_ALL
 from zkv.gateway.redis.commands.sampling import scan_options
-from zkv.gateway.redis.model.key_heads import names_for
+from zkv.gateway.redis.model.key_listing import names_for
 from zkv.gateway.redis.model.tables import DATABASES
 from zkv.gateway.redis.protocol import numbers as n
 from zkv.gateway.redis.protocol.patterns import compile_glob
@@ -30,7 +30,7 @@ def scan(c: Context, cursor: bytes, *words: bytes) -> Reply:
     """SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]"""
     options = scan_options(cursor, words, has_type=True)
     page = c.scan(options.cursor, names_for(options.pattern), options.length)
-    return [b"%d" % page.cursor, [one.name for one in each(page.heads) if options.selects(one)]]
+    return [b"%d" % page.cursor, [one.name for one in each(page.listed) if options.selects(one)]]
 
 
 @command("dbsize", 1, no_keys, "Count the keys of the database", right=READ)

@@ -6,13 +6,13 @@ from typing import Final, TypeVar
 from zkv.core.shard.commands import Put
 from zkv.errors import ZkvError
 from zkv.gateway.redis.cluster.pubsub import Relay
-from zkv.gateway.redis.engine.execution import Executor, error_reply
+from zkv.gateway.redis.engine.executor import Executor, error_reply
 from zkv.gateway.redis.engine.rights import Rights
 from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.model.event_rows import EventLog
 from zkv.gateway.redis.model.key_cursors import KeyPage, next_keys, sample_keys
-from zkv.gateway.redis.model.key_heads import Names
-from zkv.gateway.redis.model.store import RowAddress, Rows, StoredRow, version_of
+from zkv.gateway.redis.model.key_listing import Names
+from zkv.gateway.redis.model.row_store import RowAddress, Rows, StoredRow, version_of
 from zkv.gateway.redis.protocol import limits
 
 T = TypeVar("T")
@@ -20,7 +20,7 @@ _MARKERS_MAX: Final = 64  # in one commit, which has at most so many shards
 
 
 class Databases:
-    """What commands do with rows outside a view. The methods raise RedisError."""
+    """What commands do with rows outside a working set. The methods raise RedisError."""
 
     def __init__(self, executor: Executor, relay: Relay, rights: Rights) -> None:
         self._executor = executor
@@ -59,7 +59,7 @@ class Databases:
         await self._executor.flush(databases)
 
     async def watch(self, database: int, addresses: Sequence[RowAddress]) -> dict[RowAddress, int]:
-        """Versions of head rows that each later write of their keys changes."""
+        """Versions of metadata rows that each later write of their keys changes."""
         versions: dict[RowAddress, int] = {}
         self._rights.require_read(database)
         try:

@@ -1,4 +1,4 @@
-"""Lists the keys of a database in the order of their head rows, without their values.
+"""Lists the keys of a database in the order of their metadata rows, without their values.
 
 That order is by hash slot, and within a slot by name. So the names with one prefix are one range in each slot, and a
 list passes over the rest of the slot. A prefix with a whole hash tag has only one slot.
@@ -15,13 +15,13 @@ from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.patterns import Glob
 
 if TYPE_CHECKING:
-    from zkv.gateway.redis.model.store import Rows
+    from zkv.gateway.redis.model.row_store import Rows
 
 _FIRST_ROWS: Final = 32  # of a search; each further request asks for twice as many
 
 
-class Head(NamedTuple):
-    """A head row. `kind`: the name of the type; empty: the row is a marker, or its key has expired."""
+class ListedKey(NamedTuple):
+    """A metadata row. `kind`: the name of the type; empty: the row is a marker, or its key has expired."""
 
     row_key: bytes
     kind: str
@@ -40,7 +40,7 @@ class Names(NamedTuple):
 
     def start_in(self, slot: int) -> bytes:
         """The lowest row key of these names in a slot."""
-        return r.heads_prefix(r.slot_prefix(slot)) + self.prefix
+        return r.metadata_prefix(r.slot_prefix(slot)) + self.prefix
 
     def end_in(self, slot: int) -> bytes:
         """The lowest row key above these names in a slot."""
@@ -77,61 +77,64 @@ def names_for(pattern: Glob) -> Names:
     return names.in_slot(r.slot_of(pattern.prefix)) if has_one_slot else names
 
 
-class HeadList:
-    """The head rows from `start` up to `end`: all of `names`, and some others. `end` None: no further ones follow."""
+class KeyListing:
+    """The metadata rows from `start` up to `end`: all of `names`, and some others.
+
+    `end` None: no further ones follow.
+    """
 
     def __init__(self, database: int, names: Names, start: bytes) -> None:
         self.names = names
         self.start = start
         self.end = names.first_from(start)
-        self.heads: list[Head] = []
+        self.listed: list[ListedKey] = []
         self._database = database
 
     async def read(self, rows: "Rows", count: int, enough: int = 0) -> None:
         """Add so many heads, or as many as there are. It can stop once a slot begins after the first `enough` heads."""
-        heads, wanted = self.heads, len(self.heads) + count
-        while self.end is not None and len(heads) < wanted:
-            heads += await self._next_page(rows, wanted - len(heads), max(enough - len(heads), 0))
-            if 0 < enough < len(heads) and not is_same_redis_slot(heads[enough - 1].row_key, heads[-1].row_key):
+        listed, wanted = self.listed, len(self.listed) + count
+        while self.end is not None and len(listed) < wanted:
+            listed += await self._next_page(rows, wanted - len(listed), max(enough - len(listed), 0))
+            if 0 < enough < len(listed) and not is_same_redis_slot(listed[enough - 1].row_key, listed[-1].row_key):
                 return
 
-    async def pages(self, rows: "Rows") -> AsyncIterator[list[Head]]:
+    async def pages(self, rows: "Rows") -> AsyncIterator[list[ListedKey]]:
         """The remaining heads in growing pages, which the list does not keep."""
         count = _FIRST_ROWS
         while self.end is not None:
             yield await self._next_page(rows, count)
             count = min(2 * count, limits.SCAN_ROWS_MAX)
 
-    async def _next_page(self, rows: "Rows", count: int, enough: int = 0) -> list[Head]:
+    async def _next_page(self, rows: "Rows", count: int, enough: int = 0) -> list[ListedKey]:
         assert self.end is not None
         stop, limit = self.names.end_in(self.names.slots[-1]), min(count, limits.SCAN_ROWS_MAX)
-        found, position = await rows.heads(self._database, self.end, stop, limit, enough=enough)
+        found, position = await rows.metadata_rows(self._database, self.end, stop, limit, enough=enough)
         self.end = None if position is None else self.names.first_from(position)
-        return heads_of(found)
+        return listed_keys(found)
 
     def reaches(self, row_key: bytes) -> bool:
         """Whether the heads from this row key on are in the list, or are the next that it reads."""
         return self.start <= row_key and (self.end is None or row_key <= self.end)
 
-    def heads_from(self, row_key: bytes, count: int) -> list[Head]:
+    def listed_from(self, row_key: bytes, count: int) -> list[ListedKey]:
         """At most so many of the heads that were read."""
-        first = bisect_left(self.heads, (row_key,))
-        return self.heads[first : first + count]
+        first = bisect_left(self.listed, (row_key,))
+        return self.listed[first : first + count]
 
 
-def heads_of(rows: Iterable[tuple[bytes, bytes]]) -> list[Head]:
-    """The heads for some head rows, as of now."""
+def listed_keys(rows: Iterable[tuple[bytes, bytes]]) -> list[ListedKey]:
+    """The heads for some metadata rows, as of now."""
     now_ms = r.now_ms()
-    return [Head(key, r.kind_of(row, now_ms)) for key, row in rows]
+    return [ListedKey(key, r.kind_of(row, now_ms)) for key, row in rows]
 
 
-async def read_heads(
+async def list_keys(
     rows: "Rows", database: int, names: Names, start: bytes, count: int, enough: int = 0
-) -> list[Head]:
-    """So many heads from a row key on, or as many as there are. `enough`: see `HeadList.read`."""
-    found = HeadList(database, names, start)
+) -> list[ListedKey]:
+    """So many heads from a row key on, or as many as there are. `enough`: see `KeyListing.read`."""
+    found = KeyListing(database, names, start)
     await found.read(rows, count, enough)
-    return found.heads
+    return found.listed
 
 
 async def last_row_key(rows: "Rows", database: int, names: Names, slot: int) -> bytes:
@@ -139,7 +142,7 @@ async def last_row_key(rows: "Rows", database: int, names: Names, slot: int) -> 
     start = names.start_in(slot)
     end: bytes | None = names.end_in(slot)
     while end is not None:
-        found, end = await rows.heads(database, start, end, 1, reverse=True)
+        found, end = await rows.metadata_rows(database, start, end, 1, reverse=True)
         if found:
             return found[0][0]
     return start

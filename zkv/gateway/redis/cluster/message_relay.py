@@ -25,7 +25,7 @@ from zkv.gateway.redis.cluster.subscriber_reports import SubscriberReports
 from zkv.gateway.redis.commands.registry import Message
 from zkv.gateway.redis.model.tables import CHANNELS_TABLE, create_table, scan_pages
 from zkv.gateway.redis.protocol import limits
-from zkv.gateway.redis.protocol.turns import in_turns
+from zkv.gateway.redis.protocol.time_slices import in_time_slices
 from zkv.net import machine
 
 log = logging.getLogger("zkv")
@@ -144,7 +144,7 @@ class Peers:
     async def _send(self, messages: Sequence[Message]) -> int:
         await self._until(self._is_ready)
         if not await self._other_gateways():
-            async for message in in_turns(messages):
+            async for message in in_time_slices(messages):
                 self._deliver(message)
             return 0
         *parts, last = message_rows(self._name, messages)
@@ -225,7 +225,7 @@ class Peers:
             messages = reader.read(change.value, machine.monotonic_s()) if change.value is not None else ()
             if messages is None:
                 self._channels.disconnect_subscribers()
-            async for message in in_turns(messages or ()):
+            async for message in in_time_slices(messages or ()):
                 self._deliver(message)
             self._delivered = max(self._delivered, change.version)
             self._notify()

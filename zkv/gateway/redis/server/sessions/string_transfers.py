@@ -10,11 +10,11 @@ from zkv.errors import ZkvError
 from zkv.gateway.connections.incoming import Incoming, transfer_charge
 from zkv.gateway.redis.commands.registry import find_command
 from zkv.gateway.redis.engine.command_batch import Call
-from zkv.gateway.redis.engine.execution import error_reply
+from zkv.gateway.redis.engine.executor import error_reply
 from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.model.large_elements import loaded_bytes_max
 from zkv.gateway.redis.model.large_strings import CopiedString, LargeString, Received, Span, String, stored_string
-from zkv.gateway.redis.model.store import RowAddress
+from zkv.gateway.redis.model.row_store import RowAddress
 from zkv.gateway.redis.model.streamed_replies import encode_parts, large_strings_of
 from zkv.gateway.redis.protocol.replies import RedisError, Reply, encode
 
@@ -53,7 +53,7 @@ async def _upload(session: "Session", words: Sequence[bytes], incoming: Incoming
     assert command is not None
     session.rights.require(command, session.database)
     key = arguments[len(arguments) - command.values.start if command.values else 0]
-    address = RowAddress(session.database, r.head_key(key))
+    address = RowAddress(session.database, r.metadata_key(key))
     row = await session.executor.rows.large.upload(address, r.encode_string(b""), incoming.parts())
     return stored_string(address, row) if isinstance(row, LargeValue) else row[r.HEADER_BYTES :]
 

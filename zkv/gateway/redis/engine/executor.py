@@ -22,27 +22,27 @@ from zkv.gateway.redis.commands.flags import BLIND, ONLY_KEYS, RUNS_SCRIPT
 from zkv.gateway.redis.commands.registry import Blocked, Context, Message
 from zkv.gateway.redis.commands.scripting import named_scripts
 from zkv.gateway.redis.commands.scripts.context import ScriptContext
-from zkv.gateway.redis.commands.scripts.memory import ViewMemory
+from zkv.gateway.redis.commands.scripts.memory import WorkingSetMemory
 from zkv.gateway.redis.commands.scripts.runner import Lua, Runner, ScriptEnded
 from zkv.gateway.redis.engine.attempts import Attempts, is_full_disk, lacks_room
 from zkv.gateway.redis.engine.blocked_clients import BlockedClients
-from zkv.gateway.redis.engine.busy_keys import BusyKeys
 from zkv.gateway.redis.engine.command_batch import Call, CommandBatch
+from zkv.gateway.redis.engine.key_backoff import KeyBackoff
 from zkv.gateway.redis.engine.key_queues import KeyQueues, ScriptLocks
 from zkv.gateway.redis.engine.statistics import Statistics
 from zkv.gateway.redis.engine.tracking.tracked_keys import TrackedKeys
 from zkv.gateway.redis.model.known_scripts import KnownScripts, Scripts
-from zkv.gateway.redis.model.missing import Missing, together
+from zkv.gateway.redis.model.missing_rows import Missing, together
 from zkv.gateway.redis.model.recent_rows import NewKeys, RecentRows
-from zkv.gateway.redis.model.rows import head_key
-from zkv.gateway.redis.model.store import RowAddress, Rows, Versions
+from zkv.gateway.redis.model.row_store import RowAddress, Rows, Versions
+from zkv.gateway.redis.model.rows import metadata_key
 from zkv.gateway.redis.model.streamed_replies import large_strings_of
 from zkv.gateway.redis.model.tables import SYSTEM_DATABASE
 from zkv.gateway.redis.model.used_rows import UsedRows
-from zkv.gateway.redis.model.view import View
+from zkv.gateway.redis.model.working_set import WorkingSet
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.replies import NULL_ARRAY, Abandoned, RedisError, Reply, reply_bytes
-from zkv.gateway.redis.protocol.turns import Turn, in_slices, on_rows
+from zkv.gateway.redis.protocol.time_slices import TimeSlice, in_slices, on_rows
 from zkv.limits import BATCH_OPERATIONS_MAX
 from zkv.net import machine
 
@@ -59,7 +59,7 @@ class _Outcome(NamedTuple):
     reply_bytes: int = 0
 
 
-_Execution = Callable[[View], list[_Outcome] | Coroutine[object, object, list[_Outcome]]]
+_Execution = Callable[[WorkingSet], list[_Outcome] | Coroutine[object, object, list[_Outcome]]]
 
 
 class Executor:
@@ -87,7 +87,7 @@ class Executor:
         self._lua = lua
         self.running_scripts = lua.running
         self._long_executions = asyncio.Semaphore(limits.LONG_EXECUTIONS)
-        self._busy = BusyKeys()
+        self._backoff = KeyBackoff()
         self.queues = KeyQueues(self._commit)
         self._script_queues = KeyQueues(self._commit_scripts)
         self._first_key_queues = KeyQueues(self._commit_scripts_of_user)
@@ -175,7 +175,7 @@ class Executor:
         """
         is_divisible = len(batches) == 1 and batches[0].is_divisible
         key = next(iter(batches[0].keys), None) if batches[0].writes else None
-        if key in self._busy.turns and (pause_s := self._busy.pause_s(key, machine.monotonic_s())):
+        if key in self._backoff.streaks and (pause_s := self._backoff.pause_s(key, machine.monotonic_s())):
             await asyncio.sleep(pause_s)
         used, began_s = await self._used_rows(batches), machine.monotonic_s()
         if locks is None:
@@ -200,8 +200,8 @@ class Executor:
             attempts.release(outcomes)
             return await self._after_refusal(batches, locks, outcomes)
         attempts.release()
-        if attempts.written and (len(batches) > 1 or key in self._busy.turns):
-            self._busy.committed(key, began_s, machine.monotonic_s(), has_conflicted=attempts.has_conflicted)
+        if attempts.written and (len(batches) > 1 or key in self._backoff.streaks):
+            self._backoff.committed(key, began_s, machine.monotonic_s(), has_conflicted=attempts.has_conflicted)
         self._pass_on(attempts, batches, outcomes)
         if any(outcome.messages for outcome in outcomes):
             await self._publish(batches, outcomes)
@@ -218,7 +218,7 @@ class Executor:
             batch.reply_bytes = outcome.reply_bytes
             batch.is_streamed = attempts.is_streamed and any(large_strings_of(outcome.replies))
             if outcome.replies and isinstance(blocked := outcome.replies[0], Blocked):
-                addresses = [RowAddress(batch.calls[0].database, head_key(key)) for key in blocked.keys]
+                addresses = [RowAddress(batch.calls[0].database, metadata_key(key)) for key in blocked.keys]
                 batch.awaited = {address: attempts.version(address, after_commit=is_last) for address in addresses}
             else:
                 is_last = False
@@ -292,35 +292,40 @@ class Executor:
             await on_rows(len(wanted), used.want, wanted)
         return used
 
-    def _outcomes(self, batches: Sequence[CommandBatch], view: View) -> list[_Outcome]:
-        return together(partial(self._outcome, view), batches)
+    def _outcomes(self, batches: Sequence[CommandBatch], working_set: WorkingSet) -> list[_Outcome]:
+        return together(partial(self._outcome, working_set), batches)
 
-    def _outcome(self, view: View, batch: CommandBatch) -> _Outcome:
-        if batch.watched and _has_changed(view, batch.watched):
+    def _outcome(self, working_set: WorkingSet, batch: CommandBatch) -> _Outcome:
+        if batch.watched and _has_changed(working_set, batch.watched):
             return _Outcome([NULL_ARRAY], {}, {}, is_refused=True)
-        outcome = _Outcome([], {}, {**batch.memory})  # a copy, because the view can be outdated
-        before = view.reply_bytes
-        together(partial(self._add_reply, view, batch, outcome), _calls_with_room(view, batch, outcome))
-        return _Outcome(outcome.replies, outcome.messages, outcome.memory, reply_bytes=view.reply_bytes - before)
+        outcome = _Outcome([], {}, {**batch.memory})  # a copy, because the working set can be outdated
+        before = working_set.reply_bytes
+        together(partial(self._add_reply, working_set, batch, outcome), _calls_with_room(working_set, batch, outcome))
+        return _Outcome(outcome.replies, outcome.messages, outcome.memory, reply_bytes=working_set.reply_bytes - before)
 
-    def _add_reply(self, view: View, batch: CommandBatch, outcome: _Outcome, call: Call) -> None:
+    def _add_reply(self, working_set: WorkingSet, batch: CommandBatch, outcome: _Outcome, call: Call) -> None:
         tick()
-        self._run(call, self._context(Context, view, batch, call, outcome), outcome)
-        view.count_reply(outcome.replies[-1])
+        self._run(call, self._context(Context, working_set, batch, call, outcome), outcome)
+        working_set.count_reply(outcome.replies[-1])
 
     async def _script_outcomes(
-        self, batches: Sequence[CommandBatch], locks: ScriptLocks, rows: UsedRows, misses: Iterator[int], view: View
+        self,
+        batches: Sequence[CommandBatch],
+        locks: ScriptLocks,
+        rows: UsedRows,
+        misses: Iterator[int],
+        working_set: WorkingSet,
     ) -> list[_Outcome]:
-        """Run the scripts on one view. A conflict or a missing page of one makes the others run again.
+        """Run the scripts on one working set. A conflict or a missing page of one makes the others run again.
 
         So they are executed in halves after several missing pages, and until a slow script has its own commit.
         """
-        used, may_halve = ViewMemory(view), len(batches) > 1 or batches[0].is_divisible
+        used, may_halve = WorkingSetMemory(working_set), len(batches) > 1 or batches[0].is_divisible
         if may_halve and any(runner.is_slow for batch in batches for runner in batch.runners):
             raise Abandoned("a script is too slow to share a commit")
         try:
             with locks:
-                outcomes = [await self._script_outcome(view, batch, used) for batch in batches]
+                outcomes = [await self._script_outcome(working_set, batch, used) for batch in batches]
         except Missing:
             if next(misses) > limits.SHARED_MISSES_MAX and may_halve:
                 raise Abandoned("the scripts lack too many pages to share a commit") from None
@@ -329,18 +334,19 @@ class Executor:
             await locks.ended()
         return outcomes
 
-    async def _script_outcome(self, view: View, batch: CommandBatch, used: ViewMemory) -> _Outcome:
+    async def _script_outcome(self, working_set: WorkingSet, batch: CommandBatch, used: WorkingSetMemory) -> _Outcome:
         """As `_outcome`. The handler of a command with the flag RUNS_SCRIPT can be a coroutine function."""
-        if _has_changed(view, batch.watched):
+        if _has_changed(working_set, batch.watched):
             return _Outcome([NULL_ARRAY], {}, {}, is_refused=True)
         for runner in set(batch.runners):
             runner.begin_attempt()
         outcome, scripts = _Outcome([], {}, {**batch.memory}), batch.runners[0].scripts
-        turn, before, end_s = Turn(), view.reply_bytes, machine.monotonic_s() + limits.PIPELINE_SCRIPTS_S
-        for place, call in enumerate(_calls_with_room(view, batch, outcome)):
-            if turn.is_over():
-                await turn.pause()
-            context = self._context(ScriptContext, view, batch, call, outcome)
+        time_slice, before = TimeSlice(), working_set.reply_bytes
+        end_s = machine.monotonic_s() + limits.PIPELINE_SCRIPTS_S
+        for place, call in enumerate(_calls_with_room(working_set, batch, outcome)):
+            if time_slice.is_over():
+                await time_slice.pause()
+            context = self._context(ScriptContext, working_set, batch, call, outcome)
             context.runner, context.scripts, context.used = batch.runners[place], scripts, used
             self._run(call, context, outcome)
             if isinstance(running := outcome.replies[place], Coroutine):
@@ -350,14 +356,21 @@ class Executor:
                     outcome.replies[place] = error
                 if context.messages:
                     outcome.messages[place] = context.messages
-            view.count_reply(outcome.replies[place])
+            working_set.count_reply(outcome.replies[place])
             scripts = context.scripts
             if batch.is_divisible and machine.monotonic_s() > end_s:
                 break  # or a slow script would run again whenever a later one does
-        return outcome._replace(reply_bytes=view.reply_bytes - before)
+        return outcome._replace(reply_bytes=working_set.reply_bytes - before)
 
-    def _context(self, kind: type[C], view: View, batch: CommandBatch, call: Call, outcome: _Outcome) -> C:
-        c = kind(view, call.database, view.random, self._subscribers, version=batch.version, rights=batch.rights)
+    def _context(self, kind: type[C], working_set: WorkingSet, batch: CommandBatch, call: Call, outcome: _Outcome) -> C:
+        c = kind(
+            working_set,
+            call.database,
+            working_set.random,
+            self._subscribers,
+            version=batch.version,
+            rights=batch.rights,
+        )
         c.is_last_attempt, c.memory, c.is_cluster = batch.is_last_attempt, outcome.memory, batch.is_cluster
         c.may_stream, c.may_write = batch.may_stream and not batch.flags & RUNS_SCRIPT, batch.writes
         c.reads = batch.reads
@@ -367,7 +380,8 @@ class Executor:
         try:
             outcome.replies.append(context.call(call.command, call.arguments))
         except RedisError as error:
-            outcome.replies.append(error.with_traceback(None))  # it would keep the view until a garbage collection
+            # The traceback would keep the working set until a garbage collection.
+            outcome.replies.append(error.with_traceback(None))
         if context.messages:
             outcome.messages[len(outcome.replies) - 1] = context.messages
 
@@ -388,10 +402,10 @@ async def _commit_locked(
             queues.release(key, batches[-1].outage)
 
 
-def _calls_with_room(view: View, batch: CommandBatch, outcome: _Outcome) -> Iterator[Call]:
+def _calls_with_room(working_set: WorkingSet, batch: CommandBatch, outcome: _Outcome) -> Iterator[Call]:
     """The commands of a batch. Those of a pipeline end when the replies so far are too large."""
     for call in batch.calls:
-        if view.reply_bytes > limits.PIPELINE_REPLY_BYTES and not batch.is_transaction and outcome.replies:
+        if working_set.reply_bytes > limits.PIPELINE_REPLY_BYTES and not batch.is_transaction and outcome.replies:
             return
         yield call
 
@@ -405,8 +419,8 @@ def _written_keys(batches: Sequence[CommandBatch]) -> list[RowAddress]:
     return _lock_order({key for one in batches if one.writes for key in one.keys})
 
 
-def _has_changed(view: View, watched: Versions) -> bool:
-    return any(view.version(address) != version for address, version in watched.items())
+def _has_changed(working_set: WorkingSet, watched: Versions) -> bool:
+    return any(working_set.version(address) != version for address, version in watched.items())
 
 
 def _refuse_all(batches: Sequence[CommandBatch], error: ZkvError) -> list[list[Reply]]:

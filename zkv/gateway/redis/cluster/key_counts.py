@@ -7,7 +7,7 @@ from contextlib import suppress
 
 from zkv.core.shard.key_counts import KeyCounts
 from zkv.errors import ZkvError
-from zkv.gateway.redis.model.store import Rows
+from zkv.gateway.redis.model.row_store import Rows
 from zkv.gateway.redis.protocol import limits
 
 

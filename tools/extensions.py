@@ -66,9 +66,10 @@ _WITH_ASYNCIO: Final = ("zkv/lab/sim/gateways", "zkv/lab/sim/crossed")  # they h
 _CALLED: Final = (
     "client/aio.py",
     "client/arguments.py",
-    "client/async_writes.py",  # it makes methods
+    "client/unawaited_writes.py",  # it makes methods
     "client/async_metering.py",  # inherits from a class that is not compiled
-    *("core/client/calls.py", "client/client.py", "client/documents.py", "client/twins.py"),  # they make methods
+    *("core/client/calls.py", "client/client.py", "client/documents.py"),  # they make methods
+    "client/shared_methods.py",  # it makes methods
     *("client/leases.py", "client/locks.py", "client/async_locks.py", "client/renewal.py", "client/runners.py"),
     *("client/transaction.py", "client/async_transaction.py", "core/client/transactions/writes.py"),
     "client/pipeline.py",
@@ -78,11 +79,11 @@ _CALLED: Final = (
     *(f"large_values/{name}.py" for name in ("files", "reads", "whole_reads")),
     "client/large_values/uploads.py",
     # A value that they have as bytes can be a LargeValue.
-    *("core/client/range_delete.py", "transactions/waiting.py"),
+    *("core/client/range_delete.py", "transactions/change_waits.py"),
     "core/client/operations.py",
     "core/client/admin.py",
     "core/client/durations.py",
-    "core/client/value_parts.py",
+    "core/client/codec_diagnosis.py",
     "core/client/changefeeds/cursor.py",
     *("core/client/paging.py", "core/client/read_views/reading.py"),  # their heirs are iterators
     "core/client/scan.py",

@@ -10,7 +10,7 @@ import zmq
 
 import zkv
 from tests.core.client.fake_shards import FakeShards
-from zkv.core.client.short_path import UNUSUAL
+from zkv.core.client.shortcut import UNUSUAL
 from zkv.core.shardmap.messages import MapDelta, MapVersion, Partitioner
 from zkv.net import socket_io, sockets
 from zkv.net.clock import now_ms

@@ -11,7 +11,7 @@ import uvloop
 import zkv
 from tests.client.fake_server import FakeServer
 from tests.core.client.fake_shards import REQUEST_LOST
-from zkv.core.client import short_calls
+from zkv.core.client import loop_shortcuts
 from zkv.core.shard.commands import ScanGroup, WriteGroup
 from zkv.core.shard.request_groups import Group
 from zkv.net.clock import now_ms
@@ -51,7 +51,7 @@ def test_client_works_with_uvloop(server: FakeServer) -> None:
 
 def test_task_resumes_before_next_send(server: FakeServer, monkeypatch: pytest.MonkeyPatch) -> None:
     """Then its next request shares a frame with the requests that waited for the reply."""
-    monkeypatch.setattr(short_calls, "BATCHING_MS", 60_000)
+    monkeypatch.setattr(loop_shortcuts, "BATCHING_MS", 60_000)
 
     async def work() -> str:
         async with await zkv.connect_async(server.coordinator) as client:
@@ -60,7 +60,7 @@ def test_task_resumes_before_next_send(server: FakeServer, monkeypatch: pytest.M
             receive, send = sockets.receive, sockets.send
             monkeypatch.setattr(sockets, "receive", lambda ready: (steps.append("receive"), receive(ready))[1])
             monkeypatch.setattr(sockets, "send", lambda now: (steps.append("send"), send(now))[1])
-            client._io._short.note_batch(now_ms())
+            client._io._shortcuts.note_batch(now_ms())
             await client.get("k")
             return steps[-1]
 

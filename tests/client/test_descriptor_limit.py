@@ -11,7 +11,7 @@ import zmq
 
 import zkv
 from tests.client.fake_server import FakeServer
-from zkv.client import links
+from zkv.client import open_sockets
 from zkv.client.io_thread import IoThread
 from zkv.client.socket_loop import SocketLoop
 from zkv.net import sockets
@@ -57,7 +57,7 @@ def unused_address() -> Iterator[str]:
 @pytest.fixture(params=[_LINK, _LINK + 1, _LINK + 2, _LINK * _LINKS])
 def shortage(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Shortage:
     shortage = Shortage(request.param)
-    monkeypatch.setattr(links, "_new_context", lambda keys: shortage.context)
+    monkeypatch.setattr(open_sockets, "_new_context", lambda keys: shortage.context)
     return shortage
 
 
@@ -131,7 +131,7 @@ def test_async_call_ends_by_deadline_after_failed_turn(server: FakeServer, monke
 
             asyncio.get_running_loop().set_exception_handler(lambda loop, context: None)
             monkeypatch.setattr(client._io._sockets, "send", fail)
-            monkeypatch.setattr(client._io._sockets, "send_short", lambda *_: False)  # it would need no turn
+            monkeypatch.setattr(client._io._sockets, "send_shortcut", lambda *_: False)  # it would need no turn
             with pytest.raises(zkv.ZkvError):
                 await client.put("k", "v", timeout_s=0.2)
 

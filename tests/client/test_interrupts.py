@@ -13,11 +13,11 @@ import zkv
 from tests.client.fake_server import FakeServer, open_lane
 from zkv.client import future, io_thread, lanes, pipeline
 from zkv.client.future import ResultFuture, WakeupChain
-from zkv.core.client import short_path
+from zkv.core.client import shortcut
 
 pytestmark = pytest.mark.interpreted
 
-_FILES = {module.__file__ for module in (io_thread, pipeline, future, lanes, short_path)}
+_FILES = {module.__file__ for module in (io_thread, pipeline, future, lanes, shortcut)}
 _SOON_S = 0.7  # less than the interval at which waiting threads check the outcome
 _DEADLINE_S = 10
 

@@ -14,7 +14,7 @@ import zkv
 from tests.client.fake_server import FakeServer, open_lane
 from tests.core.client.fake_shards import REPLY_LOST, REQUEST_LOST
 from zkv import limits
-from zkv.core.client.short_path import IDS_PER_PATH
+from zkv.core.client.shortcut import IDS_PER_SHORTCUT
 from zkv.core.shard.request_groups import Group
 
 _DEADLINE_S = 20
@@ -32,7 +32,7 @@ class Server(FakeServer):
 
     def _fault(self, address: str, group: Group) -> str | None:
         self.seen.append(group)
-        if self.lose is None or group.id < IDS_PER_PATH:
+        if self.lose is None or group.id < IDS_PER_SHORTCUT:
             return None
         self.has_lost.set()
         return self.lose
@@ -81,7 +81,7 @@ def test_lone_calls_use_one_lane(server: Server, client: zkv.Client) -> None:
     with pytest.raises(zkv.ConditionFailed):
         client.put("n", "2", if_version=version + 1)
     assert (client.increment("n"), client.table("default", codec=int).get("n"), client.delete("n")) == (2, 2, True)
-    assert [group.id // IDS_PER_PATH for group in server.seen] == [1] * 5
+    assert [group.id // IDS_PER_SHORTCUT for group in server.seen] == [1] * 5
 
 
 def test_call_does_not_overtake_a_request_of_the_io_thread(client: zkv.Client) -> None:

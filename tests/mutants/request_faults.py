@@ -5,7 +5,7 @@ from tests.mutants.mutant import Edit, Mutant
 _TEST_SCENARIOS = "tests/scenarios/test_scenarios.py"
 _PENDING_WRITES = "zkv/core/node/pending_writes.py"
 _REQUEST_SERVICE = "zkv/core/node/request_service.py"
-_SHORT_PATH = "zkv/core/client/short_path.py"
+_SHORTCUT = "zkv/core/client/shortcut.py"
 _STATE_MACHINE = "zkv/core/shard/state_machine.py"
 
 FAULTS = (
@@ -22,28 +22,28 @@ FAULTS = (
         (Edit(_STATE_MACHINE, "if first > session.highest:", "if True:"),),
     ),
     Mutant(
-        "a short path hands over its write as a new one",
+        "a shortcut hands over its write as a new one",
         "12",
         "the router applies a write again whose reply was lost",
         (
             Edit(
-                _SHORT_PATH,
+                _SHORTCUT,
                 "        if request.kind == WRITE:\n            part.first",
                 "        if False:\n            part.first",
             ),
         ),
     ),
     Mutant(
-        "a short path uses a number twice",
+        "a shortcut uses a number twice",
         "12",
         "a write gets the result of the one before, and is not applied",
-        (Edit(_SHORT_PATH, "self._sequence += len(items)", "self._sequence = len(items); first = 1"),),
+        (Edit(_SHORTCUT, "self._sequence += len(items)", "self._sequence = len(items); first = 1"),),
     ),
     Mutant(
-        "a short path hands a batch over under later numbers",
+        "a shortcut hands a batch over under later numbers",
         "12",
         "a Redis command whose reply was lost takes effect twice",
-        (Edit(_SHORT_PATH, "part.first = self._sequence - len(request.items) + 1", "part.first = self._sequence + 1"),),
+        (Edit(_SHORTCUT, "part.first = self._sequence - len(request.items) + 1", "part.first = self._sequence + 1"),),
         seeds=0,
         tests=("tests/gateway/redis/test_small_commits.py",),
         why="only gateways send such batches, and the reply must be lost",

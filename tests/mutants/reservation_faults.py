@@ -36,7 +36,7 @@ FAULTS = (
     _tested(
         "rows that are read ahead are not validated",
         "a report shows half of a transaction",
-        Edit("zkv/core/client/transactions/repeated.py", "    yield from ahead.validation()\n", ""),
+        Edit("zkv/core/client/transactions/reserved_attempt.py", "    yield from ahead.validation()\n", ""),
     ),
     _tested(
         "later reads count as read ahead",

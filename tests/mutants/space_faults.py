@@ -60,7 +60,7 @@ FAULTS = (
     _fault(
         "reserve without the next compaction",
         "a compaction takes the last free byte",
-        Edit("zkv/storage/space.py", "self.log + self.flush + self.compaction + ", "self.log + self.flush + "),
+        Edit("zkv/storage/disk_reserve.py", "self.log + self.flush + self.compaction + ", "self.log + self.flush + "),
         "tests/storage/test_space.py",
     ),
     _fault(

@@ -53,7 +53,7 @@ def test_no_compiled_coroutine_waits_while_it_handles_an_exception():
 
 def test_hot_modules_are_compiled():
     """One interpreted heir of a class silently takes the module of that class, and its other heirs, off the list."""
-    hot = {"core/client/request", "core/client/router", "core/client/short_path", "core/client/cache/read_cache"}
+    hot = {"core/client/request", "core/client/router", "core/client/shortcut", "core/client/cache/read_cache"}
     hot |= {
         "client/async_io",
         "client/future",

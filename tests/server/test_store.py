@@ -14,9 +14,9 @@ from zkv.ids import ReplicaId
 from zkv.server.store import Store
 from zkv.storage.data_dir import DataDir
 from zkv.storage.disk import Disk
+from zkv.storage.disk_reserve import file_sizes
 from zkv.storage.errors import CorruptionError, DiskFull, FlushFailed
 from zkv.storage.open_engine import Kind
-from zkv.storage.space import file_sizes
 
 ROWS = {b"r" + number.to_bytes(8, "big"): b"x" * 100 for number in range(5_000)}
 LOGGED = LogBatch((LogItem(ReplicaId(1), start=EntryId(1, 1), hard_state=HardState(1, ReplicaId(1)), commit=1),))

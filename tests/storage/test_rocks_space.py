@@ -9,9 +9,9 @@ from unittest.mock import Mock
 import pytest
 
 from zkv.core.shard.key_layout import change_key, numbered_range, row_key
+from zkv.storage.disk_reserve import Pressure
 from zkv.storage.rocks import RocksEngine
 from zkv.storage.rocks_space import LEVELS_PER_COMPACTION
-from zkv.storage.space import Pressure
 
 MIB = 1 << 20
 LEVEL_BYTES = MIB

@@ -3,8 +3,8 @@
 import pytest
 
 from zkv import limits
-from zkv.storage.garbage import LARGE, Garbage, Span
-from zkv.storage.space import LEVEL_BYTES_MAX, UNFLUSHED_BYTES, Pressure, file_sizes, pressure_of, reserve_for
+from zkv.storage.disk_reserve import LEVEL_BYTES_MAX, UNFLUSHED_BYTES, Pressure, file_sizes, pressure_of, reserve_for
+from zkv.storage.rocks_garbage import LARGE, Garbage, Span
 
 MIB, GIB = 1 << 20, 1 << 30
 FILES = [Span(b"r%02d0" % number, b"r%02d9" % number, 64 * MIB) for number in range(100)]

@@ -23,9 +23,9 @@ from zkv.client.leases import AsyncLease
 from zkv.client.queues import QueueOptions, work_queue
 from zkv.client.runners import retrieve_exception, run_async
 from zkv.client.scan_iterators import AsyncScanIterator
+from zkv.client.shared_methods import defined_by, twin_of
 from zkv.client.snapshots import AsyncSnapshot
 from zkv.client.socket_loop import open_sockets
-from zkv.client.twins import defined_by, twin_of
 from zkv.core.client import calls
 from zkv.core.client import operations as ops
 from zkv.core.client.cache.read_cache import MISS, CacheStatistics

@@ -7,7 +7,6 @@ from typing import Any, Concatenate, ParamSpec, Self, TypeVar
 
 from zkv.client.async_metering import run_metered
 from zkv.client.async_transaction import awaitable
-from zkv.client.async_writes import awaited_before_commit
 from zkv.client.documents import (
     Collection,
     CollectionAttributes,
@@ -20,8 +19,9 @@ from zkv.client.documents import (
     timed_out,
 )
 from zkv.client.runners import AsyncAsk, submit
+from zkv.client.shared_methods import twin_of
 from zkv.client.transaction import attempts_of
-from zkv.client.twins import twin_of
+from zkv.client.unawaited_writes import awaited_before_commit
 from zkv.core.client.durations import Duration
 from zkv.core.client.steps import Steps
 from zkv.core.client.transactions.transaction import require_awaited

@@ -7,7 +7,7 @@ Requests wait in an inbox until the next send. So a `__del__` method or signal h
 results have arrived, the next send follows the tasks that they resume. So the new requests of these tasks leave
 together, with those that waited for a reply.
 
-A lone request skips the inbox and the turns: it leaves at once, and the sockets' reader ends it (`ShortCalls`).
+A lone request skips the inbox and the turns: it leaves at once, and the sockets' reader ends it (`LoopShortcuts`).
 """
 
 import asyncio
@@ -18,9 +18,9 @@ from typing import Any, Final, TypeVar
 from zkv.client import guards
 from zkv.client.cache import ClientCache
 from zkv.client.socket_loop import SocketLoop
+from zkv.core.client.loop_shortcuts import CALLS_MAX
 from zkv.core.client.request import KeyRequest, LongBatch, Request
 from zkv.core.client.results import Finished
-from zkv.core.client.short_calls import CALLS_MAX
 from zkv.errors import Forked, ZkvError
 from zkv.net.clock import now_ms
 
@@ -46,8 +46,8 @@ class AsyncIo:
         self._sending: asyncio.Handle | None = None  # the scheduled call of `_send`
         self._timer: asyncio.TimerHandle | None = None
         self._timer_due_s = 0.0  # `TimerHandle.when` is missing in uvloop
-        self._short = sockets.short_calls
-        self._short_timer: asyncio.TimerHandle | None = None
+        self._shortcuts = sockets.shortcuts
+        self._shortcut_timer: asyncio.TimerHandle | None = None
         self._is_working = False  # on the sockets or the router; a request of a signal handler or callback must wait
         self._is_closed = False
         self._is_unreferenced = False
@@ -90,13 +90,13 @@ class AsyncIo:
         if self._sending is None and not self._is_working and isinstance(request, KeyRequest):
             self._is_working = True
             try:
-                is_sent = self._sockets.send_short(request, token, deadline_ms, now, open_max)
+                is_sent = self._sockets.send_shortcut(request, token, deadline_ms, now, open_max)
                 if is_sent and self._sockets.poller.recheck():
                     self._loop.call_soon(self._read)
             finally:
                 self._is_working = False
-                if self._short_timer is None and self._short.open:
-                    self._set_short_timer(now)
+                if self._shortcut_timer is None and self._shortcuts.open:
+                    self._set_shortcut_timer(now)
             if is_sent:
                 return
         if type(request) is LongBatch and isinstance(token, asyncio.Future):
@@ -128,12 +128,12 @@ class AsyncIo:
             raise guards.other_loop()
         self._is_closed = True
         self._release.cancel()
-        for timer in (self._timer, self._short_timer):
+        for timer in (self._timer, self._shortcut_timer):
             if timer is not None:
                 timer.cancel()
         if not self._loop.is_closed():
             self._loop.remove_reader(self._sockets.poller.fileno())
-            self._short.hand_over(now_ms())
+            self._shortcuts.hand_over(now_ms())
             self._submit_inbox()
             for token, outcome in self._sockets.router.abandon():
                 set_outcome(token, outcome)
@@ -155,14 +155,14 @@ class AsyncIo:
         self._receive()
 
     def _read(self) -> None:
-        """A socket is readable. Usually it has the reply to a short call, if there is one."""
-        if not self._short.open or self._is_closed or self._process.is_forked_child:
+        """A socket is readable. Usually it has the reply to a shortcut call, if there is one."""
+        if not self._shortcuts.open or self._is_closed or self._process.is_forked_child:
             self._receive()
             return
         finished: list[Finished] = []
         self._is_working = True
         try:
-            is_usual = self._sockets.receive_short(finished)
+            is_usual = self._sockets.receive_shortcut(finished)
         finally:
             self._is_working = False
             for token, outcome in finished:  # also after an exception: the router does not know these calls
@@ -175,15 +175,17 @@ class AsyncIo:
                 self._loop.call_soon(self._read)
             self._is_working = False
 
-    def _set_short_timer(self, now: int) -> None:
-        self._short_timer = self._loop.call_later((self._short.next_ms() - now) / 1_000, self._short_timer_ended)
+    def _set_shortcut_timer(self, now: int) -> None:
+        self._shortcut_timer = self._loop.call_later(
+            (self._shortcuts.next_ms() - now) / 1_000, self._shortcut_timer_ended
+        )
 
-    def _short_timer_ended(self) -> None:
-        self._short_timer, now = None, now_ms()
-        if now >= self._short.next_ms():
+    def _shortcut_timer_ended(self) -> None:
+        self._shortcut_timer, now = None, now_ms()
+        if now >= self._shortcuts.next_ms():
             self._receive()
-        elif self._short.open:
-            self._set_short_timer(now)
+        elif self._shortcuts.open:
+            self._set_shortcut_timer(now)
 
     def _receive(self) -> None:
         """Receive, and return results. Then send: at once, or after the tasks that the results resume."""
@@ -193,13 +195,13 @@ class AsyncIo:
         now = now_ms()
         self._is_working = True
         try:
-            self._short.hand_over(now)
+            self._shortcuts.hand_over(now)
             now = sockets.receive(sockets.poller.ready(0))
             has_results = self._return_results(now)
         finally:
             self._is_working = False
             self._set_timer(now)  # also after an exception, so that every call ends by its deadline
-        if has_results and now < self._short.batching_until_ms:
+        if has_results and now < self._shortcuts.batching_until_ms:
             if self._sending is not None:
                 self._sending.cancel()
             self._sending = self._loop.call_soon(self._send)
@@ -215,9 +217,9 @@ class AsyncIo:
         now = now_ms()
         self._is_working = True
         try:
-            self._short.hand_over(now)
+            self._shortcuts.hand_over(now)
             if len(self._inbox) > 1:
-                self._short.note_batch(now)
+                self._shortcuts.note_batch(now)
             self._submit_inbox()
             sockets.send(now)
             self._return_results(now)
@@ -238,7 +240,7 @@ class AsyncIo:
     def _return_results(self, now: int) -> bool:
         """Set the results that have arrived. Returns whether there were any."""
         finished = self._sockets.finished()
-        self._short.router_finished(finished, now)
+        self._shortcuts.router_finished(finished, now)
         for token, outcome in finished:
             set_outcome(token, outcome)
         return bool(finished)

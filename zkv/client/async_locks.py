@@ -6,7 +6,7 @@ from typing import Self
 from zkv.client.locks import Lock, LockAttributes, lock_owner
 from zkv.client.renewal import AsyncRenewed
 from zkv.client.runners import AsyncAsk, run_async, run_to_end
-from zkv.client.twins import twin_of
+from zkv.client.shared_methods import twin_of
 from zkv.core.client import operations as ops
 from zkv.core.client.durations import Duration
 from zkv.core.client.lock_rules import Acquisition, lock_timeout

@@ -24,7 +24,7 @@ from zkv.errors import ZkvError
 from zkv.net import machine
 
 T = TypeVar("T")
-_LOOP_TURNS: Final = 4  # between two slices; a request of another client needs several
+_LOOP_PASSES: Final = 4  # between two slices; a request of another client needs several
 _CHECK_S: Final = 0.05  # between two checks of an operation that waits for a thread
 
 
@@ -36,7 +36,7 @@ async def run_metered(
     try:
         while True:
             if meter.slices or not meter.run_slice():
-                await meter.run_in_turns()
+                await meter.run_in_slices()
             if meter.request is None:
                 result: T = meter.value
                 return result
@@ -87,15 +87,15 @@ class _LoopMeter(Meter):
             raise self._take_error()
         return True
 
-    async def run_in_turns(self) -> None:
+    async def run_in_slices(self) -> None:
         """Run slices until the step has ended."""
-        turns = _turns()
+        scheduler = _scheduler()
         while True:
             try:
                 while self._long is not None and not self._long.done():
                     self._check()
                     await asyncio.wait([self._long], timeout=_CHECK_S)
-                await turns.wait(self.slices)
+                await scheduler.wait(self.slices)
                 if self._worker is not None:
                     self._check()
             except ZkvError as error:
@@ -140,7 +140,7 @@ class _LoopMeter(Meter):
         """In the greenlet: pause until a thread has called the function."""
         if self.is_brief:
             raise NotBrief
-        return self._result_of(asyncio.ensure_future(_turns().in_thread(function)))
+        return self._result_of(asyncio.ensure_future(_scheduler().in_thread(function)))
 
     def run_in(self, executor: Executor, function: Callable[[], T]) -> T:
         """In the greenlet: pause until the executor has called the function."""
@@ -174,7 +174,7 @@ def _new_worker() -> greenlet:
     return worker
 
 
-class _Turns:
+class _SliceScheduler:
     """The paused computations of one loop.
 
     Every second turn is for the one that has had the fewest, so that a short one ends soon beside endless ones. The
@@ -204,15 +204,15 @@ class _Turns:
     async def wait(self, slices: int) -> None:
         """Return when the caller may run one slice. `slices`: how many it has had."""
         loop = asyncio.get_running_loop()
-        turn = loop.create_future()
-        self._waiting[turn] = slices
+        permit = loop.create_future()
+        self._waiting[permit] = slices
         if not self._is_scheduled:
             self._is_scheduled = True
-            loop.call_soon(self._give, loop, _LOOP_TURNS)
+            loop.call_soon(self._give, loop, _LOOP_PASSES)
         try:
-            await turn
+            await permit
         finally:
-            self._waiting.pop(turn, None)
+            self._waiting.pop(permit, None)
 
     def _give(self, loop: asyncio.AbstractEventLoop, delay: int) -> None:
         if not self._waiting:
@@ -221,15 +221,15 @@ class _Turns:
         if not delay:
             self._is_for_shortest = not self._is_for_shortest
             waiting = self._waiting
-            turn = min(waiting, key=waiting.__getitem__) if self._is_for_shortest else next(iter(waiting))
-            del waiting[turn]
-            if not turn.done():
-                turn.set_result(None)
-        loop.call_soon(self._give, loop, delay - 1 if delay else _LOOP_TURNS)
+            permit = min(waiting, key=waiting.__getitem__) if self._is_for_shortest else next(iter(waiting))
+            del waiting[permit]
+            if not permit.done():
+                permit.set_result(None)
+        loop.call_soon(self._give, loop, delay - 1 if delay else _LOOP_PASSES)
 
 
-def _turns() -> _Turns:
-    return _TURNS.setdefault(asyncio.get_running_loop(), _Turns())
+def _scheduler() -> _SliceScheduler:
+    return _SCHEDULERS.setdefault(asyncio.get_running_loop(), _SliceScheduler())
 
 
 class _Idle(threading.local):
@@ -240,4 +240,4 @@ class _Idle(threading.local):
 
 
 _IDLE: Final = _Idle()
-_TURNS: Final[WeakKeyDictionary[asyncio.AbstractEventLoop, _Turns]] = WeakKeyDictionary()
+_SCHEDULERS: Final[WeakKeyDictionary[asyncio.AbstractEventLoop, _SliceScheduler]] = WeakKeyDictionary()

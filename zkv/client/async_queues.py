@@ -6,12 +6,12 @@ from types import TracebackType
 from typing import Generic, Self, TypeVar
 
 from zkv.client.async_transaction import AsyncTransaction
-from zkv.client.async_writes import awaited_before_commit
 from zkv.client.open_blocks import require_no_transaction
 from zkv.client.queues import Job, JobAttributes, Queue, buffer_of, log_outage
 from zkv.client.renewal import AsyncRenewed
 from zkv.client.runners import AsyncAsk, run_async
-from zkv.client.twins import twin_of
+from zkv.client.shared_methods import twin_of
+from zkv.client.unawaited_writes import awaited_before_commit
 from zkv.core.client.durations import Duration
 from zkv.core.client.queues.held_job import HeldJob
 from zkv.core.client.queues.queue import DeadLetter, QueueCounts, WorkQueue

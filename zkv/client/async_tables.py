@@ -7,8 +7,8 @@ from zkv.client.async_batches import all_keys, converted, is_short, merged, row_
 from zkv.client.async_transaction import AsyncTransaction
 from zkv.client.iterators import AsyncChangeIterator
 from zkv.client.scan_iterators import AsyncScanIterator
+from zkv.client.shared_methods import twin_of
 from zkv.client.tables import Bound, Table, TableScan, TableTransaction, TableWatch, TableWrites
-from zkv.client.twins import twin_of
 from zkv.core.client.changefeeds.changefeed import KEEP_S
 from zkv.core.client.codecs import AnyCodec
 from zkv.core.client.durations import Duration

@@ -9,13 +9,13 @@ from typing import Self, TypeVar
 from zkv.client import guards
 from zkv.client.open_blocks import TransactionBlock
 from zkv.client.runners import AsyncAsk, run_async
+from zkv.client.shared_methods import twin_of
 from zkv.client.transaction import Transaction, attempts_of
-from zkv.client.twins import twin_of
 from zkv.core.client.durations import Duration
 from zkv.core.client.operations import Bytes
 from zkv.core.client.transactions.hot_rows import HotRows
-from zkv.core.client.transactions.repeated import repeat
 from zkv.core.client.transactions.reservation import Reservation
+from zkv.core.client.transactions.reserved_attempt import repeat
 from zkv.core.client.transactions.transaction import TransactionBuffer, scan_range
 from zkv.core.client.transactions.writes import TransactionWrites
 from zkv.errors import InvalidRequest

@@ -17,11 +17,11 @@ from zkv.client.pipeline import Pipeline
 from zkv.client.queues import Queue, QueueOptions, work_queue
 from zkv.client.runners import run
 from zkv.client.scan_iterators import ScanIterator
+from zkv.client.shared_methods import defined_by
 from zkv.client.snapshots import Snapshot
 from zkv.client.socket_loop import open_sockets
 from zkv.client.tables import Table
 from zkv.client.transaction import Transaction, transact
-from zkv.client.twins import defined_by
 from zkv.core.client import calls
 from zkv.core.client import operations as ops
 from zkv.core.client.cache.read_cache import MISS, CacheStatistics
@@ -34,7 +34,7 @@ from zkv.core.client.paging import Fetch
 from zkv.core.client.queues.settings import policy_of
 from zkv.core.client.request import KeyRequest, LongBatch, Request
 from zkv.core.client.scan import Scan
-from zkv.core.client.short_path import UNUSUAL
+from zkv.core.client.shortcut import UNUSUAL
 from zkv.core.client.transactions.hot_rows import HotRows
 from zkv.errors import Forked, InvalidRequest, ZkvError
 from zkv.net import machine

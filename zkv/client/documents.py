@@ -14,11 +14,11 @@ from bson import ObjectId
 
 from zkv.client import guards, runners
 from zkv.client.runners import Ask
+from zkv.client.shared_methods import defined_by
 from zkv.client.transaction import attempts_of, finished
-from zkv.client.twins import defined_by
 from zkv.core.client.durations import Duration
 from zkv.core.client.steps import Steps
-from zkv.core.client.transactions.attempts import Attempts
+from zkv.core.client.transactions.retry_rules import Attempts
 from zkv.documents.environment import Environment
 from zkv.documents.errors import LIMITS_OF_PYTHON, Code, DocumentError, WriteConflict, refusal_for
 from zkv.documents.meter import CURRENT, Meter

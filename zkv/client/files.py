@@ -7,7 +7,7 @@ from typing import Any, Final, Self, TypedDict
 
 from zkv.client import guards
 from zkv.client.runners import Ask, AsyncAsk, run, run_async
-from zkv.client.twins import twin_of
+from zkv.client.shared_methods import twin_of
 from zkv.core.client.durations import Duration
 from zkv.core.client.large_values.files import ValueReading, ValueWriting
 from zkv.core.client.operations import Level

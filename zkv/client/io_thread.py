@@ -17,7 +17,7 @@ from zkv.client.lanes import Lanes
 from zkv.client.socket_loop import SocketLoop
 from zkv.core.client.request import READ, WRITE, KeyRequest, Request
 from zkv.core.client.router import CLOSED
-from zkv.core.client.short_path import Handover
+from zkv.core.client.shortcut import Handover
 from zkv.errors import StartError, Unavailable
 from zkv.net import clock
 

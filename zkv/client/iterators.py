@@ -10,7 +10,7 @@ from typing import Final, Generic, TypeVar
 
 from zkv.client import guards
 from zkv.client.future import ResultFuture
-from zkv.client.twins import keep_import_paths
+from zkv.client.shared_methods import keep_import_paths
 from zkv.core.client.changefeeds.changefeed import Change, ChangeBatch, Changefeed
 from zkv.core.client.durations import Duration, seconds
 from zkv.core.client.paging import Fetch, MakeRequest, Pending

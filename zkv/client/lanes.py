@@ -1,6 +1,6 @@
 """Lanes: a blocking caller sends a lone request and receives its reply by itself, which saves two thread switches.
 
-A lane is a ShortPath with connections of its own. The I/O thread opens and closes these, and gets each call that a lane
+A lane is a Shortcut with connections of its own. The I/O thread opens and closes these, and gets each call that a lane
 cannot finish. So a signal handler can raise, or call the client, between any two steps of a caller.
 """
 
@@ -19,7 +19,7 @@ from zkv.client import guards
 from zkv.client.socket_loop import SocketLoop
 from zkv.core.client.request import KeyRequest
 from zkv.core.client.retry_policy import ATTEMPT_MS
-from zkv.core.client.short_path import LOOK_MS, UNUSUAL, Handover, ShortPath
+from zkv.core.client.shortcut import LOOK_MS, UNUSUAL, Handover, Shortcut
 from zkv.core.protocol.frames import ReplyFrame
 from zkv.errors import BadFrame, StartError
 from zkv.ids import NodeId
@@ -70,7 +70,7 @@ class _Lane:
 
     __slots__ = ("is_closed", "lines", "orders", "path")
 
-    def __init__(self, path: ShortPath, orders: "deque[tuple[_Lane, str]]") -> None:
+    def __init__(self, path: Shortcut, orders: "deque[tuple[_Lane, str]]") -> None:
         self.path, self.orders = path, orders
         self.lines: dict[str, _Line] = {}
         self.is_closed = False
@@ -126,7 +126,7 @@ class Lanes:
         self._loop, self._finish, self._inbox, self._running = loop, finish, inbox, running
         self._process = guards.current_process()
         self._orders: deque[tuple[_Lane, str]] = deque()
-        self._lanes = tuple([_Lane(loop.router.short_path(), self._orders) for _ in range(limits.CLIENT_LANES)])
+        self._lanes = tuple([_Lane(loop.router.new_shortcut(), self._orders) for _ in range(limits.CLIENT_LANES)])
         self._users: dict[_Lane, list[int]] = {}  # `setdefault` takes a lane in one step; the value has the thread
         self._lines: dict[tuple[_Lane, str], _Line] = {}
         self._followed_changes = 0  # of the router's endpoints

@@ -4,7 +4,7 @@ from typing import Self
 
 from zkv.client.renewal import AsyncRenewed, Renewed
 from zkv.client.runners import Ask, AsyncAsk, run_async, run_to_end
-from zkv.client.twins import keep_import_paths, twin_of
+from zkv.client.shared_methods import keep_import_paths, twin_of
 from zkv.core.client.durations import Duration
 from zkv.core.client.operations import Bytes, Value, value_bytes
 from zkv.core.client.transactions.leases import LeaseKeys

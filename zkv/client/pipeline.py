@@ -8,7 +8,7 @@ from typing import Concatenate, Final, ParamSpec, Self, TypeVar
 from zkv.client import guards
 from zkv.client.future import ResultFuture
 from zkv.client.runners import Ask
-from zkv.client.twins import defined_by
+from zkv.client.shared_methods import defined_by
 from zkv.core.client import calls
 from zkv.core.client import operations as ops
 from zkv.core.client.durations import Duration

@@ -3,7 +3,7 @@
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 
 from zkv.client.iterators import Prefetch
-from zkv.client.twins import twin_of
+from zkv.client.shared_methods import twin_of
 from zkv.core.client.paging import ScanPages
 from zkv.core.client.scan import ScanPage, ScanRow, VersionedRow
 from zkv.errors import ZkvError

@@ -7,7 +7,7 @@ from typing import Self
 from zkv.client import guards
 from zkv.client.iterators import Prefetch
 from zkv.client.runners import Ask, AsyncAsk, run, run_async
-from zkv.client.twins import keep_import_paths, twin_of
+from zkv.client.shared_methods import keep_import_paths, twin_of
 from zkv.core.client.durations import Duration
 from zkv.core.client.paging import Fetch
 from zkv.core.client.read_views.reading import ViewPages, ViewReading

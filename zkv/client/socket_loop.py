@@ -15,13 +15,13 @@ import zmq
 from zkv.client.arguments import LOCAL_ADDRESS, Given, parse_addresses
 from zkv.client.cache import checked_capacity
 from zkv.client.guards import Collected
-from zkv.client.handshakes import NO_KEYS, OTHER_KEYS, SecuredPorts
-from zkv.client.links import Link, OpenSockets
+from zkv.client.open_sockets import Link, OpenSockets
+from zkv.client.refused_handshakes import NO_KEYS, OTHER_KEYS, SecuredPorts
 from zkv.core.client.attempts import NEVER
+from zkv.core.client.loop_shortcuts import LoopShortcuts
 from zkv.core.client.request import KeyRequest, Request
 from zkv.core.client.results import Finished
 from zkv.core.client.router import Router
-from zkv.core.client.short_calls import ShortCalls
 from zkv.core.message import Message
 from zkv.core.protocol.connection_string import Credentials, parse_target
 from zkv.core.protocol.key_migration import secured_address
@@ -70,7 +70,7 @@ class SocketLoop:
             credentials=credentials,
             cache=cache,
         )
-        self.short_calls = ShortCalls(self.router)
+        self.shortcuts = LoopShortcuts(self.router)
         self.poller, self.context = self._open.poller, self._open.context
         self.bad_frames = 0
         self._links, self._subscribers = self._open.links, self._open.subscribers
@@ -163,9 +163,11 @@ class SocketLoop:
             if not socket_io.send_nowait(link.dealer, codec.encode(user.wrap(message) if user else message)):
                 router.send_failed(address, message, now)
 
-    def send_short(self, request: KeyRequest[object], token: object, deadline_ms: int, now: int, open_max: int) -> bool:
-        """Send a request at once; see `ShortCalls.begin`. False: submit it, which also reports a malformed one."""
-        calls, count = self.short_calls, len(self.short_calls.open)
+    def send_shortcut(
+        self, request: KeyRequest[object], token: object, deadline_ms: int, now: int, open_max: int
+    ) -> bool:
+        """Send a request at once; see `LoopShortcuts.begin`. False: submit it, which also reports a malformed one."""
+        calls, count = self.shortcuts, len(self.shortcuts.open)
         try:
             message = calls.begin(request, token, deadline_ms, now, open_max)
             if message is not None and (link := self._links.get(calls.address)) is not None:
@@ -178,9 +180,9 @@ class SocketLoop:
             calls.not_sent()
         return False
 
-    def receive_short(self, finished: list[Finished]) -> bool:
-        """Read one message from the node of the latest short call; see `ShortCalls.receive`."""
-        link = self._links.get(self.short_calls.address)
+    def receive_shortcut(self, finished: list[Finished]) -> bool:
+        """Read one message from the node of the latest shortcut call; see `LoopShortcuts.receive`."""
+        link = self._links.get(self.shortcuts.address)
         if link is None:
             return False
         self.poller.sent(link.dealer)  # as a send does, this can clear the signal
@@ -191,7 +193,7 @@ class SocketLoop:
         except BadFrame:
             self.bad_frames += 1
             return False
-        return self.short_calls.receive(link.address, message, now_ms(), finished)
+        return self.shortcuts.receive(link.address, message, now_ms(), finished)
 
     def close(self, *, clean: bool = True) -> None:
         """Release the keys of the cache, and close every socket."""

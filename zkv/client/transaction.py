@@ -12,10 +12,10 @@ from zkv.client.open_blocks import TransactionBlock
 from zkv.client.runners import Ask, run
 from zkv.core.client.durations import Duration, seconds
 from zkv.core.client.operations import Bytes
-from zkv.core.client.transactions.attempts import Attempts
 from zkv.core.client.transactions.hot_rows import HotRows
-from zkv.core.client.transactions.repeated import repeat
 from zkv.core.client.transactions.reservation import Reservation
+from zkv.core.client.transactions.reserved_attempt import repeat
+from zkv.core.client.transactions.retry_rules import Attempts
 from zkv.core.client.transactions.transaction import TransactionBuffer, scan_range
 from zkv.core.client.transactions.writes import TransactionWrites
 from zkv.errors import InvalidRequest

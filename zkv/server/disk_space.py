@@ -10,11 +10,11 @@ from typing import Final, TypeVar
 
 from zkv.errors import DISK_FULL_ADVICE
 from zkv.storage.data_dir import DataDir, release_spare
+from zkv.storage.disk_reserve import FileSizes, Pressure, pressure_of, reserve_for
 from zkv.storage.engine import EngineSpace
 from zkv.storage.errors import DiskFull, OutOfFiles
 from zkv.storage.log import Log
 from zkv.storage.memtable import Memtable
-from zkv.storage.space import FileSizes, Pressure, pressure_of, reserve_for
 
 log = logging.getLogger("zkv.store")
 

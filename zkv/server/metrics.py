@@ -10,7 +10,7 @@ from zkv import __version__
 from zkv.net.send_buffer import ClientSendBuffers
 from zkv.server.logs import dropped_log_lines
 from zkv.server.store import Store
-from zkv.storage.space import Pressure
+from zkv.storage.disk_reserve import Pressure
 
 _RATE_INTERVAL_MS = 1_000
 _PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")

@@ -15,12 +15,12 @@ from zkv.server.disk_space import CHECK_MS, DiskSpace, when_space_allows
 from zkv.server.flusher import INLINE_BELOW_S, Flush, Flusher, InlineFlusher
 from zkv.storage.data_dir import DataDir
 from zkv.storage.disk import Disk
+from zkv.storage.disk_reserve import file_sizes
 from zkv.storage.engine import Engine
 from zkv.storage.errors import DiskFull, EngineWaits, FlushFailed
 from zkv.storage.log import Log
 from zkv.storage.memtable import InlineExecutor, Memtable
 from zkv.storage.open_engine import Kind, open_engine, select_kind
-from zkv.storage.space import file_sizes
 
 _CONFIRM_MS = 1_000
 _MAINTAIN_MS = 10

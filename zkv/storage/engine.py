@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from typing import Final, Protocol
 
 from zkv.core.shard.key_layout import WriteBatch
-from zkv.storage.space import Pressure
+from zkv.storage.disk_reserve import Pressure
 
 PRIVATE_PREFIX: Final = b"\xff" * 16  # of the keys that this package stores for itself, after all keys of the core
 

@@ -25,9 +25,9 @@ from typing import Final, TypeVar
 
 from zkv.core.shard.key_layout import WriteBatch
 from zkv.core.shard.space_map import read_slice
+from zkv.storage.disk_reserve import MEMTABLE_BYTES, UNFLUSHED_BYTES
 from zkv.storage.engine import PRIVATE_PREFIX, Engine
 from zkv.storage.errors import CorruptionError, EngineWaits
-from zkv.storage.space import MEMTABLE_BYTES, UNFLUSHED_BYTES
 
 MEMTABLE_ROWS: Final = 16_384
 SORTED_RUN_ROWS: Final = 1_024  # new keys are sorted in runs (0.4 ms each) and merged (2 ms); one sort takes 8 ms

@@ -6,8 +6,8 @@ from pathlib import Path
 from typing import Literal
 
 from zkv.errors import StorageError
+from zkv.storage.disk_reserve import LEVEL_BYTES_MAX
 from zkv.storage.engine import DiskEngine
-from zkv.storage.space import LEVEL_BYTES_MAX
 from zkv.storage.sqlite import FILE_NAME, SqliteEngine
 
 Kind = Literal["rocksdb", "sqlite"]

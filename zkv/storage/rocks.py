@@ -33,9 +33,9 @@ import rocksdict
 from zkv.core.shard.key_layout import WriteBatch
 from zkv.errors import StorageError
 from zkv.storage import disk
+from zkv.storage.disk_reserve import LEVEL_BYTES_MAX
 from zkv.storage.errors import CorruptionError, DiskFull, EngineWaits, OutOfFiles
 from zkv.storage.rocks_space import LEVELS_PER_COMPACTION, RocksSpace, prioritize_compactions
-from zkv.storage.space import LEVEL_BYTES_MAX
 
 BLOCK_CACHE_BYTES = 32 * 1024 * 1024
 WRITE_BUFFER_BYTES = 1024 * 1024 * 1024  # never full: the owner decides when to flush (`memtable`)

@@ -16,9 +16,9 @@ import msgspec
 import rocksdict
 
 from zkv.core.shard.key_layout import SPACE_BYTES
+from zkv.storage.disk_reserve import LEVEL_BYTES_MAX, Pressure
 from zkv.storage.engine import PRIVATE_PREFIX
-from zkv.storage.garbage import LARGE, Garbage, Span
-from zkv.storage.space import LEVEL_BYTES_MAX, Pressure
+from zkv.storage.rocks_garbage import LARGE, Garbage, Span
 
 LEVELS_PER_COMPACTION: Final = 3  # a compaction below the first level reads at most this multiple of its size
 _MIB: Final = 1024 * 1024

@@ -20,8 +20,8 @@ from zlib import crc32
 from zkv.core.shard.key_layout import WriteBatch
 from zkv.errors import StorageError
 from zkv.storage.disk import Disk
+from zkv.storage.disk_reserve import Pressure
 from zkv.storage.errors import CorruptionError, EngineWaits
-from zkv.storage.space import Pressure
 
 CACHE_KIB = 32 * 1024
 WAL_BYTES = 32 * 1024 * 1024  # the file of the write-ahead log is truncated to this size after a full checkpoint

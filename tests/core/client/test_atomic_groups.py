@@ -6,7 +6,7 @@ from zkv import limits
 from zkv.core.client.attempts import SubRequest
 from zkv.core.client.request import WRITE, AtomicRequest, KeyRequest
 from zkv.core.client.sending.shard_queue import ShardQueue
-from zkv.core.client.session import ClientSession, client_id
+from zkv.core.client.write_sessions import ClientSession, client_id
 from zkv.core.raft.messages import Membership
 from zkv.core.shard.atomic_batch import ReleaseLocks
 from zkv.core.shard.commands import MAJORITY, Put

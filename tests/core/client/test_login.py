@@ -10,7 +10,7 @@ from zkv.core.access.rules import AccessPolicy, AccessRules, User
 from zkv.core.access.scram import make_verifier
 from zkv.core.client.admin import access_rules, shard_map
 from zkv.core.client.router import Router
-from zkv.core.client.users.session import PAUSE_MS
+from zkv.core.client.users.login import PAUSE_MS
 from zkv.core.message import Message
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.access_messages import Login, LoginReply, UserRequest

@@ -11,7 +11,7 @@ from zkv.core.client.attempts import NEVER
 from zkv.core.client.cache.read_cache import MISS
 from zkv.core.client.large_values.reads import with_headers
 from zkv.core.client.request import KeyRequest
-from zkv.core.client.short_path import UNUSUAL
+from zkv.core.client.shortcut import UNUSUAL
 from zkv.core.protocol.frames import ReplyFrame, RequestFrame
 from zkv.core.shard.commands import GetWithTtl, ReadGroup, Reason, Rejected, Values, WriteGroup
 from zkv.core.shard.grants.messages import (
@@ -193,12 +193,16 @@ def test_own_write_follows_the_release_of_its_key() -> None:
     assert (scene.one(ReleaseGrants).keys, scene.get()) == ((b"k",), MISS)
 
 
-def test_short_path_fills_the_cache_only_in_the_thread_of_the_router() -> None:
+def test_shortcut_fills_the_cache_only_in_the_thread_of_the_router() -> None:
     scene = Scene()
     scene.fill(b"opens the lease")
-    path, request, times = scene.router.short_path(shares_thread=True), op.get(b"k"), (scene.now_ms + 99, scene.now_ms)
+    path, request, times = (
+        scene.router.new_shortcut(shares_thread=True),
+        op.get(b"k"),
+        (scene.now_ms + 99, scene.now_ms),
+    )
     assert scene.answer(request) is MISS
-    assert scene.router.short_path().begin(request, *times) is None
+    assert scene.router.new_shortcut().begin(request, *times) is None
     read = path.begin(request, *times)
     assert isinstance(read, CachedRead)
     assert path.end(Values(read.id, (pack_row(3, b"", LARGE_HEADER),)), scene.frame()) is UNUSUAL

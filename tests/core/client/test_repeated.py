@@ -10,9 +10,9 @@ from zkv import limits
 from zkv.core.client import admin
 from zkv.core.client import operations as op
 from zkv.core.client.steps import Steps, result_of
-from zkv.core.client.transactions.attempts import Attempts
-from zkv.core.client.transactions.repeated import repeat
 from zkv.core.client.transactions.reservation import Reservation
+from zkv.core.client.transactions.reserved_attempt import repeat
+from zkv.core.client.transactions.retry_rules import Attempts
 from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.core.shard.atomic_batch import Append
 from zkv.core.shard.commands import Put

@@ -7,10 +7,10 @@ import pytest
 from zkv import errors, limits
 from zkv.core.client.operations import VersionedValue
 from zkv.core.client.steps import Steps, Together
-from zkv.core.client.transactions.attempts import Attempts
 from zkv.core.client.transactions.reads import ReadValue
-from zkv.core.client.transactions.repeated import repeat
 from zkv.core.client.transactions.reservation import ReserveCall
+from zkv.core.client.transactions.reserved_attempt import repeat
+from zkv.core.client.transactions.retry_rules import Attempts
 from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.core.shard.commands import Put
 

@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from zkv import limits
-from zkv.core.client.session import ClientSession, ClientSessions, SequenceRange, client_id, timestamp_above
+from zkv.core.client.write_sessions import ClientSession, ClientSessions, SequenceRange, client_id, timestamp_above
 from zkv.ids import ClientId
 
 

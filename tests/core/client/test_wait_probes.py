@@ -4,7 +4,7 @@ import pytest
 
 from tests.core.client.fake_cluster import Call, FakeCluster
 from tests.core.client.fake_shards import COORDINATOR, REQUEST_LOST
-from zkv.core.client.transactions.waiting import wait_for_range, wait_for_row
+from zkv.core.client.transactions.change_waits import wait_for_range, wait_for_row
 from zkv.core.shard.atomic_batch import CheckVersion
 from zkv.core.shard.request_groups import Group, GroupReply
 from zkv.core.shard.waiting.messages import Changed, WaitForChange

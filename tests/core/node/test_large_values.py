@@ -17,8 +17,8 @@ from zkv.core.client.large_values.reads import get_header, read_piece
 from zkv.core.client.request import Request
 from zkv.core.client.router import Router
 from zkv.core.client.scan import Scan
+from zkv.core.client.transactions.change_waits import wait_for_range
 from zkv.core.client.transactions.snapshot_requests import CloseRequest, SnapshotRequest, TableReader
-from zkv.core.client.transactions.waiting import wait_for_range
 from zkv.core.node.stats.shard_stats import _rounded
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.frames import ReplyFrame, RequestFrame

@@ -8,7 +8,7 @@ from msgspec import structs
 from tests.core.node.requests import ME, read, results, rows, write
 from tests.core.node.three_nodes import CLIENT, NAMES, SHARD, Trio
 from zkv import limits
-from zkv.core.client.session import timestamp_above
+from zkv.core.client.write_sessions import timestamp_above
 from zkv.core.node.turn_contract import NodeConditions
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.frames import ReplyFrame

@@ -33,15 +33,15 @@ class Scene:
         self.redis(MOVE)
         self.pass_time(1)
         self.short = []
-        send_short = self.gateway.process.send_short
+        send_shortcut = self.gateway.process.send_shortcut
 
         def noting(request, *arguments):
-            is_sent = send_short(request, *arguments)
+            is_sent = send_shortcut(request, *arguments)
             if is_sent and type(request) is AtomicRequest and request.table == "redis-0":
                 self.short.append(len(request.items))
             return is_sent
 
-        self.gateway.process.send_short = noting
+        self.gateway.process.send_shortcut = noting
 
     def pass_time(self, seconds):
         self.simulation.run(asyncio.sleep(seconds))

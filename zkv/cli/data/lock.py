@@ -15,7 +15,7 @@ import typer
 from zkv.cli import options as o
 from zkv.cli.data.lock_supervisor import BLOCKED_SIGNALS, PASSED_SIGNALS, Channel, process_tree, send_signal
 from zkv.cli.render import note
-from zkv.core.client.transactions.waiting import wait_for_row
+from zkv.core.client.transactions.change_waits import wait_for_row
 from zkv.errors import ConditionFailed, StartError, ZkvError
 from zkv.net.clock import now_ms
 

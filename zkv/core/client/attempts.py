@@ -2,7 +2,7 @@
 
 from zkv.core.client.endpoints import RequestTarget
 from zkv.core.client.request import KeyRequest
-from zkv.core.client.session import SequenceRange
+from zkv.core.client.write_sessions import SequenceRange
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.grants.messages import CachedRead
 from zkv.errors import Timeout, ZkvError

@@ -18,7 +18,7 @@ from zkv.core.client.quotas import TableQuota, quota_change, table_quotas
 from zkv.core.client.range_delete import RangeDelete
 from zkv.core.client.request import KeyRequest, Request
 from zkv.core.client.steps import Steps, result_of
-from zkv.core.client.transactions import waiting
+from zkv.core.client.transactions import change_waits
 from zkv.core.shardmap.messages import MapSnapshot
 from zkv.errors import TableExists
 
@@ -261,7 +261,7 @@ class StepCalls:
         missed. Without it, the call waits for the next change. A prefix needs a range table, and all of its rows in one
         shard.
         """
-        return waiting.wait(key, prefix, version, table), timeout_s
+        return change_waits.wait(key, prefix, version, table), timeout_s
 
     def create_table(
         self,

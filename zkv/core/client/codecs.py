@@ -8,7 +8,7 @@ from typing import Any, Final, Generic, Literal, Protocol, TypeAlias, TypeVar, g
 
 import msgspec
 
-from zkv.core.client.value_parts import ENCODING_ERRORS, changed_part, kind_of, refused_part
+from zkv.core.client.codec_diagnosis import ENCODING_ERRORS, changed_part, kind_of, refused_part
 from zkv.errors import CodecError, InvalidRequest
 
 T = TypeVar("T")

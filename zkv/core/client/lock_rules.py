@@ -10,7 +10,7 @@ from zkv.core.client import operations as ops
 from zkv.core.client.durations import Duration
 from zkv.core.client.quotas import never_evicted
 from zkv.core.client.steps import Steps, TimeLimited, result_of
-from zkv.core.client.transactions.waiting import wait_for_row
+from zkv.core.client.transactions.change_waits import wait_for_row
 from zkv.errors import ConditionFailed, InvalidRequest, Timeout, ZkvError
 
 _REQUEST_S_MAX: Final = 60.0  # of one request that waits for the lock or renews it; it is repeated

@@ -22,13 +22,13 @@ from zkv.core.client.request import AdminRequest, CommitRequest, KeyRequest, Lon
 from zkv.core.client.results import Finished
 from zkv.core.client.routes import Routes, RouteSource
 from zkv.core.client.sending.batcher import Batcher
-from zkv.core.client.short_path import IDS_PER_PATH, Handover, ShortPath, is_current
+from zkv.core.client.shortcut import IDS_PER_SHORTCUT, Handover, Shortcut, is_current
 from zkv.core.client.state import ClientState
 from zkv.core.client.timeouts import TimeoutHandler
 from zkv.core.client.transactions.commits import Commits
 from zkv.core.client.transactions.reservation import ReleaseCall, ReserveCall
 from zkv.core.client.transactions.reservation_calls import ReservationCalls
-from zkv.core.client.users.session import UserSession
+from zkv.core.client.users.login import UserSession
 from zkv.core.message import Message
 from zkv.core.protocol import messages as m
 from zkv.core.protocol import versions
@@ -87,7 +87,7 @@ class Router:
         self._commits = Commits(state, self._reservations)
         self._changefeeds = ChangefeedPolls(state)
         self._rng, self.transfers = rng, Transfers(state)
-        self._published, self._short_paths = RouteSource(state.endpoints), 0
+        self._published, self._shortcuts_created = RouteSource(state.endpoints), 0
 
     # Requests -------------------------------------------------------------------------------------------------------
 
@@ -137,14 +137,14 @@ class Router:
         else:
             self._read_views.submit(request, now_ms)
 
-    def short_path(self, *, shares_thread: bool = False) -> ShortPath:
-        """A new short path. Keep it for further calls: its first write creates a session in the shard.
+    def new_shortcut(self, *, shares_thread: bool = False) -> Shortcut:
+        """A new shortcut. Keep it for further calls: its first write creates a session in the shard.
 
         `shares_thread`: it runs in the router's thread, so it can fill the read cache and release its keys.
         """
         holder = self._holder if shares_thread and self.cache.capacity else None
-        self._short_paths += 1
-        return ShortPath(self._published, self.sessions, self._short_paths * IDS_PER_PATH, holder)
+        self._shortcuts_created += 1
+        return Shortcut(self._published, self.sessions, self._shortcuts_created * IDS_PER_SHORTCUT, holder)
 
     def shard_starts(self, table: str) -> tuple[bytes, ...]:
         """The first keys of the shards of a table, as far as the client knows them. They can be outdated or missing."""

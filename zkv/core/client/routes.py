@@ -1,4 +1,4 @@
-"""Immutable copies of what the router knows about shards and nodes, for calls that bypass it (`short_path`).
+"""Immutable copies of what the router knows about shards and nodes, for calls that bypass it (`shortcut`).
 
 The router replaces the copy after each change, so any thread may read it. An outdated copy costs only a retry.
 """

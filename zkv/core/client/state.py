@@ -8,10 +8,10 @@ from zkv.core.client.map_cache import MapCache
 from zkv.core.client.results import Results
 from zkv.core.client.sending.in_flight import BackoffQueue, InFlight
 from zkv.core.client.sending.outbox import Outbox
-from zkv.core.client.session import ClientSessions
 from zkv.core.client.shard_lookup import ShardRouting
 from zkv.core.client.transactions.snapshot_requests import PageRequest
 from zkv.core.client.wait_probes import WaitProbes
+from zkv.core.client.write_sessions import ClientSessions
 from zkv.core.raft.ready import Rng
 
 

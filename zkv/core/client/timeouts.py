@@ -79,7 +79,7 @@ class TimeoutHandler:
                 self._backoff.back_off(part, now_ms)
 
     def adopt(self, attempt: Attempt, timeout_ms: int, now_ms: int, *, is_given_up: bool) -> None:
-        """The attempt was sent by a short path. `is_given_up`: retry it now, unless its timer is due anyway."""
+        """The attempt was sent by a shortcut. `is_given_up`: retry it now, unless its timer is due anyway."""
         request = attempt.spans[0][0].request
         self._in_flight.start(attempt, request.submitted_ms, timeout_ms)
         if is_given_up and now_ms < min(attempt.timeout_ms, request.deadline_ms):

@@ -19,8 +19,8 @@ from bson import ObjectId
 from zkv.client.aio import AsyncClient
 from zkv.core.client.retry_policy import is_temporary
 from zkv.core.client.scan import VersionedRow
+from zkv.core.client.transactions.change_waits import wait_for_range
 from zkv.core.client.transactions.transaction import scan_range
-from zkv.core.client.transactions.waiting import wait_for_range
 from zkv.documents.store.layout.keys import GATEWAY_MARK, GATEWAY_MEMBERS, GATEWAY_ROUTERS, GATEWAYS, TABLE
 from zkv.documents.store.layout.requests import create_table
 from zkv.errors import ConditionFailed, TableExists, Timeout, ZkvError

@@ -11,8 +11,8 @@ from typing import Final, cast
 from zkv.core.client import operations as op
 from zkv.core.client.operations import Receipt, VersionedValue
 from zkv.core.client.scan import Scan, ScanPage
+from zkv.core.client.transactions.change_waits import wait_for_row
 from zkv.core.client.transactions.transaction import commit_request
-from zkv.core.client.transactions.waiting import wait_for_row
 from zkv.core.shard.atomic_batch import CheckVersion, IncrementWithTtl, PutWithTtl
 from zkv.core.shard.commands import Put
 from zkv.errors import ConditionFailed, Effect, ZkvError

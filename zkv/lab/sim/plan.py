@@ -29,9 +29,7 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_default
     elastic: bool = False  # also add, drain, replace and remove nodes (zkv.lab.sim.faults.cluster_changes)
     cache: bool = False  # all clients have read caches, and shards split and merge (zkv.lab.sim.faults.holders)
     crossed: bool = False  # uses share tables, and events are aimed at them (zkv.lab.sim.crossed)
-    lone: bool = (
-        False  # callers send series of single requests, so many turns take a shortcut (zkv.lab.sim.lone_callers)
-    )
+    lone: bool = False  # callers send series of single requests, so many turns take a shortcut (`shortcut_callers`)
     twins: bool = False  # compare each node with a twin that runs only full turns (zkv.lab.sim.processes.twin)
     whims: bool = False  # also send conflicting admin commands (zkv.lab.sim.faults.conflicting_admin)
     # rounds of all availability tests at the end; 0: the seed selects the tests (zkv.lab.sim.faults.availability)

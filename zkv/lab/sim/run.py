@@ -38,11 +38,11 @@ from zkv.lab.sim.faults.swarm import BACKUPS, draw, small_limits
 from zkv.lab.sim.gateways.part import Gateways, traced_log
 from zkv.lab.sim.gateways.swarm import with_gateways
 from zkv.lab.sim.load_checks import check_loads
-from zkv.lab.sim.lone_callers import LoneCallers, with_short_delays
 from zkv.lab.sim.machines import draw_machines
 from zkv.lab.sim.plan import Plan
 from zkv.lab.sim.processes.node import SimNode
 from zkv.lab.sim.report import Report
+from zkv.lab.sim.shortcut_callers import ShortcutCallers, with_short_delays
 from zkv.lab.sim.testbed import Testbed
 from zkv.lab.sim.workload import TABLES, TABLES_MAX, ClientWorkload, elements_of, final_reads, set_of
 
@@ -224,7 +224,7 @@ class Run:
 
     def _create_clients(self) -> None:
         nodes = [node.address for node in self.cluster.nodes]
-        lone_callers = LoneCallers(self.cluster) if self._plan.lone else None
+        shortcut_callers = ShortcutCallers(self.cluster) if self._plan.lone else None
         for number in range(1, 2 if self._plan.gateways else self._plan.clients + 1):
             if number in self._plan.without_clients and not self._plan.gateways:
                 continue
@@ -248,7 +248,7 @@ class Run:
                 self._plan.operations,
                 self.swarm,
             )
-            load.lone_callers = lone_callers
+            load.shortcut_callers = shortcut_callers
             self.loads.append(load)
 
     def _create_tables(self) -> None:

@@ -22,12 +22,12 @@ from zkv.lab.sim.environment.world import MS, SECOND, World
 from zkv.lab.sim.expiry import ExpiryLoad
 from zkv.lab.sim.faults.swarm import READ_CACHE, Swarm
 from zkv.lab.sim.large_values import LargeValueLoad
-from zkv.lab.sim.lone_callers import LoneCallers
 from zkv.lab.sim.mixed_transactions import MixedTransactions
 from zkv.lab.sim.processes.client import PagedScan, RecordedCall, SimClient
 from zkv.lab.sim.queues import QueueLoad
 from zkv.lab.sim.quotas import CacheLoad
 from zkv.lab.sim.schedule import Schedule
+from zkv.lab.sim.shortcut_callers import ShortcutCallers
 from zkv.lab.sim.transfers import Transfers
 
 TABLES = ("scattered", "ordered")
@@ -73,7 +73,7 @@ class ClientWorkload:
     ) -> None:
         kinds = swarm.kinds
         self.asked = 0
-        self.lone_callers: LoneCallers | None = None
+        self.shortcut_callers: ShortcutCallers | None = None
         self._tables = tables
         self._operations_max = operations_max
         self._period = 0  # counts starts and stops: requests scheduled in an earlier period are void
@@ -135,7 +135,7 @@ class ClientWorkload:
     def _next(self) -> None:
         if 0 < self._operations_max <= self.asked:
             return
-        if self.lone_callers is not None and not self._rest and self.lone_callers.continues(self):
+        if self.shortcut_callers is not None and not self._rest and self.shortcut_callers.continues(self):
             self._continue_series()
             return
         if self._client.alive and self._client.pending_calls < _OUTSTANDING:

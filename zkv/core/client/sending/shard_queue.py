@@ -15,7 +15,7 @@ from zkv.core.client.attempts import Attempt, SubRequest
 from zkv.core.client.request import ANY_REPLICA, PIECE, SCAN, WRITE, AtomicRequest
 from zkv.core.client.scan import ScanWindow
 from zkv.core.client.sending.in_flight import BackoffQueue
-from zkv.core.client.session import ClientSession
+from zkv.core.client.write_sessions import ClientSession
 from zkv.core.shard.descriptor import ShardDescriptor
 
 LARGE_BYTES: Final = 4 * 1024  # a part or group of this size neither waits for others nor holds them up

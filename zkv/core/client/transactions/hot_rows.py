@@ -6,9 +6,9 @@ of its read.
 
 from typing import Final, NamedTuple
 
-from zkv.core.client.transactions.attempts import Attempts
 from zkv.core.client.transactions.reads import ReservedReads
 from zkv.core.client.transactions.reservation import Reservation, RowKey
+from zkv.core.client.transactions.retry_rules import Attempts
 from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.core.shard.atomic_batch import CheckRange, CheckVersion
 

@@ -13,7 +13,6 @@ from typing import Final, cast
 from zkv import limits
 from zkv.core.client.attempts import NEVER, SubRequest
 from zkv.core.client.request import WRITE, InnerToken, PartRequest, ReplyInfo
-from zkv.core.client.session import SequenceRange
 from zkv.core.client.state import ClientState
 from zkv.core.client.transactions.part_plan import (
     PlannedPart,
@@ -24,6 +23,7 @@ from zkv.core.client.transactions.part_plan import (
 )
 from zkv.core.client.transactions.parts import Commit
 from zkv.core.client.transactions.reservation_calls import ReservationCalls
+from zkv.core.client.write_sessions import SequenceRange
 from zkv.core.shard.atomic_batch import AtomicOperation, ReleaseLocks, head_bytes
 from zkv.core.shard.commands import MAJORITY, Failed
 from zkv.core.shard.transactions.records import CommitShard

@@ -4,8 +4,8 @@ from collections.abc import Sequence
 
 from zkv import limits
 from zkv.core.client.request import CommitRequest, InnerToken, ReplyInfo
-from zkv.core.client.session import SequenceRange
 from zkv.core.client.shard_lookup import extent
+from zkv.core.client.write_sessions import SequenceRange
 from zkv.core.shard.atomic_batch import Append, AtomicOperation, CheckRange, CheckVersion
 from zkv.core.shard.commands import ConditionError, Failed, Put
 from zkv.core.shard.descriptor import ShardDescriptor

@@ -16,11 +16,11 @@ from zkv.core.client import operations as ops
 from zkv.core.client.key_counts import count_keys
 from zkv.core.client.request import LINEARIZABLE, ONLY_KEYS, WRITE, CommitRequest, KeyRequest, ReplyInfo
 from zkv.core.client.several_shards import SeveralShards
+from zkv.core.client.transactions.change_waits import wait_for_row
 from zkv.core.client.transactions.open_snapshot import OpenSnapshot
 from zkv.core.client.transactions.reservation import Reservation
 from zkv.core.client.transactions.snapshot_requests import SnapshotEntry, TableReader
 from zkv.core.client.transactions.transaction import commit_request, operation_bytes, parts_s, require_transaction_size
-from zkv.core.client.transactions.waiting import wait_for_row
 from zkv.core.protocol.quotas import Quota, WhenFull
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckRange, CheckVersion
 from zkv.core.shard.commands import MAJORITY, OPERATION_BYTES, Delete, Put

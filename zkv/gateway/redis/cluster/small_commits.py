@@ -5,7 +5,7 @@ of the work of a command such as LPUSH. The client retries it under the same seq
 """
 
 from zkv.core.client.request import WRITE, AtomicRequest, CommitRequest
-from zkv.core.client.short_path import BATCH_OPERATIONS, KEYS_MAX
+from zkv.core.client.shortcut import BATCH_OPERATIONS, KEYS_MAX
 from zkv.core.shard.commands import MAJORITY
 from zkv.gateway.redis.model.rows import SLOT_BYTES
 from zkv.limits import SMALL_WORK_BYTES

@@ -12,7 +12,7 @@ from zkv.lab.sim.plan import Plan
 
 
 class LoadKind(NamedTuple):
-    """A seed has one kind, by the shares, and `uses_at_once` of its uses; with lone callers, one.
+    """A seed has one kind, by the shares, and `uses_at_once` of its uses; with shortcut callers, one.
 
     `limits`: see `small_limits`.
     """

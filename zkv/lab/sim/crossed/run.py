@@ -18,10 +18,10 @@ from zkv.lab.sim.crossed.settings import LARGE_QUOTA, USERS, create_user, draw_s
 from zkv.lab.sim.environment.world import MS, SECOND, World
 from zkv.lab.sim.faults.injector import FaultInjector
 from zkv.lab.sim.faults.swarm import FAULT_KINDS, READ_CACHE, Swarm, draw
-from zkv.lab.sim.lone_callers import with_short_delays
 from zkv.lab.sim.plan import Plan
 from zkv.lab.sim.processes.node import SimNode
 from zkv.lab.sim.report import Report
+from zkv.lab.sim.shortcut_callers import with_short_delays
 from zkv.lab.sim.testbed import Testbed
 
 _NODES: Final = 4  # so a replica can move, and one shard can lose its majority while another keeps it
@@ -102,8 +102,8 @@ class CrossedRun:
         self._injector.stop()
         self._scene.wait("an election", self._testbed.all_led)
         self.world.run(self.world.now_us + _LAST_US)
-        if self._scene.lone_callers is not None:
-            self._scene.lone_callers.run_next_series()
+        if self._scene.shortcut_callers is not None:
+            self._scene.shortcut_callers.run_next_series()
 
     @contextmanager
     def ending(self) -> Iterator[None]:

@@ -15,9 +15,9 @@ from zkv.errors import TableExists, ZkvError
 from zkv.lab.checkers.history import ENDLESS_NS
 from zkv.lab.sim.crossed.coverage import Coverage, Place, Shard
 from zkv.lab.sim.environment.world import SECOND, InvariantViolation
-from zkv.lab.sim.lone_callers import LoneCallers
 from zkv.lab.sim.processes.operation import SimOperation
 from zkv.lab.sim.report import Report
+from zkv.lab.sim.shortcut_callers import ShortcutCallers
 from zkv.lab.sim.testbed import Testbed
 
 T = TypeVar("T")
@@ -107,7 +107,7 @@ class Scene:
         self.cluster = testbed.cluster
         self.report = report
         self.settings = settings
-        self.lone_callers = LoneCallers(testbed.cluster) if lone else None
+        self.shortcut_callers = ShortcutCallers(testbed.cluster) if lone else None
         self.coverage = Coverage()
         self.tables: dict[str, Table] = {}
         self.losses: list[Loss] = []

@@ -1,4 +1,4 @@
-"""Settings that some crossed runs with lone callers have: shortcut turns must serve those clusters too."""
+"""Settings that some crossed runs with shortcut callers have: shortcut turns must serve those clusters too."""
 
 from functools import partial
 from typing import Final

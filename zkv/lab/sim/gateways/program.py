@@ -8,8 +8,8 @@ from typing import Any, cast
 from zkv.client.aio import AsyncClient
 from zkv.client.async_io import AsyncIo, Done, set_outcome
 from zkv.client.cache import ClientCache
+from zkv.core.client.loop_shortcuts import CALLS_MAX
 from zkv.core.client.request import KeyRequest, Request
-from zkv.core.client.short_calls import CALLS_MAX
 from zkv.errors import ZkvError
 from zkv.lab.sim.environment.world import SECOND, describe_error
 from zkv.lab.sim.gateways.event_loop import SimulatedLoop
@@ -90,7 +90,7 @@ class _Io:
     def _start(self, request: Request[Any], timeout_ms: int, done: Done, open_max: int) -> None:
         if self._loop.is_ended:
             return
-        if not isinstance(request, KeyRequest) or not self._process.send_short(request, timeout_ms, done, open_max):
+        if not isinstance(request, KeyRequest) or not self._process.send_shortcut(request, timeout_ms, done, open_max):
             self._process.send_admin(request, timeout_ms, done)
 
 

@@ -7,13 +7,13 @@ from typing import NamedTuple, cast
 
 from zkv.core.client.attempts import SubRequest
 from zkv.core.client.cache.read_cache import MISS
+from zkv.core.client.loop_shortcuts import LoopShortcuts
 from zkv.core.client.operations import Receipt
 from zkv.core.client.request import ANY_REPLICA, READ, WRITE, AtomicRequest, KeyRequest
 from zkv.core.client.results import Finished
 from zkv.core.client.router import Router
 from zkv.core.client.scan import Scan, ScanPage
-from zkv.core.client.session import SequenceRange
-from zkv.core.client.short_calls import ShortCalls
+from zkv.core.client.write_sessions import SequenceRange
 from zkv.core.message import Message
 from zkv.core.protocol.connection_string import Credentials
 from zkv.core.shard.commands import ALL, MAJORITY
@@ -86,7 +86,7 @@ class SimClient(Process):
     ) -> None:
         super().__init__(world, network, name, clock)
         self.outcomes: dict[str, int] = {}
-        self.has_lanes = True  # an asyncio client has `send_short` in their place
+        self.has_lanes = True  # an asyncio client has `send_shortcut` in their place
         self._process_at = process_at
         self._identity = name  # of its connections
         self._recorder = recorder
@@ -115,7 +115,7 @@ class SimClient(Process):
         now_ms = self.clock.now_ms()
         self.router = self._new_router(wall_ms=_WALL_MS + now_ms, now_ms=now_ms)
         self._lanes = SimLanes(self.router, self._lanes_rng)
-        self._short = ShortCalls(self.router)
+        self._shortcuts = LoopShortcuts(self.router)
         self._links.clear()
         self.began()
 
@@ -184,16 +184,16 @@ class SimClient(Process):
         lanes.submit(request, request, now_ms + deadline_ms, now_ms)  # type: ignore[arg-type]  # any Request
         self.wake()
 
-    def send_short(
+    def send_shortcut(
         self, request: KeyRequest[object], deadline_ms: int, on_result: Callable[[object], None], open_max: int
     ) -> bool:
-        """As `send_admin`, but at once, as the asyncio client sends a lone request. False: it needs the router."""
-        now_ms, short = self.clock.now_ms(), self._short
-        message = short.begin(request, request, now_ms + deadline_ms, now_ms, open_max)
+        """As `send_admin`, but at once, as the asyncio client sends a single request. False: it needs the router."""
+        now_ms, shortcuts = self.clock.now_ms(), self._shortcuts
+        message = shortcuts.begin(request, request, now_ms + deadline_ms, now_ms, open_max)
         if message is None:
             return False
-        if not self._send(short.address, message):
-            short.not_sent()
+        if not self._send(shortcuts.address, message):
+            shortcuts.not_sent()
             return False
         self._unrecorded.append((request, on_result))
         return True
@@ -240,23 +240,23 @@ class SimClient(Process):
         """Connect, receive, tick, send, and return results."""
         arrivals, now_ms, router = self.drain(), self.now_ms(), self.router
         self._connect(now_ms)
-        short, ended = self._short, list[Finished]()
+        shortcuts, ended = self._shortcuts, list[Finished]()
         for arrival in arrivals:
             if arrival.channel == BROADCAST:
                 router.on_broadcast(codec.decode_broadcast(arrival.body), now_ms)
-            elif not short.open:
+            elif not shortcuts.open:
                 self._lanes.receive(arrival.sender.decode(), codec.decode_to_client(arrival.body), now_ms)
-            elif not short.receive(arrival.sender.decode(), codec.decode_to_client(arrival.body), now_ms, ended):
-                short.hand_over(now_ms)
-        if short.open and now_ms >= self.next_ms():
-            short.hand_over(now_ms)
+            elif not shortcuts.receive(arrival.sender.decode(), codec.decode_to_client(arrival.body), now_ms, ended):
+                shortcuts.hand_over(now_ms)
+        if shortcuts.open and now_ms >= self.next_ms():
+            shortcuts.hand_over(now_ms)
         self._lanes.advance(self._send, now_ms)
         router.tick(now_ms)
         for address, message in router.take_messages(now_ms):
             if not self._send(address, router.user.wrap(message) if router.user else message):
                 router.send_failed(address, message, now_ms)
         finished = self._lanes.finished()
-        short.router_finished(finished, now_ms)
+        shortcuts.router_finished(finished, now_ms)
         for token, result in ended + finished:
             self._finish(token, result)
 
@@ -273,7 +273,7 @@ class SimClient(Process):
 
     def next_ms(self) -> int:
         """Return the router's next deadline."""
-        return min(self._lanes.next_ms(), self._short.next_ms())
+        return min(self._lanes.next_ms(), self._shortcuts.next_ms())
 
     def _connect(self, now_ms: int) -> None:
         """Report new and lost connections to the router, as socket monitors do."""

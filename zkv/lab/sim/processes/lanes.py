@@ -1,4 +1,4 @@
-"""The short paths of a simulated client. They take a share of its lone requests."""
+"""The shortcuts of a simulated client. They take a share of its single requests."""
 
 from collections.abc import Callable
 from random import Random
@@ -8,7 +8,7 @@ from zkv import limits
 from zkv.core.client.attempts import NEVER
 from zkv.core.client.request import KeyRequest, Request
 from zkv.core.client.router import Router, ToClient
-from zkv.core.client.short_path import LOOK_MS, UNUSUAL, Handover, ShortPath
+from zkv.core.client.shortcut import LOOK_MS, UNUSUAL, Handover, Shortcut
 from zkv.core.message import Message
 from zkv.core.protocol.frames import ReplyFrame
 from zkv.core.shard.request_groups import GroupReply
@@ -18,9 +18,9 @@ _SHARES: Final = [0.0, 0.5, 1.0]  # compiled code cannot read a Final tuple of f
 
 
 class _Call:
-    """A call on a short path. `message`: None once it is sent."""
+    """A call on a shortcut. `message`: None once it is sent."""
 
-    def __init__(self, path: ShortPath, request: KeyRequest[object], token: object, message: Message) -> None:
+    def __init__(self, path: Shortcut, request: KeyRequest[object], token: object, message: Message) -> None:
         self.path, self.request, self.token = path, request, token
         self.message: Message | None = message
         self.look_ms = request.submitted_ms + LOOK_MS
@@ -33,10 +33,10 @@ class SimLanes:
         self._router, self._rng = router, rng
         self._share = rng.choice(_SHARES)
         self._has_own_sockets = rng.random() < 0.7
-        self._free = [router.short_path(shares_thread=not self._has_own_sockets) for _ in range(_PATHS)]
+        self._free = [router.new_shortcut(shares_thread=not self._has_own_sockets) for _ in range(_PATHS)]
         self._calls: dict[int, _Call] = {}  # by group id
         self._given_up: set[int] = set()  # ids whose replies do not reach the router
-        self._handed_over: dict[object, ShortPath] = {}  # by token
+        self._handed_over: dict[object, Shortcut] = {}  # by token
         self._finished: list[tuple[object, object]] = []
 
     @property
@@ -45,7 +45,7 @@ class SimLanes:
         return self._router.unfinished + len(self._calls) + len(self._finished)
 
     def submit(self, request: Request[object], token: object, deadline_ms: int, now_ms: int) -> None:
-        """Start a request on a short path or in the router."""
+        """Start a request on a shortcut or in the router."""
         is_possible = self._free and deadline_ms - now_ms <= limits.DEADLINE_MS_MAX
         if is_possible and isinstance(request, KeyRequest) and self._rng.random() < self._share:
             group = self._free[-1].begin(request, deadline_ms, now_ms)
@@ -56,7 +56,7 @@ class SimLanes:
         self._router.submit(request, token, deadline_ms, now_ms)
 
     def receive(self, address: str, message: ToClient, now_ms: int) -> None:
-        """Handle the replies to short paths, and give the rest to the router."""
+        """Handle the replies to shortcuts, and give the rest to the router."""
         if type(message) is ReplyFrame:
             rest = tuple([reply for reply in message.replies if not self._takes(reply, message, now_ms)])
             if not rest:

@@ -6,8 +6,8 @@ from contextlib import suppress
 from typing import Final
 
 from zkv.client.aio import AsyncClient
+from zkv.core.client.transactions.change_waits import wait_for_range
 from zkv.core.client.transactions.transaction import scan_range
-from zkv.core.client.transactions.waiting import wait_for_range
 from zkv.errors import Timeout, ZkvError
 from zkv.gateway.background import keep_running
 from zkv.gateway.presence import Presence, Renewal

@@ -14,7 +14,7 @@ from zkv.lab.sim.backups import State as Rows
 from zkv.lab.sim.crossed.coverage import Place, Shard
 from zkv.lab.sim.crossed.gateways.history import Change, Operation, State, contradiction
 from zkv.lab.sim.crossed.scene import Cause, Loss, Moment, Scene, Table
-from zkv.lab.sim.lone_callers import POLL_S
+from zkv.lab.sim.shortcut_callers import POLL_S
 
 _FAMILIES: Final = 2  # in use at a time
 _UNKNOWN_MAX: Final = 2  # writes of a family; each further one would double the orders to check
@@ -41,20 +41,20 @@ class Use(Load):
         self.flushes: dict[str, list[Operation]] = {}  # those of `shared` that can drop a table, by its name
 
     async def run(self, stopping: asyncio.Event) -> None:
-        """See Load.run. A run with lone callers has one more client."""
-        if (lone := self.scene.lone_callers) is None:
+        """See Load.run. A run with shortcut callers has one more client."""
+        if (callers := self.scene.shortcut_callers) is None:
             await super().run(stopping)
             return
 
         async def between_series(step: Step) -> None:
-            while lone.holds_others:
+            while callers.holds_others:
                 await asyncio.sleep(POLL_S)
             await step()
 
         async def series() -> None:
-            while not lone.continues(self) and not stopping.is_set():
+            while not callers.continues(self) and not stopping.is_set():
                 await asyncio.sleep(POLL_S)
-            while lone.continues(self) and not stopping.is_set():
+            while callers.continues(self) and not stopping.is_set():
                 await self.call_alone()
 
         steps: list[Step] = [series, *[partial(between_series, step) for step in self.steps()]]

@@ -39,8 +39,8 @@ def native_limits(rng: Random, uses: Sequence[str]) -> dict[str, int]:
 class NativeLoad:
     """See `Load`. Two clients share the workers. They have read caches if the run has that use.
 
-    A lone caller has a third client, and works on the same rows as the uses. So does the holder of reservations that
-    is paused and killed.
+    A shortcut caller has a third client, and works on the same rows as the uses. So does the holder of reservations
+    that is paused and killed.
     """
 
     def __init__(self, scene: Scene, uses: Sequence[str]) -> None:
@@ -76,10 +76,10 @@ class NativeLoad:
             self._holder = Worker(scene, model, client, matrix.RESERVATIONS, len(chosen))
             self._workers.append((self._holder, reservations.fail_while_holding))
             reservations.watch_waits(scene)
-        if scene.lone_callers is not None:
-            lone = Worker(scene, model, self._new_client(3, has_cache=False), matrix.PLAIN_WRITES, len(chosen))
-            lone.is_lone = True
-            self._workers.append((lone, partial(rows.call_alone, has_ttls=matrix.TTLS in uses)))
+        if scene.shortcut_callers is not None:
+            caller = Worker(scene, model, self._new_client(3, has_cache=False), matrix.PLAIN_WRITES, len(chosen))
+            caller.is_shortcut_caller = True
+            self._workers.append((caller, partial(rows.call_alone, has_ttls=matrix.TTLS in uses)))
 
     def _new_client(self, number: int, *, has_cache: bool) -> SimClient:
         testbed = self._scene.testbed
@@ -93,7 +93,7 @@ class NativeLoad:
     def prepare(self) -> None:
         """See `Load`."""
         scene = self._scene
-        scene.tables |= draw_tables(self._rng, lone=scene.lone_callers is not None)
+        scene.tables |= draw_tables(self._rng, lone=scene.shortcut_callers is not None)
         creations = [scene.start(scene.create_table(name, self._rng)) for name in scene.tables]
         scene.wait("the creation of the tables", lambda: not any(creation.is_running for creation in creations))
         scene.wait("an election", scene.testbed.all_led)

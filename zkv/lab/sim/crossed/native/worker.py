@@ -15,9 +15,9 @@ from zkv.lab.sim.crossed.coverage import Place
 from zkv.lab.sim.crossed.native.model import Found, Model, Operation
 from zkv.lab.sim.crossed.native.tables import PREFIXES, SHARED_KEYS, TABLES
 from zkv.lab.sim.crossed.scene import Moment, Scene
-from zkv.lab.sim.lone_callers import POLL_S
 from zkv.lab.sim.processes.client import SimClient
 from zkv.lab.sim.processes.operation import SimOperation
+from zkv.lab.sim.shortcut_callers import POLL_S
 
 T = TypeVar("T")
 _DEADLINES_MS: Final = (30, 300, 300, 1_000, 1_000, 1_000)
@@ -27,7 +27,11 @@ _OUTAGE_PAUSES: Final = 10
 
 
 class Worker:
-    """`is_stopping`: it begins no further round. `is_lone`: it runs its rounds in the series of `LoneCallers`."""
+    """Runs the rounds of one use on one client.
+
+    With `is_stopping`, it begins no further round. With `is_shortcut_caller`, it runs its rounds in the series of
+    `ShortcutCallers`.
+    """
 
     def __init__(self, scene: Scene, model: Model, client: SimClient, use: str, number: int) -> None:
         self.scene = scene
@@ -35,7 +39,7 @@ class Worker:
         self.client = client
         self.rng = scene.world.rng(f"worker {use} {number}")
         self.is_stopping = False
-        self.is_lone = False
+        self.is_shortcut_caller = False
         self._use = use
         self._operation: SimOperation | None = None
 
@@ -50,12 +54,14 @@ class Worker:
         self._operation = SimOperation(self.scene.world, self.client, steps, lambda: self.rng.choice(_DEADLINES_MS))
 
     def _repeat(self, one_round: Callable[["Worker"], Steps[None]]) -> Steps[None]:
-        outcomes, lone = self.scene.report.outcomes, self.scene.lone_callers
+        outcomes, callers = self.scene.report.outcomes, self.scene.shortcut_callers
         while not self.is_stopping:
-            if lone is not None and (not lone.continues(self) if self.is_lone else lone.holds_others):
+            if callers is not None and (
+                not callers.continues(self) if self.is_shortcut_caller else callers.holds_others
+            ):
                 yield Pause(POLL_S)
                 continue
-            outcome, pause_s = "done", 0 if self.is_lone else self.rng.random() * 2 * _PAUSE_S
+            outcome, pause_s = "done", 0 if self.is_shortcut_caller else self.rng.random() * 2 * _PAUSE_S
             try:
                 yield from one_round(self)
             except ZkvError as error:

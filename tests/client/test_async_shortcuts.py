@@ -10,9 +10,9 @@ from tests.client.fake_server import FakeServer
 from tests.core.client.fake_shards import REPLY_LOST, REQUEST_LOST
 from zkv import requests
 from zkv.client.aio import call_of
-from zkv.core.client import short_calls
+from zkv.core.client import loop_shortcuts
 from zkv.core.client.request import WRITE, KeyRequest
-from zkv.core.client.short_path import IDS_PER_PATH
+from zkv.core.client.shortcut import IDS_PER_SHORTCUT
 from zkv.core.shard.commands import MAJORITY, Put, WriteGroup
 
 
@@ -28,7 +28,7 @@ def run(server: FakeServer, work: Callable[[zkv.AsyncClient], Awaitable[None]]) 
             is_short = False
             while not is_short:
                 read = client.ask(requests.get("k"))
-                is_short = bool(client._io._short.open)
+                is_short = bool(client._io._shortcuts.open)
                 await read
             while client._io._sending is not None:
                 await asyncio.sleep(0)
@@ -38,7 +38,7 @@ def run(server: FakeServer, work: Callable[[zkv.AsyncClient], Awaitable[None]]) 
 
 
 @pytest.mark.usefixtures("long_attempts")
-def test_lone_requests_take_the_short_path_in_one_session(server: FakeServer) -> None:
+def test_single_requests_take_the_shortcut_in_one_session(server: FakeServer) -> None:
     groups: list[WriteGroup] = []
 
     async def work(client: zkv.AsyncClient) -> None:
@@ -46,7 +46,7 @@ def test_lone_requests_take_the_short_path_in_one_session(server: FakeServer) ->
         assert [await client.increment("k") for _ in range(50)] == [*range(1, 51)]
 
     run(server, work)
-    short = [group for group in groups if group.id > IDS_PER_PATH]
+    short = [group for group in groups if group.id > IDS_PER_SHORTCUT]
     assert len(short) >= 45
     assert len({group.client for group in short}) == 1
 
@@ -67,7 +67,7 @@ def test_close_does_not_deny_the_effect_of_a_short_write(server: FakeServer) -> 
         server.fault = lambda address, group: REPLY_LOST
         outcomes: list[object] = []
         call_of(client)(requests.put("k", "v"), 5_000, outcomes.append)
-        assert client._io._short.open
+        assert client._io._shortcuts.open
         await client.close()
         assert [(type(one), one.effect) for one in outcomes] == [(zkv.Unavailable, "unknown")]
 
@@ -85,7 +85,7 @@ def test_many_callbacks_have_few_sessions_and_frames(server: FakeServer) -> None
         assert sorted(await asyncio.gather(*results)) == [*range(1, 201)]
 
     run(server, work)
-    assert len({group.client for group in groups}) == short_calls.CALLS_MAX + 1
+    assert len({group.client for group in groups}) == loop_shortcuts.CALLS_MAX + 1
     assert len(groups) < 50
 
 
@@ -93,8 +93,8 @@ def test_many_callbacks_have_few_sessions_and_frames(server: FakeServer) -> None
 def test_malformed_lone_request_fails_alone(server: FakeServer, item: object) -> None:
     async def work(client: zkv.AsyncClient) -> None:
         request = KeyRequest(WRITE, "default", MAJORITY, (item,), lambda raw, reply: raw, 10)
-        assert not client._io._sockets.send_short(request, None, 10**15, 10**14, 1)
-        assert (request.deadline_ms, client._io._short.open) == (0, {})
+        assert not client._io._sockets.send_shortcut(request, None, 10**15, 10**14, 1)
+        assert (request.deadline_ms, client._io._shortcuts.open) == (0, {})
         assert await client.increment("k") == 1
 
     run(server, work)

@@ -7,7 +7,7 @@ from zkv import limits
 from zkv.core.client import operations as ops
 from zkv.core.client.request import WRITE, AtomicRequest, KeyRequest, SeparateBatches
 from zkv.core.client.retry_policy import ATTEMPT_MS
-from zkv.core.client.short_path import UNUSUAL, ShortPath
+from zkv.core.client.shortcut import UNUSUAL, Shortcut
 from zkv.core.protocol.frames import ReplyFrame
 from zkv.core.shard.atomic_batch import Append, CheckVersion
 from zkv.core.shard.commands import EFFECT_NONE, MAJORITY, Put, Reason, Rejected
@@ -23,7 +23,7 @@ class Cluster(FakeCluster):
         assert self.result(ops.get("warm")) is None
         self.run(for_ms=100)
         self.sent.clear()
-        self.path: ShortPath = self.router.short_path()
+        self.path: Shortcut = self.router.new_shortcut()
         self.key = self.key_in(1)
 
     def send(self, request: KeyRequest[object], timeout_ms: int = 5_000) -> ReplyFrame:

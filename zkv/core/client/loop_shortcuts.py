@@ -1,7 +1,7 @@
-"""The lone requests of an event loop. Each takes a ShortPath over the router's own connection (rule 12).
+"""The lone requests of an event loop. Each takes a Shortcut over the router's own connection (rule 12).
 
 The router adopts a call after LOOK_MS, or as soon as it has other work. While requests come in batches, none takes a
-short path: in the router's queues they share their groups and frames. No write overtakes those queues.
+shortcut: in the router's queues they share their groups and frames. No write overtakes those queues.
 """
 
 from typing import Any, Final
@@ -10,17 +10,17 @@ from zkv.core.client.attempts import NEVER
 from zkv.core.client.request import WRITE, KeyRequest
 from zkv.core.client.results import Finished
 from zkv.core.client.router import Router, ToClient
-from zkv.core.client.short_path import LOOK_MS, UNUSUAL, Handover, ShortPath
+from zkv.core.client.shortcut import LOOK_MS, UNUSUAL, Handover, Shortcut
 from zkv.core.message import Message
 from zkv.core.protocol.frames import ReplyFrame
 
 CALLS_MAX: Final = 8  # at one time, with those that the router has adopted; each path is a session in the shards
 BATCHING_MS: Final = 5  # after a batch
 
-_Call = tuple[ShortPath, object, int]  # ..., token, sent_ms
+_Call = tuple[Shortcut, object, int]  # ..., token, sent_ms
 
 
-class ShortCalls:
+class LoopShortcuts:
     """`open`: the calls that the router does not know, by the id of their group, the oldest first.
 
     `address`: the receiver of the latest one. `batching_until_ms`: no call begins before. No two calls share a token.
@@ -31,8 +31,8 @@ class ShortCalls:
         self.address = ""
         self.batching_until_ms = 0
         self._router = router
-        self._free: list[ShortPath] = []
-        self._adopted: dict[int, ShortPath] = {}  # by the identity of the token
+        self._free: list[Shortcut] = []
+        self._adopted: dict[int, Shortcut] = {}  # by the identity of the token
 
     def begin(
         self, request: KeyRequest[Any], token: object, deadline_ms: int, now_ms: int, open_max: int
@@ -47,7 +47,7 @@ class ShortCalls:
             self.note_batch(now_ms)
             return None
         if not free:
-            free.append(self._router.short_path(shares_thread=True))
+            free.append(self._router.new_shortcut(shares_thread=True))
         path = free[-1]
         group = path.begin(request, deadline_ms, now_ms)
         if group is None:
@@ -109,6 +109,6 @@ class ShortCalls:
             if path is not None:
                 self._free.append(path)
 
-    def _submit(self, path: ShortPath, handover: Handover, token: object, now_ms: int) -> None:
+    def _submit(self, path: Shortcut, handover: Handover, token: object, now_ms: int) -> None:
         self._adopted[id(token)] = path
         self._router.submit(handover, token, handover.request.deadline_ms, now_ms)

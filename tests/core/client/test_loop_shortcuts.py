@@ -2,15 +2,15 @@
 
 from tests.core.client.fake_cluster import FakeCluster
 from zkv.core.client import operations as ops
+from zkv.core.client.loop_shortcuts import LoopShortcuts
 from zkv.core.client.request import KeyRequest
-from zkv.core.client.short_calls import ShortCalls
 
 
 def test_lone_write_does_not_overtake_one_that_waits_for_its_frame() -> None:
     cluster = FakeCluster()
     cluster.result(ops.get("k"))
     cluster.run(for_ms=100)
-    calls, now_ms = ShortCalls(cluster.router), cluster.now_ms
+    calls, now_ms = LoopShortcuts(cluster.router), cluster.now_ms
 
     def is_short(request: KeyRequest[object]) -> bool:
         return calls.begin(request, object(), cluster.now_ms + 5_000, cluster.now_ms, 8) is not None

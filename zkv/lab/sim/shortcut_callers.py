@@ -1,4 +1,4 @@
-"""Lone callers: one caller at a time sends a series of single requests, so that many turns take a shortcut.
+"""Shortcut callers: one caller at a time sends a series of single requests, so that many turns take a shortcut.
 
 A node runs its timers when a message arrives after 20 ms without any. So only such a series has many shortcut turns.
 """
@@ -22,7 +22,7 @@ _INLINE_US: Final = (100, 145, 150, 150, 150)  # so half of the flushes end with
 _LATENCY_US: Final = 60
 
 
-class LoneCallers:
+class ShortcutCallers:
     """Selects the time and the caller of each series. For most series, the other callers begin nothing new."""
 
     def __init__(self, cluster: Cluster) -> None:

@@ -1,6 +1,6 @@
-"""The short path of a lone request: one group to the leader and one reply, without the router's queues and timers.
+"""The shortcut of a lone request: one group to the leader and one reply, without the router's queues and timers.
 
-A ShortPath has one call at a time, and a session of its own. It only reads published routes, so it can run in any
+A Shortcut has one call at a time, and a session of its own. It only reads published routes, so it can run in any
 thread. It makes the first attempt of a call and knows only success. The router adopts every other case as a Handover:
 an attempt that has the numbers, the session and the shard of the first one (rule 12).
 
@@ -30,7 +30,7 @@ from zkv.core.client.request import (
 )
 from zkv.core.client.retry_policy import batch_error
 from zkv.core.client.routes import Route, Routes, RouteSource, TableRoutes
-from zkv.core.client.session import ClientSession, ClientSessions
+from zkv.core.client.write_sessions import ClientSession, ClientSessions
 from zkv.core.message import Message
 from zkv.core.protocol.access_messages import UserRequest
 from zkv.core.protocol.frames import ReplyFrame, RequestFrame
@@ -46,7 +46,7 @@ from zkv.ids import ClientId, ShardId
 
 UNUSUAL: Final = object()  # in place of a result: hand the call over
 LOOK_MS: Final = 20  # the owner asks `is_waiting` at this interval
-IDS_PER_PATH: Final = 1 << 44  # group ids; those of the router are in the first such block
+IDS_PER_SHORTCUT: Final = 1 << 44  # group ids; those of the router are in the first such block
 KEYS_MAX: Final = 8  # of one call; the window of a session has room for so many numbers
 BATCH_OPERATIONS: Final = frozenset({CheckVersion, Put, PutWithTtl, Delete})  # the kinds that a batch can have
 
@@ -55,7 +55,7 @@ _WITH_TTL: Final = frozenset({PutWithTtl, ExtendTtl, IncrementWithTtl})
 
 
 class Handover(Request[Any]):
-    """A call whose first attempt a ShortPath has sent. Its result is that of `request`.
+    """A call whose first attempt a Shortcut has sent. Its result is that of `request`.
 
     `frame`: the reply, if there is one. `is_lost`: no reply can reach the router.
     """
@@ -71,8 +71,8 @@ class Handover(Request[Any]):
         self.is_lost = is_lost
 
 
-class ShortPath:
-    """One call at a time: `begin`, then `end`, `hand_over` or `not_sent`. Create it by `Router.short_path`.
+class Shortcut:
+    """One call at a time: `begin`, then `end`, `hand_over` or `not_sent`. Create it by `Router.shortcut`.
 
     `address` and `id`: the receiver and the id of the latest group. After a handover, the next call should wait until
     the router has ended this one. A later write makes the shard refuse retries of the earlier one.

@@ -6,7 +6,7 @@ All of it is a hint: a wrong or lost span costs space or time, and never a row.
 from bisect import bisect_left
 from typing import Final, NamedTuple
 
-from zkv.storage.space import Pressure
+from zkv.storage.disk_reserve import Pressure
 
 LARGE: Final = 1 << 50  # the size of a range that was too large to measure; it is always worth a compaction
 _MIB: Final = 1024 * 1024

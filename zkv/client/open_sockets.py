@@ -5,14 +5,14 @@ from typing import Final
 
 import zmq
 
-from zkv.client import handshakes
+from zkv.client import refused_handshakes
 from zkv.core.protocol.key_migration import secured_address
 from zkv.errors import StartError
 from zkv.net import sockets
 from zkv.net.keys import Keys
 from zkv.net.poller import Poller, Socket
 
-_MONITORED_EVENTS: Final = zmq.EVENT_HANDSHAKE_SUCCEEDED | zmq.EVENT_DISCONNECTED | handshakes.EVENTS
+_MONITORED_EVENTS: Final = zmq.EVENT_HANDSHAKE_SUCCEEDED | zmq.EVENT_DISCONNECTED | refused_handshakes.EVENTS
 _CONTEXT_FILES: Final = 16  # file descriptors of a context with one connection, and a reserve
 
 
@@ -24,7 +24,7 @@ class Link:
     def __init__(self, context: zmq.Context[Socket], address: str, *, is_secured: bool = False) -> None:
         self.address = address
         self.is_secured = is_secured
-        self.handshakes = handshakes.Handshakes(has_keys=sockets.keys_of(context) is not None)
+        self.handshakes = refused_handshakes.Handshakes(has_keys=sockets.keys_of(context) is not None)
         self.is_refused = False  # libzmq does not always connect again, so the link must be replaced
         connected, events = address, _MONITORED_EVENTS
         if is_secured:

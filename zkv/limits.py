@@ -1,128 +1,181 @@
 """The limits of clients, nodes and coordinators. Names end with the unit. Their relations are asserted on import."""
 
 # Requests. Checked by the client and again by the node.
-KEY_BYTES_MAX = 4 * 1024  # of a key; above this: TooLarge
-LARGE_VALUE_BYTES_MAX = 512 * 1024 * 1024  # of a value; above this: TooLarge
-VALUE_BYTES_MAX = 1024 * 1024  # of a value in one row; a larger one is stored in pieces
-PIECE_BYTES = 1024 * 1024  # of one piece of a large value
-PIECES_MAX = 512  # of one value
+KEY_BYTES_MAX = 4 * 1024  # A key has at most this size. A larger key raises TooLarge.
+LARGE_VALUE_BYTES_MAX = 512 * 1024 * 1024  # A value has at most this size. A larger value raises TooLarge.
+VALUE_BYTES_MAX = 1024 * 1024  # A value up to this size is stored in one row. A larger value is stored in pieces.
+PIECE_BYTES = 1024 * 1024  # A large value is stored in pieces of this size.
+PIECES_MAX = 512  # A large value has at most this many pieces.
 UPLOAD_IDLE_MS = 600_000  # the pieces of an unfinished upload are deleted this long after the last one
 REPLACED_PIECES_MS = 2_000  # how long the pieces of a replaced or deleted value can still be read
-BATCH_OPERATIONS_MAX = 1_000  # of one request to a shard, and of one transaction on the same key; a batch is split
-BATCH_BYTES_MAX = 4 * 1024 * 1024  # of the keys and values of these operations, and of one round of a batch
-ROUND_ROWS_MAX = 4_000  # that a batch has in flight; it sends further ones in further rounds, each with the timeout
-TRANSACTION_OPERATIONS_MAX = 250_000  # reads and writes of one transaction; above this: TooLarge
-TRANSACTION_BYTES_MAX = 64 * 1024 * 1024  # of one transaction, with 24 for each operation; above this: TooLarge
-TRANSACTION_SHARDS_MAX = 4_096  # that one transaction uses; above this: TooLarge
-PART_OPERATIONS_MAX = BATCH_OPERATIONS_MAX  # a transaction with more is sent in parts of this size
-PART_BYTES_MAX = 1024 * 1024  # of one part, unless the operations on one key have more
-PART_MS = 50  # each part extends the time after which the locks of its transaction count as abandoned
-TIMED_PART_BYTES = 128 * 1024  # so many bytes extend it as much as a further part
-PARTS_MS_MAX = 30_000  # the most time that all parts add
-TIMEOUT_EXTENSION_MS_MAX = 300_000  # after each part, a commit has its timeout again, up to so much more in all
+# One request to a shard has at most this many operations, so the client splits a longer batch. A transaction with more
+# operations on a single key raises TooLarge.
+BATCH_OPERATIONS_MAX = 1_000
+# The keys and values in one request to a shard have at most this size. The client sends a larger batch in several
+# rounds.
+BATCH_BYTES_MAX = 4 * 1024 * 1024
+# A batch has at most this many rows in flight. A longer batch is sent in rounds, and each round has the whole timeout.
+ROUND_ROWS_MAX = 4_000
+TRANSACTION_OPERATIONS_MAX = 250_000  # A transaction has at most this many reads and writes. More raise TooLarge.
+# A transaction has at most this size, with 24 further bytes for each operation. A larger one raises TooLarge.
+TRANSACTION_BYTES_MAX = 64 * 1024 * 1024
+TRANSACTION_SHARDS_MAX = 4_096  # A transaction uses at most this many shards. More raise TooLarge.
+# A transaction with more operations is sent in parts of at most this many operations.
+PART_OPERATIONS_MAX = BATCH_OPERATIONS_MAX
+# One part of a large transaction has at most this size, unless the operations on a single key are larger.
+PART_BYTES_MAX = 1024 * 1024
+PART_MS = 50  # Each part extends the time after which the locks of its transaction count as abandoned by this much.
+TIMED_PART_BYTES = 128 * 1024  # This many bytes of a transaction extend that time as much as a further part does.
+# Each part of a large transaction extends the time after which its locks count as abandoned. All parts together add at
+# most this much.
+PARTS_MS_MAX = 30_000
+# The timeout of a large commit begins again after each part. This extends the commit by at most this time.
+TIMEOUT_EXTENSION_MS_MAX = 300_000
 SPLIT_PREPARED_BYTES = 8 * 1024 * 1024  # a shard with more prepared writes is split after their transactions
-PREPARED_BYTES_PER_NODE_MAX = 256 * 1024 * 1024  # of prepared writes; above this, further parts get Overloaded
-PREPARED_PER_SHARD_MAX = 4_096  # transactions with locks; above this: Overloaded
-SCAN_PAGE_ROWS_MAX = 1_000  # of one page of a scan; the next page follows
-SCAN_PAGE_BYTES_MAX = 1024 * 1024  # of one page of a scan; a single row may be larger
-TABLE_NAME_CHARACTERS_MAX = 64  # of the name of a table
-SHARDS_PER_TABLE_MAX = 4_096  # of a new table; splits add more until the shard map is full
-QUOTAS_MAX = 1_000  # tables with a quota; above this: TooLarge
-EVICTION_SAMPLE_ROWS = 16_384  # adjacent rows of a shard, of which a quarter can be evicted
-REPLICAS_MAX = 7  # of each shard
-DEFAULT_REPLICAS = 3  # of each shard, if there are enough nodes
-SPLIT_POINTS_BYTES_MAX = 1024 * 1024  # of the split points of a new table
-DEADLINE_MS_MAX = 600_000  # of one request of a client
-USER_NAME_CHARACTERS_MAX = 64  # of the name of a user or role
-ACCESS_POLICY_BYTES_MAX = 1024 * 1024  # of all users and roles, about 5,000 users; each node gets them in one frame
-LOG_QUEUE_BYTES_MAX = 4 * 1024 * 1024  # of lines that wait for a log's reader or disk; the oldest ones are dropped
-AUDIT_TEXT_BYTES_MAX = 256  # of a name or another text in the audit log; a longer one is cut
-TTL_MS_MAX = 100 * 365 * 86_400_000  # of the TTL of a row
-ENDS_PER_SHARD_MAX = 100_000  # rows with a TTL in a shard with a replica on a node of 0.2.0; otherwise no limit
-KEEP_CHANGES_MS_MAX = 30 * 86_400_000  # how long a shard keeps changes for changefeeds
-KEPT_CHANGES_BYTES = 64 * 1024 * 1024  # of one shard; above this, the oldest ones are dropped
-KEPT_CHANGES_STEPS = 16  # a sixteenth of them is dropped at a time
+# A node holds at most this much of the writes of transactions that are prepared but not finished. Further parts of
+# transactions get Overloaded.
+PREPARED_BYTES_PER_NODE_MAX = 256 * 1024 * 1024
+PREPARED_PER_SHARD_MAX = 4_096  # At most this many transactions hold locks in one shard. Further ones get Overloaded.
+SCAN_PAGE_ROWS_MAX = 1_000  # One page of a scan has at most this many rows. The next page continues the scan.
+SCAN_PAGE_BYTES_MAX = 1024 * 1024  # One page of a scan has at most this size, unless a single row is larger.
+TABLE_NAME_CHARACTERS_MAX = 64  # The name of a table has at most this many characters.
+SHARDS_PER_TABLE_MAX = 4_096  # A new table has at most this many shards. Splits add more until the shard map is full.
+QUOTAS_MAX = 1_000  # At most this many tables have a quota. A further quota raises TooLarge.
+EVICTION_SAMPLE_ROWS = 16_384  # Eviction looks at this many adjacent rows of a shard, and can evict a quarter.
+REPLICAS_MAX = 7  # A shard has at most this many replicas.
+DEFAULT_REPLICAS = 3  # A shard has this many replicas by default, if there are enough nodes.
+SPLIT_POINTS_BYTES_MAX = 1024 * 1024  # The split points of a new table have at most this size together.
+DEADLINE_MS_MAX = 600_000  # The timeout of a client's request is at most this long.
+USER_NAME_CHARACTERS_MAX = 64  # The name of a user or role has at most this many characters.
+# All users and roles together have at most this size, which is about 5,000 users. Each node gets them in one message.
+ACCESS_POLICY_BYTES_MAX = 1024 * 1024
+# If the reader or the disk of a log is slow, this much of its lines can wait. Above it, the oldest lines are dropped.
+LOG_QUEUE_BYTES_MAX = 4 * 1024 * 1024
+AUDIT_TEXT_BYTES_MAX = 256  # The audit log cuts each name or other text to this size.
+TTL_MS_MAX = 100 * 365 * 86_400_000  # The TTL of a row is at most this long.
+# While a shard has a replica on a node of release 0.2.0, at most this many of its rows have a TTL. Other shards have no
+# such limit.
+ENDS_PER_SHARD_MAX = 100_000
+KEEP_CHANGES_MS_MAX = 30 * 86_400_000  # A changefeed can ask the shards to keep changes for at most this long.
+KEPT_CHANGES_BYTES = 64 * 1024 * 1024  # A shard keeps this much of its changes. Above it, the oldest are dropped.
+KEPT_CHANGES_STEPS = 16  # A shard drops a sixteenth of its kept changes at a time.
 
 # The deletion of expired rows. Replicas apply the first three, so they must be the same on all nodes.
-EXPIRE_KEYS_MAX = 1_000  # rows that one log entry deletes
-EXPIRE_READ_BYTES = 4 * 1024 * 1024  # of these rows; the next entry has the others
-GONE_ROWS_MAX = 10_000  # expired rows, not yet deleted, in a range that a transaction has read; more conflict
+EXPIRE_KEYS_MAX = 1_000  # One log entry deletes at most this many expired rows.
+EXPIRE_READ_BYTES = 4 * 1024 * 1024  # One log entry deletes this much of expired rows. The next entry has the rest.
+# A range that a transaction has read may contain this many rows that have expired but are not deleted yet. With more,
+# the commit raises Conflict.
+GONE_ROWS_MAX = 10_000
 EXPIRY_HEAP_KEYS = 100_000  # the earliest expiry times that a node keeps in memory; a scan finds the others
-EXPIRY_SCAN_ROWS = 1_000  # that this scan reads in one turn
-COUNTED_ROWS = 2_000  # for one request, while a leader counts the keys of a Redis database for the first time
-SCAN_TOMBSTONES = 4_000  # about so many deleted rows does a background scan pass in one turn; others 8 times more
+EXPIRY_SCAN_ROWS = 1_000  # The scan for expiry times reads this many rows in one turn.
+# While a leader first counts the keys of a Redis database, it reads this many rows for each request.
+COUNTED_ROWS = 2_000
+# A background scan passes about this many deleted rows in one turn. Other scans pass 8 times as many.
+SCAN_TOMBSTONES = 4_000
 
 # Work queues of the Python client.
-QUEUE_NAME_CHARACTERS_MAX = 200  # of the name of a queue; a longer one is refused
-QUEUE_DELAY_MS_MAX = 10 * 365 * 86_400_000  # of the delay or the lease of a job; a longer one is refused
-QUEUE_BACKOFF_MS_MAX = 3_600_000  # the delay between the attempts of a job doubles up to this
-QUEUE_FREE_INTERRUPTS_MAX = 3  # interrupts and cancellations of the blocks of one job; further ones count as attempts
-QUEUE_ERROR_CHARACTERS_MAX = 1_000  # of the error in a dead letter; a longer one is cut
+QUEUE_NAME_CHARACTERS_MAX = 200  # The name of a work queue has at most this many characters.
+# The delay and the lease of a job in a work queue are each at most this long.
+QUEUE_DELAY_MS_MAX = 10 * 365 * 86_400_000
+QUEUE_BACKOFF_MS_MAX = 3_600_000  # The delay between the attempts of a failed job doubles up to this time.
+# The `with` block of a job can be interrupted or cancelled this many times without using up an attempt. Further
+# interruptions count as attempts.
+QUEUE_FREE_INTERRUPTS_MAX = 3
+QUEUE_ERROR_CHARACTERS_MAX = 1_000  # The error text of a dead letter is cut to this many characters.
 
 # Frames. libzmq refuses larger ones and closes the connection (MAXMSGSIZE, per frame).
-FRAME_BYTES_MAX = 8 * 1024 * 1024  # of one message between processes
-MAP_BYTES_MAX = 7 * 1024 * 1024  # of the shard map, about 50,000 shards; then no shard is split and no table created
-SHARD_MAP_BYTES = 256  # of the shard map that are reserved for each new shard, beside its keys
-MAP_BYTES_PER_TURN = 4 * 1024 * 1024  # of whole maps that a coordinator sends in one turn; at least one map is sent
-SHARDS_PER_TURN = 2_500  # that a coordinator examines in one turn, for each decision that needs all shards
-REGISTRATION_MAP_BYTES_MAX = 64 * 1024  # a larger map is not sent to a node that registers again and has it already
-FRAME_GROUPS_MAX = 4_096  # of requests to shards in one message
+FRAME_BYTES_MAX = 8 * 1024 * 1024  # One message between two processes has at most this size.
+# The shard map has at most this size, which is about 50,000 shards. When it is full, no shard is split and no table is
+# created.
+MAP_BYTES_MAX = 7 * 1024 * 1024
+SHARD_MAP_BYTES = 256  # Each new shard reserves this much of the shard map, beside its boundary keys.
+MAP_BYTES_PER_TURN = 4 * 1024 * 1024  # A coordinator sends this much of whole maps in one turn, and at least one map.
+SHARDS_PER_TURN = 2_500  # A coordinator examines this many shards in one turn, for each decision that needs all shards.
+# A node that registers again gets the shard map again, unless the map is larger than this and the node has it already.
+REGISTRATION_MAP_BYTES_MAX = 64 * 1024
+FRAME_GROUPS_MAX = 4_096  # One message has at most this many request groups. Each of them goes to one shard.
 
 # Sessions: the results that a shard keeps for each client, so that a retry is applied once (rules 12, 13).
 WINDOW_SEQUENCES = 4_096
-PARTS_WINDOW_SEQUENCES = 262_144  # of the sessions of transactions in parts
-# How far the timestamp of a client id may lie ahead of the leader's clock. It bounds how far a session floor can rise.
+PARTS_WINDOW_SEQUENCES = 262_144  # A transaction in parts has a session with this larger window of sequence numbers.
+# The timestamp in a client's id lies at most this far ahead of the leader's clock. Otherwise one evicted session could
+# make a shard refuse the ids of all other clients.
 CLIENT_ID_AHEAD_MS_MAX = 100 * 365 * 86_400_000
-SESSIONS_PER_SHARD_MAX = 16_384  # clients whose results a shard keeps for their retries
-SESSION_BYTES_PER_SHARD_MAX = 8 * 1024 * 1024  # of the results that a shard keeps for retries
+# A shard keeps the results of writes for at most this many clients, so that it applies a retried write once.
+SESSIONS_PER_SHARD_MAX = 16_384
+# The results that a shard keeps for retried writes have at most this size.
+SESSION_BYTES_PER_SHARD_MAX = 8 * 1024 * 1024
 
 # Replication.
-APPEND_BYTES_MAX = 1024 * 1024  # of the entries in one append; at least one entry is always sent
-INFLIGHT_BYTES_PER_PEER_MAX = 4 * 1024 * 1024  # sent by one replica and not acknowledged
-UNCOMMITTED_BYTES_PER_SHARD_MAX = 16 * 1024 * 1024  # of writes that wait for a majority; above this: Overloaded
-ENTRY_BYTES_MAX = 5 * 1024 * 1024  # of one entry of the Raft log
-# Applied entries kept for followers; a follower that needs older ones gets a snapshot
+
+# A leader sends at most this much of log entries in one message, but always at least one entry.
+APPEND_BYTES_MAX = 1024 * 1024
+# A leader sends a follower at most this much of log entries before it waits for an acknowledgement.
+INFLIGHT_BYTES_PER_PEER_MAX = 4 * 1024 * 1024
+# At most this much of a shard's writes waits for a majority of its replicas. Further writes get Overloaded.
+UNCOMMITTED_BYTES_PER_SHARD_MAX = 16 * 1024 * 1024
+ENTRY_BYTES_MAX = 5 * 1024 * 1024  # One entry of the Raft log has at most this size.
+# A node keeps this much of applied log entries for lagging followers. A follower that needs older entries gets a
+# snapshot.
 LOG_CACHE_BYTES_PER_NODE_MAX = 32 * 1024 * 1024
 SNAPSHOT_CHUNK_BYTES = 128 * 1024
 SNAPSHOT_CHUNK_ROWS = 150  # small rows cost CPU by their number: this many take about 1 ms
 SNAPSHOT_CREDIT_CHUNKS = 8
 # After this many bytes, a node cuts no more chunks in this turn, so that requests are not delayed
 SNAPSHOT_TURN_BYTES = 16 * 1024
-SNAPSHOT_DIGESTS_PER_CHUNK = 16  # of a chunk that the receiver may have already; each digest is compared separately
+# A chunk that the receiver may have already has this many digests. Each is compared separately.
+SNAPSHOT_DIGESTS_PER_CHUNK = 16
 RESUME_CREDIT_CHUNKS = 3  # digests compared at a time
 PARTIAL_SNAPSHOT_TTL_MS = 600_000  # how long a partial snapshot is kept without a new stream
 SNAPSHOT_RATE_BYTES_MIN = 1024 * 1024  # per second; below this rate, a stream would time out between two chunks
-SPLIT_LOG_BYTES_MAX = 8 * 1024 * 1024  # log that a checkpoint retains for voters that lack a split
-CATCH_UP_LOG_BYTES_MAX = 96 * 1024 * 1024  # log that a node retains while a learner installs a snapshot and catches up
+# A checkpoint retains at most this much of a shard's log for voters that have not received its split yet.
+SPLIT_LOG_BYTES_MAX = 8 * 1024 * 1024
+# A node retains at most this much log while a new replica installs a snapshot and catches up.
+CATCH_UP_LOG_BYTES_MAX = 96 * 1024 * 1024
 
 # Replies and memory of a node.
-PENDING_WRITE_BYTES_PER_NODE_MAX = 64 * 1024 * 1024  # accepted requests without a reply; above this: Overloaded
-REPLY_BYTES_PER_TURN_MAX = 1024 * 1024  # rows for one client; a single reply may be larger
-SMALL_REPLY_BYTES = 4 * 1024  # such a reply is also sent after large ones, so that it does not wait for them
-READ_BYTES_PER_TURN = 12 * 1024 * 1024  # rows for one client, with those that did not fit; then no more are read
-LARGE_READS_IN_FLIGHT = 8  # of a client for one shard, among those that a node has refused before
-DRAIN_BYTES_MAX = 256 * 1024  # read from one socket in one turn, so that snapshot chunks do not delay requests
+
+# A node holds at most this much of writes that it has accepted but not answered. Further writes get Overloaded.
+PENDING_WRITE_BYTES_PER_NODE_MAX = 64 * 1024 * 1024
+# In one turn of its event loop, a node sends one client at most this much of rows, unless a single reply is larger.
+REPLY_BYTES_PER_TURN_MAX = 1024 * 1024
+# A reply up to this size is sent even above the limit of a turn, so that it does not wait for large replies.
+SMALL_REPLY_BYTES = 4 * 1024
+# In one turn, a node reads at most this much for one client, including the rows that did not fit into its replies.
+READ_BYTES_PER_TURN = 12 * 1024 * 1024
+# Of the large reads that a node has refused before, a client has this many in flight for each shard.
+LARGE_READS_IN_FLIGHT = 8
+# A process reads at most this much from one socket in one turn of its event loop, so that snapshots do not delay
+# requests.
+DRAIN_BYTES_MAX = 256 * 1024
 PEER_QUEUE_MESSAGES = 10_000
 CLIENT_LANES = 8  # threads of a synchronous client that send and receive by themselves; further ones share frames
-LANE_CONNECTIONS_MAX = 64  # of these threads together, beside the client's one connection to each process
-CONNECTED_NODES_MAX = 32  # in a cluster with more nodes, a client connects to a node when it first needs it
-CONNECTIONS_MAX = 10_000  # to a coordinator or node; half of them from one address
+# Threads of a synchronous client open at most this many connections of their own, beside the client's one connection to
+# each process.
+LANE_CONNECTIONS_MAX = 64
+# A client connects to all nodes at once, up to this many. In a larger cluster, it connects to a node when it first
+# needs it.
+CONNECTED_NODES_MAX = 32
+CONNECTIONS_MAX = 10_000  # A coordinator or node accepts this many connections, and half as many from one address.
 CLIENT_QUEUE_MESSAGES = 512  # replies that one client has not read; further ones are dropped, and the client retries
-SEND_BUFFER_BYTES_PER_CLIENT_MAX = 8 * 1024 * 1024  # of replies that one client has not read; further ones are dropped
-# Of the unread replies of all clients; above this, each client's buffer shrinks to SEND_BUFFER_BYTES_MIN
+# A node keeps at most this much of the replies that one client has not read. It drops further replies, and the client
+# retries.
+SEND_BUFFER_BYTES_PER_CLIENT_MAX = 8 * 1024 * 1024
+# A node keeps this much of the unread replies of all clients. Above it, the buffer of each client shrinks to 1 MiB
+# (SEND_BUFFER_BYTES_MIN).
 SEND_BUFFER_BYTES_MAX = 256 * 1024 * 1024
-SEND_BUFFER_BYTES_MIN = 1024 * 1024  # or one larger reply
-SEND_BUFFER_BYTES_PER_PEER_MAX = (
-    64 * 1024 * 1024
-)  # of unsent messages to one node; further ones are dropped and retried
+SEND_BUFFER_BYTES_MIN = 1024 * 1024  # A shrunken buffer holds this much, or one larger reply.
+# A node keeps at most this much of unsent messages for another node. Further messages are dropped and sent again later.
+SEND_BUFFER_BYTES_PER_PEER_MAX = 64 * 1024 * 1024
 SEND_BUFFER_TRACKED_BYTES = 256 * 1024  # precision with which unread bytes are tracked
-UNREAD_REPLY_FRAMES = 16  # that a client takes from one node before it has processed them; the node keeps the others
-RECEIVE_BYTES = 4 * 1024 * 1024  # that a client processes of one node in one turn
+# A client takes this many frames from one node before it has processed them. The node keeps the others.
+UNREAD_REPLY_FRAMES = 16
+RECEIVE_BYTES = 4 * 1024 * 1024  # A client processes this much of one node's replies in one turn.
 
 # Memory of a gateway, or of a program with queries of documents. See zkv.budget.
 
-# The memory of all queries, cursors, transactions, Redis commands and HTTP replies of a process, and of its connections
-# above their own share. Above it, large requests get error 146, LOADING or 429.
+# All queries, cursors, transactions, Redis commands and HTTP replies of a process share this much memory. So do its
+# connections, above their own share. When it is used up, large requests get error 146, LOADING or 429.
 WORK_BYTES_MAX = 512 * 1024 * 1024
 WORK_RESERVE_BYTES = 64 * 1024 * 1024  # the last part of WORK_BYTES_MAX, which only small work can use
 SMALL_WORK_BYTES = 64 * 1024
@@ -132,44 +185,63 @@ HEARTBEAT_MS = 100
 COMMIT_NOTIFY_MS = 100  # a commit without a following append is announced at the next multiple of this
 # Entries go to all voters if they are not committed by this time, or much later than usual.
 THRIFTY_TIMEOUT_MS = 10
-THRIFTY_BYTES_MAX = 64 * 1024  # deferred entries for one voter above this are sent, committed or not
+# A leader can defer log entries for a voter that its majority does not need. When this much is deferred, it sends the
+# entries, whether they are committed or not.
+THRIFTY_BYTES_MAX = 64 * 1024
 ELECTION_MS_MIN = 600  # a follower waits for this to twice this
 LEASE_MS = 500
 LEASE_DRIFT_MS = 50  # maximum difference of two clocks over one lease (10 %)
 HIBERNATE_AFTER_MS = 1_000  # a shard without requests for this long hibernates: its heartbeats stop
 REGISTER_MS = 250  # interval of a node's heartbeats to the coordinator
 NODE_DOWN_MS = 1_500  # a node without heartbeats for this long is marked down
-GRACE_MS_MAX = 7 * 24 * 3_600_000  # how long a node may be down before its replicas are rebuilt elsewhere
+# The grace period, for which a node may be down before its replicas are rebuilt elsewhere, can be set to at most this
+# time.
+GRACE_MS_MAX = 7 * 24 * 3_600_000
 
 # Read caches. Above a limit, reads are served but not cached.
 CACHE_RENEW_MS = 150  # how often a cache renews its leases
 CACHE_IDLE_MS = 2_000  # a cache gives up the keys of a shard that it has not read for this long
-CACHE_BYTES_MIN = 4_096  # of a cache
+CACHE_BYTES_MIN = 4_096  # A read cache has at least this size.
 CACHE_ROW_BYTES = 384  # what a cache counts for a row, beside its key and value
 CACHE_HITS_MIN = 2  # a key that another client writes after fewer hits is not cached for CACHE_BYPASS_MS
 CACHE_BYPASS_MS = 10_000
-CACHE_BYPASSED_KEYS_MAX = 4_096  # often written keys that a cache remembers
-HOLDERS_PER_SHARD_MAX = 64  # caches that have keys of one shard
-GRANTS_PER_HOLDER_MAX = 100_000  # keys that one cache has from one node
-GRANT_BYTES_PER_NODE_MAX = 64 * 1024 * 1024  # of a node's records of cached keys, with 128 for each key
+# A read cache remembers this many keys that it does not cache because other clients write them often.
+CACHE_BYPASSED_KEYS_MAX = 4_096
+# At most this many read caches hold keys of one shard. The reads of further caches are served but not cached.
+HOLDERS_PER_SHARD_MAX = 64
+# One read cache holds at most this many keys from one node. Further reads are served but not cached.
+GRANTS_PER_HOLDER_MAX = 100_000
+# A node's records of the keys in read caches have at most this size, with 128 further bytes for each key. Further reads
+# are served but not cached.
+GRANT_BYTES_PER_NODE_MAX = 64 * 1024 * 1024
 
 # Reservations, by which a repeated transaction delays other writes. Above a limit, it runs without one.
 RESERVATION_MS = 1_000  # the longest time of a reservation, and the longest wait of a write for reservations
-RESERVATION_WAIT_MS = 3_000  # the longest wait of a transaction for its turn
-RESERVED_KEYS_MAX = 10_000  # that one attempt of a transaction reserves
-RESERVED_RANGES_MAX = 16  # of one request to a shard; more become one range that covers them
-RESERVATIONS_PER_SHARD_MAX = 1_024  # held or asked for; the same limit holds for their ranges
-RESERVATION_BYTES_PER_NODE_MAX = 32 * 1024 * 1024  # of a node's records of reserved keys, with 128 for each key
+RESERVATION_WAIT_MS = 3_000  # the longest wait of a transaction for its reservation
+# A transaction that is repeated after a conflict reserves at most this many keys, which delays other writes to them.
+RESERVED_KEYS_MAX = 10_000
+# A repeated transaction reserves at most this many ranges in one request to a shard. More are replaced by one range
+# that covers them.
+RESERVED_RANGES_MAX = 16
+# A shard has at most this many held or requested reservations, and as many reserved ranges. Further transactions run
+# without a reservation.
+RESERVATIONS_PER_SHARD_MAX = 1_024
+# A node's records of reserved keys have at most this size, with 128 further bytes for each key. Further transactions
+# run without a reservation.
+RESERVATION_BYTES_PER_NODE_MAX = 32 * 1024 * 1024
 
 # Moving replicas.
-MOVES_PER_NODE_MAX = 64  # the highest setting for replicas that move to or from one node at a time
-REPAIRS_PER_NODE_MAX = 8  # lost replicas rebuilt on one node at a time, whatever the limit on moves
+MOVES_PER_NODE_MAX = 64  # The setting for how many replicas move to or from one node at a time can be at most this.
+REPAIRS_PER_NODE_MAX = 8  # One node rebuilds this many lost replicas at a time, even if the setting for moves is lower.
 
 # Splits of shards of range tables. The cluster settings can change these defaults.
 SPLIT_BYTES = 64 * 1024 * 1024  # larger shards are split; this size doubles as the cluster gets more shards
 SPLIT_DOUBLING_SHARDS_PER_NODE = 256  # the split size doubles with each this many shards for each node
-SPLIT_DOUBLING_SHARDS_MAX = 4_096  # in a larger cluster, it doubles with each this many shards
-SPLIT_BYTES_DOUBLED_MAX = 8 * 1024 * 1024 * 1024  # the doubling ends here
+# The size at which shards split doubles each time the cluster gains 256 shards for each node, or this many shards if
+# that is fewer.
+SPLIT_DOUBLING_SHARDS_MAX = 4_096
+# The size at which shards split doubles as the cluster grows, up to this size.
+SPLIT_BYTES_DOUBLED_MAX = 8 * 1024 * 1024 * 1024
 SPLIT_BYTES_MIN = 64 * 1024
 SPLIT_REQUESTS = 1_000  # per second; shards with more requests may be split
 
@@ -180,16 +252,17 @@ COLD_MS = 3_600_000  # neighbours that are small and idle for this long are merg
 
 # Leaders of nodes that compete for the cores of a machine gather on one of them.
 GATHER_REQUESTS = 100  # per second; with fewer, the nodes of a machine are at rest
-GATHER_AFTER_MS = 2_000  # of competition
-GATHER_HOLD_MS = 90_000  # without competition; then the leaders spread again
-IDLE_CPU_REPORT_MS = 10_000  # between two reports of a node at rest
+GATHER_AFTER_MS = 2_000  # The leaders gather after the nodes have competed for this long.
+GATHER_HOLD_MS = 90_000  # After this long without competition, the leaders spread again.
+IDLE_CPU_REPORT_MS = 10_000  # A node at rest reports its processor use at this interval.
 
 # Disk.
 LOG_SEGMENT_BYTES = 32 * 1024 * 1024
 LOG_CHECKPOINT_BYTES = 64 * 1024 * 1024  # log size since the last checkpoint that triggers the next one
 DISK_STALL_MS = 1_000  # a flush that takes longer makes the node transfer its leaderships
 BOOKKEEPING_BYTES = 1024 * 1024  # a full table accepts bookkeeping on each node up to this plus its quota (rule 53)
-FULL_DISK_BOOKKEEPING_BYTES = 8 * 1024 * 1024  # of the reserve that renewals and bookkeeping can use (rule 6)
+# On a full disk, renewals and bookkeeping can use this much of the reserve (rule 6).
+FULL_DISK_BOOKKEEPING_BYTES = 8 * 1024 * 1024
 DISK_RESERVE_BYTES = 64 * 1024 * 1024  # the least free space that a node keeps; it grows with the data (rule 6)
 
 assert LEASE_MS + LEASE_DRIFT_MS < ELECTION_MS_MIN, "a lease must end before another leader can be elected (rule 8)"

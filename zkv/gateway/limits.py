@@ -3,7 +3,8 @@
 Read them at the time of use, as `limits.LOG_PAUSE_S`, so that tests can set small values.
 """
 
-# Connections of each protocol, with those in a TLS handshake. A further one gets the protocol's error or is closed.
+# A gateway accepts this many connections for each protocol, including those in a TLS handshake. A further connection
+# gets the protocol's error or is closed.
 CONNECTIONS_MAX = 10_000
 # The memory of one connection: input, queued commands, unread replies and messages, and state such as subscriptions.
 # Above it, the connection is closed, or a command that adds state is refused.
@@ -19,12 +20,12 @@ CONNECTIONS_SHARE_BYTES = 64 * 1024 * 1024  # the connections always get this; m
 READ_AHEAD_BYTES_MAX = 64 * 1024 * 1024
 # The default of `zkv gateway --cache`. Up to this size, the cached rows are a part of WORK_BYTES_MAX.
 READ_CACHE_BYTES = 32 * 1024 * 1024
-CACHED_READ_KEYS_MAX = 32  # a read of more keys does not use the cache: seldom are all of them there
+CACHED_READ_KEYS_MAX = 32  # A read of more keys than this skips the gateway's cache, which seldom has all of them.
 
 # The time until the login of a Redis client, or the first command of a MongoDB client. Then the connection is closed.
 LOGIN_S_MAX = 30.0
-# The time that a client reads no reply while the gateway cannot read its input either, or that a request of HTTP or
-# MongoDB stays incomplete without further bytes. Then the connection is closed.
+# A connection is closed after it has stalled for this time. It stalls if the client reads no reply while the gateway
+# cannot read its input either, or if an incomplete HTTP or MongoDB request gets no further bytes.
 STALLED_S_MAX = 30.0
 # The time that running commands have when a gateway stops. Then their connections are closed.
 STOP_S_MAX = 5.0
@@ -40,5 +41,7 @@ TURN_S = 0.001  # how long the commands of one connection run before the other c
 LOG_PAUSE_S = 60.0  # between two log lines of one kind that clients cause
 
 # Logins
-LOGIN_BYTES_MAX = 16 * 1024  # of a user's name and password together; a longer login is refused as a wrong one
-LOGINS_WAITING_MAX = 1_000  # passwords that wait for their check; further logins are told to try again
+
+# A user's name and password have at most this size together. A longer login is refused like a wrong password.
+LOGIN_BYTES_MAX = 16 * 1024
+LOGINS_WAITING_MAX = 1_000  # At most this many passwords wait for their check. Further logins are told to try again.

@@ -20,7 +20,7 @@ ITERATIONS_MIN: Final = 4_096  # RFC 7677; a client refuses less, for the proof 
 ITERATIONS_MAX: Final = 1_000_000  # a client refuses more, for a server could keep it busy
 SALT_BYTES: Final = 16
 MESSAGE_BYTES_MAX: Final = 4_096
-PASSWORD_CHARACTERS_MAX: Final = 2_000  # of a password that is not plain ASCII; a longer one is refused
+PASSWORD_CHARACTERS_MAX: Final = 2_000  # A password that is not plain ASCII has at most this many characters.
 
 _PROHIBITED: Final = (  # RFC 4013, section 2.3
     stringprep.in_table_c12,

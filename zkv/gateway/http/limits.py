@@ -27,25 +27,31 @@ REPLY_BYTES_MAX = 16 * 1024 * 1024
 # The rows of all batches, transactions and pages in progress. Above it, large ones get 429, and a page ends early.
 REPLIES_IN_PROGRESS_BYTES_MAX = 128 * 1024 * 1024
 SMALL_REPLY_BYTES = 64 * 1024  # a reply up to this size is not refused because of the replies of other clients
-READS_IN_FLIGHT = 128  # of one batch or transaction; further reads wait for these
+READS_IN_FLIGHT = 128  # One batch or transaction has this many reads in flight. Further reads wait.
 
 # Headers
-PREFERRED_WAIT_S_MAX = 300.0  # of `Prefer: wait`; a longer wait ends after this time
-IDEMPOTENCY_KEY_BYTES_MAX = 255  # of an Idempotency-Key; a longer one gets 400
-IDEMPOTENCY_KEY_S_MAX = 86_400.0  # how long the response for an Idempotency-Key is kept; a later repetition runs again
+PREFERRED_WAIT_S_MAX = 300.0  # A request with `Prefer: wait` waits for at most this time, even if it asks for more.
+IDEMPOTENCY_KEY_BYTES_MAX = 255  # An Idempotency-Key has at most this size. A longer one gets 400.
+# The response for an Idempotency-Key is kept for this time. A later repetition runs again.
+IDEMPOTENCY_KEY_S_MAX = 86_400.0
 
 # Transactions
-TRANSACTION_S_MAX = 5.0  # of a transaction with its repetitions, and up to 30 s more for its parts; then it fails
-TRANSACTION_BODY_BYTES_MAX = 96 * 1024 * 1024  # in place of BODY_BYTES_MAX; above it, the response is 413
+
+# A transaction fails if it takes longer than this, including its repetitions. A large transaction gets up to 30 s more.
+TRANSACTION_S_MAX = 5.0
+# The body of a transaction has at most this size. A larger body gets 413.
+TRANSACTION_BODY_BYTES_MAX = 96 * 1024 * 1024
 
 # The dashboard
-DASHBOARD_WARNINGS_MAX = 20  # problems that the dashboard shows; `zkv status` lists the further ones
-DASHBOARD_OPERATORS_MAX = 100  # changes in progress that the dashboard shows; further ones are left out
+DASHBOARD_WARNINGS_MAX = 20  # The console shows at most this many problems. `zkv status` lists all.
+DASHBOARD_OPERATORS_MAX = 100  # The console shows at most this many changes in progress, such as moves of replicas.
 CONSOLE_PAGE_ITEMS = 50  # rows, keys, elements or documents in a page of the console; the next page follows
 CONSOLE_SEARCH_S = 0.5  # after this time, a search of the console begins no further read, and returns its cursor
-CONSOLE_QUERY_S_MAX = 10.0  # of one query of the console on documents; then it fails
-CONSOLE_VALUE_BYTES_MAX = 256 * 1024  # of a value or document that the console edits; a larger one can only be deleted
-CONSOLE_TEXT_MAX = 2_000_000  # characters that the console saves as one value, with its escapes; more get 413
+CONSOLE_QUERY_S_MAX = 10.0  # A query of the console on documents fails after this time.
+# The console edits values and documents up to this size. Larger ones can only be deleted.
+CONSOLE_VALUE_BYTES_MAX = 256 * 1024
+# The console saves at most this many characters as one value, including escapes. More get 413.
+CONSOLE_TEXT_MAX = 2_000_000
 CONSOLE_SHOWN_BYTES = 16 * 1024  # the console shows so much of a larger value
 CONSOLE_HISTORY_S = 3_600.0  # a gateway keeps the request rates of this time for the console; it drops older ones
 CONSOLE_SAMPLE_S = 10.0  # the time between two of these rates
@@ -58,4 +64,5 @@ COURSE_COUNTED_ROWS_MAX = 5_000
 COURSE_COUNTED_BYTES_MAX = 1024 * 1024
 # The seconds that `/join`, `/leave` and transfers wait for moves. Then `complete` is false, and the moves go on.
 COURSE_MOVES_WAIT_S_MAX = 45
-COURSE_JSON_BYTES_MAX = 2 * 1024 * 1024  # of an array or object for `/put`, with its spaces; a larger one gets 413
+# An array or object for `/put` has at most this size, including its spaces. A larger one gets 413.
+COURSE_JSON_BYTES_MAX = 2 * 1024 * 1024

@@ -11,7 +11,7 @@ WRITE_BATCH_MAX: Final = 1_000
 COMMAND_BYTES_MAX = 16 * 1024 * 1024 + 16 * 1024
 # The sequences of documents that are sent beside one command. Above it, the error is FailedToParse.
 SEQUENCES_MAX = 2
-# The documents of one such sequence. Above it, the error is InvalidLength.
+# A sequence of documents that is sent beside a command has at most this many. Above it, the error is InvalidLength.
 SEQUENCE_DOCUMENTS_MAX = 10_000
 # The name of the application in `hello`. Above it, `hello` fails.
 APPLICATION_BYTES_MAX = 128
@@ -21,13 +21,14 @@ CURSORS_MAX = 20_000
 # Memory of all open cursors and transactions of one gateway. Above it, the command fails with ExceededMemoryLimit, and
 # its cursor or transaction ends.
 OPEN_BYTES_MAX = 384 * 1024 * 1024
-# The part that one user, or one address without a login, may have of the cursors, transactions, snapshots and memory
-# that the others have left. Above it, its command fails with ExceededMemoryLimit.
+# One user, or one address without a login, gets at most this percentage of the cursors, transactions, snapshots and
+# memory that the other users have left. Above it, its command fails with ExceededMemoryLimit.
 SHARE_PERCENT_MAX = 75
 # The temporary files of all queries and snapshots of one gateway, unless `--temporary-space` sets another size. A user
 # gets its part of them (SHARE_PERCENT_MAX). Above it, the command fails with OutOfDiskSpace, and its cursor ends.
 TEMPORARY_BYTES_MAX: Final = 16 * 1024**3
-# The temporary files of one user that may read no documents. Above it, the error is the same.
+# A user without the right to read any documents has at most this much of temporary files. Above it, the command fails
+# with OutOfDiskSpace.
 TEMPORARY_BYTES_WITHOUT_RIGHTS_MAX = 128 * 1024 * 1024
 CURSOR_IDLE_S = 600.0
 # The documents in one reply of a cursor. The others follow in its next batch.
@@ -35,7 +36,7 @@ BATCH_BYTES_MAX = 16 * 1024 * 1024
 FIRST_BATCH = 101  # documents, if the client does not say
 NEXT_BATCH = 100_000
 AWAIT_MS: Final = 1_000  # how long a request waits for the next event of a change stream, if the client does not say
-FIRST_AWAIT_MS: Final = 50  # the same for the first request, after which a driver sends the next one
+FIRST_AWAIT_MS: Final = 50  # how long the first request of a change stream waits; then the driver sends the next one
 # The time that a change stream waits for an event, whatever its maxAwaitTimeMS. Then it returns an empty batch.
 AWAIT_MS_MAX: Final = 60_000
 
@@ -49,7 +50,7 @@ PROFILED_DATABASES_MAX = 1_000
 # The pairs of a collection and a command that `top` counts. Above it, the oldest are dropped.
 TOP_ROWS_MAX = 10_000
 
-REQUEST_S = 20.0  # of one request to the cluster; a failover of a shard takes 2 s
+REQUEST_S = 20.0  # the timeout of one request to the cluster; a failover of a shard takes 2 s
 ORPHANED_WRITE_S = 600.0  # how long a command that writes goes on after its connection has closed
 HOUSEKEEPING_S = 10.0  # between two rounds of expiry, of index builds and of garbage collection
 

@@ -44,7 +44,8 @@ from zkv.net import machine
 SLOTS: Final = 16_384
 SLOT_FORMAT: Final = b"%04x/"
 SLOT_BYTES: Final = 5  # four hexadecimal digits and the delimiter
-KEY_BYTES_MAX: Final = ROW_KEY_BYTES_MAX - SLOT_BYTES - 1  # of a key; a command with a longer one is refused
+# A key has at most this size. A command with a longer key is refused.
+KEY_BYTES_MAX: Final = ROW_KEY_BYTES_MAX - SLOT_BYTES - 1
 _RECENT_KEYS: Final = 2_000  # whose row keys are not computed again; at most 16 MiB
 _STRING: Final = ord("s")
 _MARKER: Final = ord("w")

@@ -16,65 +16,90 @@ INLINE_BYTES_MAX = 64 * 1024
 UNREAD_MESSAGES_BYTES_MAX = 32 * 1024 * 1024
 
 PAGE_BYTES = 4_096  # a page of a collection with more is split
-SEPARATOR_BYTES = 200  # of a member in a branch; among members with a longer common prefix, a search reads more pages
+# A branch page stores this much of a member. Among members with a longer common prefix, a search reads more pages.
+SEPARATOR_BYTES = 200
 PAGES_AHEAD = 64  # loaded together with a page, if a command or script has needed several one by one
-DELETED_PAGES_MAX = 100  # in the commit that deletes or trims a key; the sweeper deletes the others
+# The commit that deletes or trims a key deletes at most this many of its pages. The gateway deletes the others in the
+# background.
+DELETED_PAGES_MAX = 100
 RENAME_COPIED_BYTES = 256 * 1024  # a larger collection keeps its pages, perhaps in another shard than its head
 SCANNED_WHOLE_ITEMS = 128  # a scan returns so few items of a collection at once, as Redis does
 INDEXED_PENDING_MIN = 500  # a stream with so many pending entries also keeps them by consumer
-INDEXED_PENDING_MAX = 10_000  # one that was stored with more does not, until it has fewer: one commit builds that list
+# A consumer group with 500 pending entries gets an index by consumer. If it was stored with more entries than this, it
+# gets the index only when it has fewer, because one commit builds it.
+INDEXED_PENDING_MAX = 10_000
 UPGRADE_POLL_S = 5.0  # between two questions whether gateways of release 0.2.0 can still exist
 
-CACHE_BYTES = 32 * 1024 * 1024  # of the rows that a gateway keeps
-CACHED_ROW_BYTES_MAX = 64 * 1024  # a larger row is not cached
+CACHE_BYTES = 32 * 1024 * 1024  # the size of the rows that a gateway keeps
+CACHED_ROW_BYTES_MAX = 64 * 1024  # A gateway does not cache a row that is larger than this.
 
 REQUEST_S = 4.0  # for a reply of the cluster; clients give up after 5 s and send the command again
 QUEUED_S = 0.5  # a command that has waited longer for one that got no reply of the cluster fails too
-LOAD_ROWS_MAX = 1_000  # in one request
-CHECKED_ROWS_MAX = 1_000  # absent rows of different commands in one transaction
-SCAN_ROWS_MAX = 1_000  # in one request
-COMMANDS_OF_KEY_MAX = 200  # commands of different clients on one key, in one commit
-FURTHER_KEYS_MAX = 200  # that the scripts of other clients add to the commit of a script
-PIPELINE_COMMANDS_MAX = 100  # commands of a pipeline in one commit
-PIPELINE_SCRIPTS_MAX = 16  # scripts of a pipeline in one commit
+LOAD_ROWS_MAX = 1_000  # A gateway loads at most this many rows in one request.
+# Commands that found keys absent share one transaction that confirms it, for at most this many rows.
+CHECKED_ROWS_MAX = 1_000
+SCAN_ROWS_MAX = 1_000  # A gateway scans at most this many rows in one request.
+COMMANDS_OF_KEY_MAX = 200  # At most this many commands of different clients on one key share a commit.
+# The scripts of other clients can join the commit of a script if they add at most this many keys.
+FURTHER_KEYS_MAX = 200
+PIPELINE_COMMANDS_MAX = 100  # At most this many commands of a pipeline share a commit.
+PIPELINE_SCRIPTS_MAX = 16  # At most this many scripts of a pipeline share a commit.
 PIPELINE_SCRIPTS_S = 0.1  # after scripts of a pipeline have run for so long, the next ones get another commit
 SHARED_SCRIPT_S = 0.5  # a script whose runs have used so much CPU time runs again only with a commit of its own
-SHARED_MISSES_MAX = 6  # runs that end at a missing page; then scripts that share a commit are executed in two halves
-PIPELINE_BYTES_MAX = 256 * 1024  # of the commands of a pipeline in one commit
-SHORTCUT_COMMANDS_MAX = 1_000  # GETs or SETs of a pipeline in one request
-SHORTCUT_REPLY_BYTES = 4 * 1024 * 1024  # of the values of these GETs; with more, fewer GETs share a request
-SHORTCUT_REPLIES_BYTES = 64 * 1024 * 1024  # the same for all such requests in progress
-SHORTCUT_SLOW_ENTRIES_MAX = 8  # of the GETs or SETs of one request in SLOWLOG; the others have the same duration
+# Scripts that share a commit run again when they need a page that is not loaded. After this many such runs, they are
+# executed in two halves.
+SHARED_MISSES_MAX = 6
+PIPELINE_BYTES_MAX = 256 * 1024  # The commands of a pipeline that share a commit have at most this size together.
+SHORTCUT_COMMANDS_MAX = 1_000  # At most this many GETs or SETs of a pipeline share one request to the cluster.
+# If the values of the GETs in one request exceed this size, fewer GETs share a request.
+SHORTCUT_REPLY_BYTES = 4 * 1024 * 1024
+# Fewer GETs also share a request if the values of all requests in progress exceed this size.
+SHORTCUT_REPLIES_BYTES = 64 * 1024 * 1024
+# If the GETs or SETs that share a request are slow, SLOWLOG lists this many of them. The others took the same time.
+SHORTCUT_SLOW_ENTRIES_MAX = 8
 SHORTCUT_COMMANDS_MIN = 8  # fewer GETs before a SET, or SETs before a GET, are executed together with it
 
-PIPELINE_CONFLICTS_MAX = 2  # then the commands of a pipeline are executed in two halves
-READ_CONFLICTS_MAX = 8  # then a command that only reads uses a snapshot
+# After this many conflicts with other writes, the commands of a pipeline that share a commit are executed in two
+# halves.
+PIPELINE_CONFLICTS_MAX = 2
+READ_CONFLICTS_MAX = 8  # After this many conflicts with writes, a command that only reads uses a snapshot.
 READY_POPS_S = 0.5  # a command waits so long for blocked pops that can take an element of its keys
-CONFLICTS_MAX = 30  # then a command fails, if REQUEST_S has passed too
-RESERVED_CONFLICTS_MAX = 3  # the same for conflicts in spite of a reservation
-UNRESERVED_CONFLICTS = 4  # then commands reserve their keys; quick ones mostly succeed before that
+# A command fails with LOADING after this many conflicts with other writes, if it has also tried for 4 s (REQUEST_S).
+CONFLICTS_MAX = 30
+# A command that has reserved its keys fails with LOADING after this many conflicts in spite of that, if it has also
+# tried for 4 s (REQUEST_S).
+RESERVED_CONFLICTS_MAX = 3
+# After this many conflicts, commands reserve their keys. Quick commands mostly succeed earlier.
+UNRESERVED_CONFLICTS = 4
 UNRESERVED_S = 0.05  # commands that have taken so long reserve their keys after a conflict
 KEY_STREAK_S = 0.2  # after commits of one key for so long without a break, a gateway pauses for the other gateways
-KEY_SHARED_S = 10.0  # so long after a conflict; later, it pauses less often
-UNSHARED_STREAKS = 5  # then only after so many turns
+KEY_SHARED_S = 10.0  # A key counts as shared with other gateways for this long after a conflict.
+UNSHARED_STREAKS = 5  # For a key that is not shared, a gateway pauses only after this many streaks of commits.
 
 # How long a job list of `--redeliver` keeps a popped element without an acknowledgement. Then the next blocking pop
 # returns it to the list.
 HELD_S = 30.0
 HELD_BYTES_PER_S = 256 * 1024  # a second longer for each so many bytes of the pop, which must reach the client first
 IDLE_CHECKS = 10  # one a second; a connection that stays open for so many has acknowledged its elements
-RETURNED_ELEMENTS_MAX = 100  # by one pop
-RETURNED_BYTES_MAX = 256 * 1024  # the same, unless it is one element
+# With `--redeliver`, one pop returns at most this many unacknowledged elements to their list.
+RETURNED_ELEMENTS_MAX = 100
+# With `--redeliver`, one pop returns at most this much of unacknowledged elements to their list, or one larger element.
+RETURNED_BYTES_MAX = 256 * 1024
 RELEASE_S = 0.05  # acknowledgements of one list are collected for so long
-RELEASED_FIELDS_MAX = 500  # in one commit
+RELEASED_FIELDS_MAX = 500  # With `--redeliver`, one commit records at most this many acknowledgements.
 RELEASE_STOP_S = 1.0  # a gateway that stops waits so long for these commits
 
-COUNTED_ROWS_MAX = 1_000  # DBSIZE reads a database with so few rows, to see one moment and each expiry
-INFO_S = 0.5  # then INFO shows the last known number of keys
+# DBSIZE reads all rows of a database that has at most this many, so that the count is of one moment and omits each
+# expired key.
+COUNTED_ROWS_MAX = 1_000
+INFO_S = 0.5  # If counting the keys takes longer, INFO shows the last known number.
 
-FLUSH_ROWS_MAX = 900  # a flush of more rows drops the tables
-FLUSH_BYTES_MAX = 16 * 1024 * 1024  # a flush outside transactions and scripts also drops them above this size
-FLUSH_CONFLICTS_MAX = 10  # then a flush of fewer rows does so too
+# FLUSHDB and FLUSHALL delete up to this many rows in one transaction. With more, they drop the tables.
+FLUSH_ROWS_MAX = 900
+# Outside transactions and scripts, FLUSHDB and FLUSHALL also drop the tables if the rows exceed this size.
+FLUSH_BYTES_MAX = 16 * 1024 * 1024
+# After this many conflicts with other writes, FLUSHDB and FLUSHALL drop the tables even of a small database.
+FLUSH_CONFLICTS_MAX = 10
 FLUSH_CLAIM_S = 10.0  # after one to two such intervals, a gateway finishes the FLUSHALL of another
 
 WATCH_S = 600.0  # how long the marker of a watched key that does not exist is kept at least
@@ -83,10 +108,13 @@ SWEEP_INTERVAL_S = 300.0  # between two passes of the sweeper
 SWEEP_FULL_DISK_S = 20.0  # between two passes while full disks refuse writes
 RENAMED_PAGES_S = 6 * 3_600.0  # a pass spares renamed pages so long, unless an earlier pass has seen their metadata row
 SWEEP_KEYS_S = 2.0  # between two sweeps of the keys whose pages this gateway expects to be left
-SWEEP_KEYS_MAX = 10_000  # of such keys; the next pass finds the pages of the others
-SWEEP_ROWS_MAX = 500  # deleted in one request
-SWEEP_FIELDS_MAX = 200  # expired fields of a hash that the sweeper deletes in one commit
-SWEEP_COMMITS_MAX = 20  # of these for one hash, before the other keys have their turn
+# A gateway remembers this many keys that need a cleanup in the background. The next full pass of its sweeper finds the
+# others.
+SWEEP_KEYS_MAX = 10_000
+SWEEP_ROWS_MAX = 500  # The sweeper, which cleans up in the background, deletes at most this many rows in one request.
+SWEEP_FIELDS_MAX = 200  # The sweeper deletes at most this many expired fields of a hash in one commit.
+# The sweeper makes at most this many commits for the expired fields of one hash before it goes on to other keys.
+SWEEP_COMMITS_MAX = 20
 
 # The CPU time of one run of a Lua script or function, or of the loading of a library, without its commands and without
 # waiting. Above it, the script is killed and writes nothing.
@@ -115,28 +143,29 @@ SCRIPT_DATA_BYTES_MAX = 64 * 1024 * 1024
 SCRIPTS_BYTES_MAX = 32 * 1024 * 1024
 # The rows that the scripts of one user have read while they wait for a worker. Above it, a further one gets LOADING.
 WAITING_SCRIPTS_BYTES_MAX = 128 * 1024 * 1024
-SCRIPT_WORKERS_MAX = 4  # scripts that run at the same time in a gateway, each in a process; further ones wait
-SCRIPTS_OF_USER_MAX = 3  # scripts of one user that run at the same time in a gateway; further ones wait
-SCRIPT_RUNS_MAX = 2  # runs of one script or library by one user at the same time in a gateway; further ones wait
+SCRIPT_WORKERS_MAX = 4  # A gateway runs this many scripts at the same time, each in a process. Further scripts wait.
+SCRIPTS_OF_USER_MAX = 3  # A gateway runs this many scripts of one user at the same time. Further scripts wait.
+SCRIPT_RUNS_MAX = 2  # A gateway runs one script or library this many times at once for one user. Further runs wait.
 SCRIPT_HOLD_S = 0.01  # how long the first run of a script delays other commands that write its keys
 SCRIPT_BUSY_S = 0.1  # SCRIPT KILL and FUNCTION KILL spare scripts that have run for less
-LUA_STATES = 8  # of different users in one worker
+LUA_STATES = 8  # A worker keeps the Lua states of this many users.
 LUA_STATE_BYTES = 16 * 1024 * 1024  # a larger state is collected, and dropped if more than half of this remains
 SCRIPTS_KNOWN_S = 0.5  # how long scripts are used without a check; the same for all gateways of a cluster
 CLOCK_MARGIN = 1.1  # the clocks of two machines run at different rates
 
-MESSAGE_ROW_BYTES = 256 * 1024  # of the messages of different commands in one row
-MESSAGE_BYTES_MAX = 1_040_000  # of one row; larger messages are sent in parts
-GATEWAY_TTL_S = 60.0  # of the row by which a gateway asks for messages
+MESSAGE_ROW_BYTES = 256 * 1024  # The published messages of different commands share a row up to this size.
+# A row that carries published messages between gateways has at most this size. A larger message is sent in parts.
+MESSAGE_BYTES_MAX = 1_040_000
+GATEWAY_TTL_S = 60.0  # the TTL of the row by which a gateway asks for messages
 GATEWAYS_KNOWN_S = 1.0  # how long the list of gateways is used; the same for all gateways of a cluster
 SUBSCRIBERS_KNOWN_S = 10.0  # how long the subscribers of a gateway are counted after its last report
-CLUSTER_NODE_TTL_S = 1.5  # of the row by which a gateway has slots of the Redis Cluster
+CLUSTER_NODE_TTL_S = 1.5  # the TTL of the row by which a gateway has slots of the Redis Cluster
 SLOTS_SETTLE_S = 1.0  # after a change of the slots, no client is redirected for so long
 EVENT_SETTING_S = 1.5  # how long a read of notify-keyspace-events is used; the same for all gateways of a cluster
 EVENT_ROW_BYTES = 64 * 1024
 EVENT_ROW_TTL_MS = 1_000
-EVENTS_KEPT_S = 60.0  # by the shards, for a gateway that lags
-SENTINEL_TTL_S = 6.0  # of the row by which the other Sentinels know a gateway
+EVENTS_KEPT_S = 60.0  # how long the shards keep events for a gateway that lags
+SENTINEL_TTL_S = 6.0  # the TTL of the row by which the other Sentinels know a gateway
 
 # The arguments of one ACL SETUSER. With more, it is refused.
 ACL_WORDS_MAX = 100
@@ -160,7 +189,8 @@ COMPUTED_STRING_BYTES_MAX = 8 * 1024 * 1024
 # that it copies for its reply. Above it, it is refused and writes nothing.
 COPIED_STRINGS_BYTES_MAX = 1024 * 1024 * 1024
 PIECE_BYTES = _core.PIECE_BYTES  # a string or page with a longer row is stored in pieces of this size
-LOADED_STRINGS_BYTES = 16 * 1024 * 1024  # of large strings in a reply; commands that only read stream the further ones
+# A reply holds this much of large strings in memory. Commands that only read stream the further ones.
+LOADED_STRINGS_BYTES = 16 * 1024 * 1024
 # A member of a set or sorted set, or a field of a hash. A larger one is refused. A larger element of a list, value of a
 # hash or value of a stream passes in pieces, up to the size of a string. Without such values, a field with its value
 # or an entry of a stream has this limit too.
@@ -209,8 +239,9 @@ TRACKED_BYTES_MAX = 32 * 1024 * 1024
 PIPELINE_REPLY_BYTES = 16 * 1024 * 1024  # after so many, the next commands of a pipeline wait until they are sent
 BRIEF_S = 0.01  # an execution that takes longer begins again, and pauses for other clients
 BRIEF_STEPS = 32  # between two checks of that time
-LONG_EXECUTIONS = 4  # that are paused at the same time, with their memory; further ones wait
-SCAN_KEYS = 10_000  # in place of a larger COUNT
-SCAN_EXTRA_KEYS = 10  # beyond COUNT, if a reply of SCAN then ends with a hash slot
-SCAN_PLACES_MAX = 2_000  # cursors of SCAN within a hash slot whose keys a gateway remembers
-SAMPLED_KEYS = 50  # from which RANDOMKEY picks one
+LONG_EXECUTIONS = 4  # This many executions can be paused at the same time, with their memory. Further ones wait.
+SCAN_KEYS = 10_000  # SCAN uses this number in place of a larger COUNT.
+SCAN_EXTRA_KEYS = 10  # SCAN returns this many keys beyond COUNT, if its reply then ends with a hash slot.
+# A gateway remembers the last key for this many SCAN cursors that point into the middle of a hash slot.
+SCAN_PLACES_MAX = 2_000
+SAMPLED_KEYS = 50  # RANDOMKEY picks from a sample of this many keys.

@@ -65,7 +65,7 @@ class LatencyHistogram:
 
 
 class RecentLatencies:
-    """A histogram, and copies of it from the last minute."""
+    """A cumulative histogram, with periodic copies from which the latencies of the last minute are computed."""
 
     def __init__(self) -> None:
         self.total = LatencyHistogram()

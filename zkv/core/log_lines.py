@@ -6,7 +6,10 @@ _WARNING: Final[type[str]] = type("WarningLine", (str,), {})  # a compiled `clas
 
 
 def warning(line: str) -> str:
-    """Return the line, marked as a fault that an operator should know of. A text made from it loses the mark."""
+    """Return the line, marked as a fault that an operator should know of.
+
+    A new string that is built from the line loses the mark.
+    """
     return _WARNING(line)
 
 

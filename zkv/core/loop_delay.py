@@ -10,7 +10,7 @@ _STEP = 0.618  # the intervals differ, so that regular pauses of the process do 
 
 
 class LoopDelay:
-    """A timer of its own that only measures its delay. The process passes in the time."""
+    """A timer that does no work and only measures how late it fires. The process passes in the time."""
 
     def __init__(self) -> None:
         self.latencies = RecentLatencies()

@@ -148,7 +148,7 @@ def add_statuses(
 ) -> None:
     """Add the metrics of processes. `statuses`: by process name; None: it does not answer.
 
-    Without `availability`, that of the leading coordinator is used.
+    Without `availability`, it is computed from the status of the leading coordinator.
     """
     for process, status in sorted(statuses.items()):
         metrics.add(
@@ -234,7 +234,7 @@ def _add_replicas(metrics: Metrics, process: str, replicas: Iterable[Status]) ->
 
 
 def _add_coordinator(metrics: Metrics, process: str, status: Status) -> None:
-    """Only the leading coordinator knows the state of the cluster."""
+    """Add the metrics of a coordinator. Only the leader adds those of the cluster, since only it knows them."""
     leads = bool(status.get("leading"))
     metrics.add("zkv_coordinator_leads", "gauge", "1 if this coordinator leads.", leads, process=process)
     if not leads:

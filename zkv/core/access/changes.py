@@ -41,7 +41,10 @@ def remove_grant(policy: AccessPolicy, role: str, grant: Grant) -> AccessPolicy:
 
 
 def without_secrets(policy: AccessPolicy) -> AccessPolicy:
-    """Return the policy without what proves a login. The salts stay: each client gets them at the start of a login."""
+    """Return the policy without the keys that could prove a login.
+
+    The salts stay, because they are public: each client gets its salt at the start of a login.
+    """
     return replace(policy, secret=b"", users=tuple(map(_without_keys, policy.users)))
 
 

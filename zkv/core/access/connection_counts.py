@@ -1,4 +1,4 @@
-"""Counts the connections of each host, so that a host cannot take all that a process can have."""
+"""Counts the connections of each host, so that one host cannot use up all connections of a process."""
 
 from collections import Counter
 from typing import NamedTuple
@@ -13,7 +13,10 @@ class _Connection(NamedTuple):
 
 
 class ConnectionCounts:
-    """The connections of one process, by the descriptor. `most` is the limit, and half of it that of one host."""
+    """The open connections of one process, by file descriptor.
+
+    The process accepts `most` connections, and at most half of them from one host.
+    """
 
     def __init__(self, most: int) -> None:
         self._most = most

@@ -1,7 +1,7 @@
 """Limits failed logins, so that passwords cannot be guessed quickly.
 
-A limit applies to each user at an address, so that a program with an old password stops no other program there. A
-higher one applies to the address.
+One limit applies to each pair of a user and an address, so that a program with an old password does not lock out other
+users on its host. A higher limit applies to the address as a whole.
 """
 
 import ipaddress
@@ -12,13 +12,13 @@ from typing import Final
 # ten times as many.
 FAILURES_MAX: Final = 20
 FORGIVEN_S: Final = 3.0  # after each of these times, one failure is forgotten
-ADDRESS_SHARE: Final = 10  # an address has as many times the limit, and forgets as many times as fast
-KEPT_MAX: Final = 10_000  # users at addresses, and addresses
+ADDRESS_SHARE: Final = 10  # the limit of an address is this many times higher, and it forgets this many times faster
+KEPT_MAX: Final = 10_000  # the most entries in each of the two tables of failures
 _IPV6_NETWORK_BITS: Final = 64  # one host can use all addresses of such a network
 
 
 class FailedLogins:
-    """The recent failures. `clock` returns seconds."""
+    """Counts recent failed logins, and decides how long further logins are refused. `clock` returns seconds."""
 
     def __init__(self, clock: Callable[[], float]) -> None:
         self._by_user = _Failures(clock, FAILURES_MAX, FORGIVEN_S)
@@ -36,7 +36,7 @@ class FailedLogins:
         self._by_address.add(network)
 
     def withdraw(self, host: str, user: str) -> None:
-        """A login that was counted before its check has succeeded."""
+        """Take back a failure: a login that was counted as failed before its check has succeeded."""
         network = network_of(host)
         self._by_user.withdraw(hash((network, user)))
         self._by_address.withdraw(network)
@@ -49,7 +49,8 @@ class _Failures:
         self._clock = clock
         self._allowed_s = (maximum - 1) * forgiven_s
         self._forgiven_s = forgiven_s
-        self._forgotten_s: dict[Hashable, float] = {}  # when all failures of a key are forgotten; the last change last
+        # When all failures of a key will be forgotten; ordered by last change.
+        self._forgotten_s: dict[Hashable, float] = {}
 
     def wait_s(self, key: Hashable) -> float:
         return max(self._forgotten_s.get(key, 0.0) - self._clock() - self._allowed_s, 0.0)
@@ -66,7 +67,7 @@ class _Failures:
 
 
 def network_of(host: str) -> str:
-    """The address, or for IPv6 the network that one host can have to itself."""
+    """Return the key by which a host is counted: its IPv4 address, or the /64 network of its IPv6 address."""
     try:
         address = ipaddress.ip_address(host)
     except ValueError:

@@ -10,7 +10,10 @@ _LOGINS_MAX: Final = 1_000  # begun and not finished; the oldest ones are droppe
 
 
 class LoginStep(NamedTuple):
-    """The reply to a client. `token`: it is logged in as `user`. Without data, the login is refused."""
+    """The reply to one message of a login.
+
+    Empty `data` refuses the login. `token` is set after the last step, when the client is logged in as `user`.
+    """
 
     data: bytes
     user: str
@@ -27,7 +30,7 @@ class Logins:
     def receive(self, source: bytes, number: int, data: bytes, rules: AccessRules) -> LoginStep:
         """Handle one message of the login `number` of a connection.
 
-        If the password changes between the two steps, the token is that of the old one, and thus invalid.
+        If the password changes between the two steps, the token belongs to the old password, and is therefore invalid.
         """
         login, rules = self._begun.pop((source, number), (None, rules))
         try:

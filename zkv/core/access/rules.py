@@ -22,8 +22,8 @@ ALL_TABLES: Final = "*"
 _NAME: Final = Meta(min_length=1, max_length=limits.USER_NAME_CHARACTERS_MAX, pattern=r"\A[A-Za-z0-9_.@\-]+\n?\Z")
 _END_BYTES: Final = 8
 _PROOF_BYTES: Final = 32
-_CACHED_MAX: Final = 10_000  # decisions of `permits`
-_CACHED_CHARACTERS_MAX: Final = 256  # of their tables: a client can send a name of any length
+_CACHED_MAX: Final = 10_000  # the most decisions of `permits` that are cached
+_CACHED_CHARACTERS_MAX: Final = 256  # longer table names are not cached: a client can send a name of any length
 
 UserName = Annotated[str, _NAME]
 RoleName = Annotated[str, _NAME]
@@ -34,7 +34,7 @@ class Right(StrEnum):
     """What a role may do with a table. Each right includes those before it."""
 
     READ = "read"
-    WRITE = "write"  # also without a read: a conditional write tells what the row contains
+    WRITE = "write"  # includes READ, because a conditional write reveals what the row contains
     ADMIN = "admin"  # create, drop and split the table; with the pattern *, also manage the cluster and its users
 
 
@@ -75,7 +75,7 @@ class User(Message, frozen=True, gc=False):
 
     @property
     def verifiers(self) -> tuple[Verifier, ...]:
-        """Those of the valid passwords, the newest last."""
+        """The verifiers of the user's valid passwords, the newest last."""
         held = self.verifier
         return (held.old, held.new) if isinstance(held, TwoPasswords) else (held,)
 
@@ -138,20 +138,26 @@ class AccessRules:
         return next(reversed(self.verifiers(user)), None)
 
     def verifiers(self, user: str) -> tuple[Verifier, ...]:
-        """Those of the user's passwords, the newest last. (): there is no such user, or this copy has no secrets."""
+        """The verifiers of the user's passwords, the newest last.
+
+        The result is empty if there is no such user, or if this copy of the policy has no secrets.
+        """
         found = self._users.get(user) if self.policy.secret else None
         return found.verifiers if found is not None else ()
 
     def token(self, user: str, verifier: Verifier | None = None) -> bytes:
         """The token of an existing user. It proves a login, until its password ends or the user is removed.
 
-        `verifier`: that of the password; None: the newest.
+        `verifier` selects the password; None selects the newest.
         """
         proof = (verifier or self._users[user].verifiers[-1]).stored_key
         return hmac.digest(self.policy.secret, user.encode() + b"\0" + proof, "sha256")
 
     def token_until(self, user: str, end_s: int, verifier: Verifier | None = None) -> bytes:
-        """A token of an existing user that is valid until `end_s`, for gateways. It ends with `token` at the latest."""
+        """Return a token of an existing user that expires at `end_s`, for gateways.
+
+        It also becomes invalid whenever the user's `token` does.
+        """
         signed = end_s.to_bytes(_END_BYTES, "big") + user.encode()
         return signed + hmac.digest(self.token(user, verifier), signed, "sha256")
 

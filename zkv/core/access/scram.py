@@ -68,7 +68,7 @@ def decoy_verifier(user: str, secret: bytes) -> Verifier:
 
 
 def verifier_of(password: str, verifiers: Sequence[Verifier]) -> Verifier | None:
-    """The one of a user's verifiers that was made of this password, if any. They have the same salt.
+    """Return the verifier that matches this password, or None. All `verifiers` must have the same salt.
 
     It takes several ms, without the global interpreter lock.
     """
@@ -109,8 +109,8 @@ class ServerLogin:
     """The server's side of one login.
 
     `find` returns the verifiers of a user, which have the same salt; none for an unknown user. `nonce`: a random text,
-    as of `secrets.token_urlsafe`. `secret`: random bytes that stay the same, see `decoy_verifier`.
-    After `verify`, `verifier` is that of the client's password.
+    as of `secrets.token_urlsafe`. `secret`: random bytes that stay the same, see `decoy_verifier`. After `verify`,
+    `verifier` belongs to the password that the client has proved.
     """
 
     def __init__(self, find: Callable[[str], Sequence[Verifier]], *, nonce: str, secret: bytes) -> None:

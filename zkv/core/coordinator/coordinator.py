@@ -1,7 +1,7 @@
 """A coordinator: a replica of the coordinator group, with the shard map as state machine, and the placement driver.
 
 `core.coordinator.turn` runs its turns. Only committed and applied changes are published (rule 24). `group.bootstrap`
-forms the group, `group.membership` changes it, and `group.leadership` follows its leader.
+forms the coordinator group, `group.membership` changes it, and `group.leadership` follows its leader.
 """
 
 from collections.abc import Callable, Mapping
@@ -80,12 +80,23 @@ class CoordinatorTurn:
 
 
 class Coordinator:
-    """One coordinator.
+    """One coordinator: it replicates the shard map with the others, and runs the placement driver while it leads.
 
-    - `incarnation`: of its data directory.
-    - `given`: the configured group, including this coordinator.
-    - `gauges`: metrics of the process, for `figures`.
-    - `new_cluster`: without a map, found a cluster at once and do not look for nodes that have one.
+    Invariants:
+
+    - `state` changes only by committed entries or a snapshot
+    - a leader without a lease sends nothing to nodes and clients
+    - a data directory takes part in the creation of the coordinator group at most once
+
+    `host` runs the one replica, and `state` is what that replica has applied. `driver` makes the decisions. `peers`
+    knows the other coordinators, and `leadership` whether this one leads.
+
+    The arguments of the constructor:
+
+    - `incarnation` identifies the data directory.
+    - `given` lists the configured coordinators, including this one.
+    - `gauges` returns metrics of the process, for `figures`.
+    - With `new_cluster`, a leader without a map founds a cluster at once, and does not look for nodes that have one.
     """
 
     def __init__(
@@ -138,7 +149,10 @@ class Coordinator:
         self._events: list[str] = []
 
     def load(self, recovered: Mapping[ReplicaId, RecoveredReplica], now_ms: int) -> None:
-        """Load the replica from the data directory. With an empty one, create a group of one. Raises LostStateError."""
+        """Load the replica from the data directory.
+
+        With an empty one, create the coordinator group if this is its only member. Raises LostStateError.
+        """
         self.host.load(recovered, now_ms)
         hosted = self.host.hosted.get(GROUP)
         if hosted is not None and hosted.machine is not None:
@@ -217,12 +231,12 @@ class Coordinator:
 
     @property
     def is_resting(self) -> bool:
-        """Whether it leads, and no work waits for further turns but that of `next_ms`."""
+        """Whether this coordinator leads with a lease, and needs no turn before `next_ms` unless a message arrives."""
         return self.leadership.has_lease and self.driver.is_resting
 
     @property
     def hosted(self) -> LocalReplica[MapStateMachine] | None:
-        """The coordinator's replica, if it is in the group."""
+        """The coordinator's replica, or None if it is not in the coordinator group."""
         return self.host.hosted.get(GROUP)
 
     def addresses(self) -> dict[NodeId, tuple[str, int]]:
@@ -235,7 +249,7 @@ class Coordinator:
         return events
 
     def figures(self) -> dict[str, Figure]:
-        """Return the status of this coordinator and of the group."""
+        """Return the status of this coordinator and of the coordinator group."""
         hosted = self.hosted
         replica = hosted.replica if hosted is not None else None
         membership = replica.membership if replica is not None else Membership(0, ())
@@ -270,7 +284,7 @@ class Coordinator:
         self._group_messages += self.peers.hellos(now_ms, replica, self.state.coordinators)
 
     def _hello_received(self, hello: CoordinatorHello) -> None:
-        """Record another coordinator. Invite it to the new group, or tell it that it was removed."""
+        """Record another coordinator. Invite it to the new coordinator group, or tell it that it was removed."""
         if self.peers.refuses(hello, self.state.protocol_needed):
             return
         hosted = self.hosted
@@ -295,7 +309,7 @@ class Coordinator:
         return self.leadership.has_lease and machine is not None and min(matches) >= machine.changed_at
 
     def _try_bootstrap(self) -> None:
-        """Create the group, if that is this coordinator's task and all others agree."""
+        """Create the coordinator group, if that is this coordinator's task and all others agree."""
         membership = None if self._has_begun else self._bootstrap.decided(self.peers.known)
         if membership is not None:
             self._create_replica(membership.voters[0], membership)
@@ -313,7 +327,7 @@ class Coordinator:
             self._events.append(f"the coordinator group is created: {names}")
 
     def _removal_received(self, removal: RemovedFromGroup) -> None:
-        """Delete the replica, since the leader of its group has removed it (rule 22)."""
+        """Delete the replica, since the leading coordinator has removed it (rule 22)."""
         hosted = self.hosted
         if hosted is None or hosted.installing or removal.member.incarnation != self._incarnation:
             return

@@ -33,7 +33,10 @@ class EventLog:
         return lines
 
     def record(self, command: MapCommand) -> None:
-        """Add the lines of a command that took effect. The first one may contain a recovered map: that is no news."""
+        """Add the lines of a command that took effect.
+
+        The first command of a cluster gets no lines, because it may contain a whole recovered map.
+        """
         if command.cluster:
             self._nodes = {node.node: node for node in command.delta.nodes}
             return

@@ -68,11 +68,21 @@ DEFAULT_TABLE: Final = "default"
 
 
 class PlacementDriver:
-    """The logic of one coordinator around its CoordinatorState. The caller applies committed commands to that state.
+    """Makes the decisions of the leading coordinator, and turns them into map commands.
+
+    Invariants:
+
+    - the driver never changes the replicated state: the caller applies committed commands to `state`
+    - at most one command is proposed and not yet applied
+    - all else that the driver keeps may be lost with its leadership
+
+    `node_registry`, `liveness` and `reports` know the nodes. `requests` has the pending requests of administrators. The
+    schedulers plan changes, and `dispatcher` sends the commands that carry them out. `search` runs only while there is
+    no map.
 
     In each turn the caller calls `tick`, passes every message to `receive`, and puts the result of `propose` into the
-    group's log. It calls `applied` after each applied command, sends `outbox` and publishes `broadcasts`. A command is
-    published only after it was applied (rule 24).
+    log of the coordinator group. It calls `applied` after each applied command, sends `outbox` and publishes
+    `broadcasts`. A command is published only after it was applied (rule 24).
     """
 
     def __init__(
@@ -135,7 +145,7 @@ class PlacementDriver:
 
     @property
     def is_single_coordinator(self) -> bool:
-        """Whether it is the only coordinator."""
+        """Whether this is the only coordinator of the cluster."""
         return set(self.state.coordinators or self.known_addresses) <= {self.name}
 
     @property
@@ -147,11 +157,11 @@ class PlacementDriver:
 
     @property
     def _answers_clients(self) -> bool:
-        """Whether it replies to requests. Otherwise it names the leader."""
+        """Whether this coordinator answers requests itself. Otherwise it only names the leader."""
         return self._leading or self.is_single_coordinator
 
     def start_leading(self) -> None:
-        """This coordinator leads its group and has applied the first entry of its own term.
+        """This coordinator leads the coordinator group and has applied the first entry of its own term.
 
         Every node must register again, and none counts as silent before NODE_DOWN_MS have passed. The last delta is
         published again: the previous leader may have failed before it did so.
@@ -246,7 +256,7 @@ class PlacementDriver:
         self._outbox += [(connections[node].source, command) for node, command in orders if node in connections]
 
     def propose(self) -> list[bytes]:
-        """Return the map command for the group's log. Empty: nothing changes, or one is in progress."""
+        """Return the map command for the coordinator group's log. Empty: nothing changes, or one is in progress."""
         if not self._leading or self._proposed is not None or not self._has_changes:
             return []
         self._send_due()
@@ -280,7 +290,7 @@ class PlacementDriver:
         self._send_due()
 
     def broadcast_version(self) -> None:
-        """Broadcast the map version, because a subscriber has connected or the next beacon is due."""
+        """Broadcast the map version, because a subscriber has connected or BEACON_MS have passed."""
         if self.state.map.version:
             current = self.state.map
             self._broadcasts.append(MapVersion(current.incarnation, current.version))
@@ -302,7 +312,7 @@ class PlacementDriver:
         return sent
 
     def broadcasts(self) -> list[MapDelta | MapVersion | CoordinatorAddresses]:
-        """Return the committed deltas and beacons since the last call, in order.
+        """Return the committed deltas and announcements of the map version since the last call, in order.
 
         A follower publishes only the addresses of the coordinators. A subscriber that has never heard of the leader
         learns its address that way.

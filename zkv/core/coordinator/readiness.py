@@ -1,11 +1,11 @@
-"""What keeps a coordinator from being ready (rule 68)."""
+"""Finds the reasons why a coordinator does not report itself as ready to its supervisor (rule 68)."""
 
 from zkv.core.coordinator.coordinator import GROUP, Coordinator
 from zkv.core.multiraft.readiness import Problems, is_caught_up, is_sole_voter
 
 
 def coordinator_problems(coordinator: Coordinator, since_ms: int | None) -> Problems:
-    """Why the group cannot count on this coordinator for its quorum. See `Readiness`."""
+    """Return why the coordinator group cannot count on this coordinator for its quorum. See `Readiness`."""
     hosted, me = coordinator.hosted, coordinator.peers.info.name
     if hosted is None or not is_sole_voter(hosted, me):
         return {GROUP: "this coordinator is not a voter of its group, or replaces one with a lost data directory"}

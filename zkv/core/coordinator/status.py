@@ -34,7 +34,10 @@ def below_replica_count(shard_map: ShardMap, among: Iterable[ShardId] | None = N
 
 
 def _without_majority(shard_map: ShardMap, among: Iterable[ShardId]) -> list[ShardId]:
-    """The map can still name a leader of these shards, because none is elected after it."""
+    """Return the shards of `among` that have no live majority.
+
+    The map can still name a leader for such a shard, because no successor is elected.
+    """
     shards = (shard_map.shards[shard] for shard in sorted(among))
     return [info.shard for info in shards if live_voters(shard_map, info) < majority(len(info.membership.voters))]
 

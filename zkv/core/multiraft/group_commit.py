@@ -32,7 +32,11 @@ class FlushBatch:
 
 
 class GroupCommit:
-    """The next batch, and the batch of the flush in flight."""
+    """Collects the log items of all replicas, so that one flush makes them all durable.
+
+    There are two batches: the running one is being flushed, and the next one collects new items meanwhile. A held
+    message or action is released only when all items that were added before it are on disk.
+    """
 
     def __init__(self) -> None:
         self._next = FlushBatch()
@@ -54,7 +58,7 @@ class GroupCommit:
         return self._running is None and not self._next.items
 
     def started_by_shortcut(self, item: LogItem, mark: tuple[int, EntryId], message: Message | None) -> None:
-        """The pipeline was idle, and the flush of this one item is now in flight. `message` follows its end."""
+        """Start the flush of this one item while no other is pending. `message` is sent when the flush ends."""
         self.add(item, mark)
         if message is not None:
             self.send_after_flush(message)

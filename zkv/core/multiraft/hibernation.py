@@ -1,4 +1,4 @@
-"""Heartbeats between nodes for hibernating groups. Wakes a replica if the node of its leader is silent.
+"""Heartbeats between nodes for hibernating Raft groups. Wakes a replica if the node of its leader is silent.
 
 See also `core.raft.hibernation`.
 """
@@ -14,7 +14,9 @@ from zkv.ids import NodeId
 
 
 class HibernationMonitor:
-    """The hibernating replicas of one node. A node that is silent for an election timeout counts as down.
+    """Watches the leaders of one node's hibernating replicas.
+
+    A node that is silent for an election timeout counts as down.
 
     Heartbeats are sent at whole multiples of their interval, so that they share a turn with other periodic work.
     """
@@ -30,7 +32,10 @@ class HibernationMonitor:
     def run(
         self, host: MultiRaft[ShardStateMachine], addresses: Callable[[], Mapping[NodeId, tuple[str, int]]]
     ) -> Iterable[PeerAddress]:
-        """At the end of a turn: the nodes that need a heartbeat now."""
+        """Wake the followers of silent nodes, and return the nodes that need a heartbeat.
+
+        Call it at the end of a turn.
+        """
         now_ms = host.now_ms
         if now_ms < self.due_ms:
             return ()

@@ -1,4 +1,4 @@
-"""The interfaces that `MultiRaft` needs: a state machine for each group, and the recovered log of each replica."""
+"""The interfaces that `MultiRaft` needs: a state machine for each Raft group, and the recovered log of each replica."""
 
 from collections.abc import Callable, Iterable, Iterator
 from typing import Protocol
@@ -12,7 +12,7 @@ from zkv.core.shard.split import SplitResult
 
 
 class StateMachine(Protocol):
-    """The state machine of a group. The `apply` function that `MultiRaft` is given applies entries to it."""
+    """The state machine of a Raft group. The `apply` function that `MultiRaft` is given applies entries to it."""
 
     @property
     def descriptor(self) -> ShardDescriptor: ...

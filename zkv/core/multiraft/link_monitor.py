@@ -1,9 +1,10 @@
 """Detects links to other nodes that deliver nothing, such as half-open TCP connections.
 
-A link carries frames in one direction only, so its sender cannot detect a failure alone. Every frame has a timestamp of
-its sender, and returns the last timestamp that arrived on each kind of the peer. If no timestamp of a link returns for
-SILENT_MS, the link must be reconnected. A node without other messages acknowledges with an empty frame. Empty frames
-need no acknowledgement.
+A node has two links to each peer: the Raft link for messages, and the bulk link for snapshots. A link carries frames in
+one direction only, so its sender cannot detect a failure alone. Every frame has a timestamp of its sender, and returns
+the last timestamp that arrived on each link from the peer. If no timestamp of a link returns for SILENT_MS, the link
+must be reconnected. A node without other messages acknowledges with an empty frame. Empty frames need no
+acknowledgement.
 """
 
 from collections import defaultdict
@@ -30,7 +31,7 @@ class _Link:
     __slots__ = ("blocked_ms", "lost", "received_ms", "sent_ms", "waiting_ms")
 
     def __init__(self) -> None:
-        self.received_ms = 0  # the peer's timestamp on the last frame that arrived on this kind
+        self.received_ms = 0  # the peer's timestamp on the last frame that arrived on the peer's link of this kind
         self.sent_ms = 0
         self.lost = False
         self.waiting_ms: int | None = None
@@ -63,7 +64,7 @@ class LinkMonitor:
         self._events: dict[NodeId, str] = {}
 
     def echo_timestamps(self, peer: NodeId) -> tuple[int, int]:
-        """The last timestamp of the peer on each kind. The next frame returns them."""
+        """The last timestamp of the peer on each of its two links. The next frame returns them."""
         messages, snapshots = self._peers[peer].links
         return messages.received_ms, snapshots.received_ms
 
@@ -119,7 +120,7 @@ class LinkMonitor:
         return events
 
     def silent(self, now_ms: int) -> list[tuple[NodeId, int]]:
-        """(peer, kind) of each link to reconnect. Each is returned again after SILENT_MS, if it is still silent."""
+        """Return the peer and kind of each link to reconnect. A link that stays silent is returned every SILENT_MS."""
         silent_links = []
         for peer, kind in [(peer, kind) for peer in self._peers for kind in LINK_KINDS]:
             link = self._peers[peer].links[kind]
@@ -133,7 +134,7 @@ class LinkMonitor:
         return silent_links
 
     def unacknowledged_peers(self) -> list[NodeId]:
-        """The peers that have acknowledged no Raft message for SILENT_MS, or since then."""
+        """Return the peers whose Raft link was silent or blocked for SILENT_MS, and has delivered nothing since."""
         return [peer for peer, known in self._peers.items() if known.links[RAFT_LINK].lost]
 
     def last_received_ms(self, peer: NodeId) -> int:

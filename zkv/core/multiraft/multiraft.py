@@ -51,7 +51,16 @@ _LOG_CACHE_CHECK_MS = 100  # how often the bytes of log entries in memory are ad
 
 
 class MultiRaft(Generic[M]):
-    """All replicas of one process. Not thread-safe.
+    """Runs all Raft replicas of one process, so that they share turns, frames and log flushes. Not thread-safe.
+
+    Invariants:
+
+    - a replica is activated before a turn changes it: that sets its clock, and has its output collected
+    - a message that needs the disk is held until the flush that covers it has ended (rule 7)
+    - the rows that entries change and the applied index go to the engine in one batch
+
+    `hosted` has the replicas by shard, and `lifecycle` creates and deletes them. `pipeline` collects their log writes.
+    `effects` is what the turn has led to so far.
 
     `make_machine` builds a replica's state machine from its rows; `apply` applies one committed entry to it.
     """
@@ -178,7 +187,10 @@ class MultiRaft(Generic[M]):
                     self._defer(hosted, until_ms)
 
     def deferred_due_ms(self) -> int:
-        """When deferred appends are due. A near time is checked again, because most are committed before it."""
+        """Return when deferred appends are due next.
+
+        A time that is near is checked again first, because most deferred appends are sent earlier, after their commit.
+        """
         if self._deferred_until_ms <= self.now_ms + _DEFERRED_CHECK_MS:
             held, self._deferred, self._deferred_until_ms = self._deferred, {}, FOREVER_MS
             for hosted in held.values():
@@ -193,7 +205,7 @@ class MultiRaft(Generic[M]):
             self._deferred_until_ms = until_ms
 
     def _scan_by(self, due_ms: int) -> None:
-        """Check all replicas at this time, at the latest."""
+        """Make sure that the timers of all replicas are checked by this time, or as soon as _SCAN_MS allows."""
         if due_ms < self._scan_at_ms:
             self._scan_at_ms = max(due_ms, self._scan_not_before_ms)
 
@@ -245,9 +257,9 @@ class MultiRaft(Generic[M]):
             replica = hosted.replica
             if replica.has_ready():
                 self._collect(hosted, applies=True)
-            leader_view = replica.leader_view
-            if leader_view != hosted.leader_view:
-                hosted.leader_view = leader_view
+            leadership = replica.leadership
+            if leadership != hosted.leadership:
+                hosted.leadership = leadership
                 self.has_changes = True
             if self._scan_at_ms > self._scan_not_before_ms:
                 self._scan_by(replica.next_deadline_ms())
@@ -342,14 +354,15 @@ class MultiRaft(Generic[M]):
         return True
 
     def _create_split_child(self, hosted: LocalReplica[M], machine: M) -> None:
-        """Create the replica that a split has cut off. Its record and the split are in one batch of the engine.
+        """Create the local replica of the shard that a split has cut off.
 
-        The log already knows that the split is committed. If a crash undoes the batch, the split is applied again and
-        finds the log of the new replica (`restart`). So the creation waits for no flush of the engine.
+        Its record and the split go to the engine in one batch, and the creation waits for no flush of the engine. That
+        is safe because the log records that the split is committed: if a crash undoes the batch, the split is applied
+        again and finds the log of the new replica (`restart`).
 
-        The split may be applied late: another leader may have sent this replica the state since, or have had it
-        deleted. Then this half of the rows is deleted. An empty learner of the new shard has acknowledged nothing. It
-        gets its state from the split.
+        If the split is applied late, the new shard's leader may have sent this node a snapshot since, or may have had
+        the replica deleted. Then this half of the rows is deleted instead. An empty learner of the new shard has
+        acknowledged nothing, so it gets its state from the split.
         """
         split = machine.take_split_result()
         if split is None:
@@ -403,8 +416,8 @@ class MultiRaft(Generic[M]):
     def _last_droppable(self, replica: Replica, index: int) -> int:
         """The last index that may be dropped, up to `index`: a split entry is kept while a voter may lack it.
 
-        With a snapshot instead of the split, the voter would not create its replica of the new shard. That group could
-        then lose its majority with the next failure.
+        With a snapshot instead of the split, the voter would not create its replica of the new shard. The new shard
+        could then lose its majority with the next failure.
         """
         split, until_ms = self._split_at.get(replica.id, (0, 0))
         matches = [match for _, match in replica.progress()]
@@ -465,11 +478,11 @@ class MultiRaft(Generic[M]):
     # Flushes and checkpoints ----------------------------------------------------------------------------------------
 
     def engine_flush_begins(self) -> None:
-        """See `ReplicaLifecycle.engine_flush_begins`."""
+        """A flush of the engine begins, which covers all changes so far. See `ReplicaLifecycle.engine_flush_begins`."""
         self.lifecycle.engine_flush_begins()
 
     def engine_flushed(self) -> None:
-        """See `ReplicaLifecycle.engine_flushed`."""
+        """The flush of the engine has ended: run the actions that waited for it."""
         self.lifecycle.engine_flushed()
 
     def checkpoint_points(self) -> dict[ReplicaId, EntryId]:

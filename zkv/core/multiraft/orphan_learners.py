@@ -22,7 +22,10 @@ class OrphanLearners(Generic[M]):
         self._silent_since: dict[ReplicaId, int] = {}
 
     def delete_expired(self, now_ms: int, receiving: Iterable[ReplicaId]) -> list[str]:
-        """Delete learners without contact for SILENT_MS. Returns log lines. `receiving`: replicas with a stream."""
+        """Delete learners without contact for SILENT_MS.
+
+        Returns log lines. Replicas in `receiving` get a snapshot, which counts as contact.
+        """
         empty = [one for one in self._host.hosted.values() if one.machine is None and not one.installing]
         if not empty:
             self._silent_since.clear()

@@ -32,7 +32,7 @@ class PartialSnapshots:
         self._snapshots: dict[ReplicaId, PartialSnapshot] = {}
 
     def __bool__(self) -> bool:
-        """Whether there are any."""
+        """Whether the process has any partial snapshot."""
         return bool(self._snapshots)
 
     def load(self, now_ms: int) -> None:
@@ -53,7 +53,7 @@ class PartialSnapshots:
         return None if snapshot is None else snapshot.space
 
     def has(self, replica: ReplicaId, space: int) -> bool:
-        """Whether `space` is the one of the replica's partial snapshot."""
+        """Whether the replica's partial snapshot is stored in `space`."""
         return self.space_of(replica) == space
 
     def begin(self, replica: ReplicaId, shard: ShardId, space: int, now_ms: int, changes: WriteBatch) -> None:
@@ -63,7 +63,7 @@ class PartialSnapshots:
         changes[prefixed_key(_KIND, replica)] = records.encode(records.PartialSnapshotRecord(shard, space))
 
     def used(self, replica: ReplicaId, now_ms: int) -> None:
-        """A stream has added rows or compared them."""
+        """Note that a stream has added or compared rows of this partial snapshot, so that it does not expire."""
         self._snapshots[replica].used_ms = now_ms
 
     def end(self, replica: ReplicaId, changes: WriteBatch) -> int | None:

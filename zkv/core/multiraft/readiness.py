@@ -1,4 +1,4 @@
-"""Whether a process counts for the quorums of its groups, so that a supervisor may stop the next one (rule 68)."""
+"""Decides whether a process is ready: it counts for its quorums, so a supervisor may stop the next one (rule 68)."""
 
 from collections.abc import Callable, Mapping
 from typing import Final
@@ -13,7 +13,10 @@ Problems = Mapping[ShardId, str]
 
 
 def is_sole_voter(hosted: LocalReplica[M], me: NodeId) -> bool:
-    """Whether the replica votes, and no other one of this process does: one in a lost directory raises the quorum."""
+    """Whether this replica is a voter, and the only voter of its Raft group on this node.
+
+    A second voter would be in a lost data directory. It raises the quorum, and can never vote.
+    """
     return [voter.replica for voter in hosted.replica.membership.voters if voter.node == me] == [hosted.replica.id]
 
 
@@ -29,10 +32,10 @@ def is_caught_up(hosted: LocalReplica[M], since_ms: int | None) -> bool:
 
 
 class Readiness:
-    """The answers to the probes of one process. `problems` gets the `since_ms` of `is_caught_up`.
+    """Answers the readiness probes of one process. `problems` is called with the `since_ms` for `is_caught_up`.
 
-    After its start, the process is ready once no group has a problem. From then on, only a problem that lasts counts:
-    elections, splits and moves cause short ones all the time.
+    After its start, the process is ready once no Raft group has a problem. From then on, only a problem that lasts
+    counts: elections, splits and moves cause short ones all the time.
     """
 
     def __init__(self, problems: Callable[[int | None], Problems]) -> None:

@@ -28,7 +28,18 @@ INITIAL_HARD_STATE = HardState(FIRST.term, ReplicaId(0))
 
 
 class ReplicaLifecycle(Generic[M]):
-    """The replicas of one process. `make_machine` builds a replica's state machine from its rows."""
+    """The set of replicas of one process, and the steps that add or remove one.
+
+    Invariants:
+
+    - the process has at most one replica of a shard
+    - a replica with a tombstone is never created again (rule 22)
+    - no space number is used twice (rule 20)
+
+    `hosted` and `by_replica` have the running replicas, by shard and by id. `creating` and `deleting` have those whose
+    steps are not all durable yet. `tombstones` has the ids of deleted replicas. `make_machine` builds a replica's state
+    machine from its rows.
+    """
 
     def __init__(
         self,
@@ -64,7 +75,8 @@ class ReplicaLifecycle(Generic[M]):
     def engine_flush_begins(self) -> None:
         """A flush of the engine begins. It covers all `Effects.changes` so far.
 
-        At most one such flush runs at a time. No checkpoint is taken until it has ended, and the next one if requested.
+        At most one such flush runs at a time. No checkpoint is taken until it has ended. If a further flush is
+        requested meanwhile, the checkpoint waits for that flush too.
         """
         self._after_this_flush, self._after_engine = self._after_engine, []
 
@@ -161,7 +173,10 @@ class ReplicaLifecycle(Generic[M]):
         *,
         birth: ReplicaOrigin | None = None,
     ) -> LocalReplica[M]:
-        """Run a replica. Its rows and its log are on disk. `birth` None: it is loaded."""
+        """Run a replica.
+
+        Its rows and its log are on disk. `birth` is None for a replica that is loaded after a restart.
+        """
         birth = self.restart_origin if birth is None else birth
         machine = self._make_machine(replica, descriptor)
         info = descriptor.descriptor
@@ -206,8 +221,11 @@ class ReplicaLifecycle(Generic[M]):
     # Deletion -------------------------------------------------------------------------------------------------------
 
     def destroy(self, hosted: LocalReplica[M]) -> None:
-        """Delete a replica and its rows: tombstone on disk, then its log, then `destroyed`. Not while a snapshot is
-        being installed."""
+        """Delete a replica and its rows. Do not call this while the replica installs a snapshot.
+
+        The tombstone becomes durable first, and then the deletion of the log. After that, the replica is in
+        `destroyed`.
+        """
         replica = hosted.replica.id
         hosted.destroyed = True
         self.deleting[replica] = hosted

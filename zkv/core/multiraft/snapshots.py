@@ -39,7 +39,11 @@ _Pair = tuple[ReplicaId, ReplicaId]  # the sending replica and the receiving one
 
 
 class SnapshotStreams(Generic[M]):
-    """All snapshot streams of one process. `begin` must run when the engine contains exactly the applied entries."""
+    """Sends and receives the snapshots of all replicas of one process.
+
+    A snapshot must show one applied index. So `begin`, which opens new streams, must run when the engine contains
+    exactly the applied entries. All outgoing streams share the rate limit `pace`.
+    """
 
     def __init__(
         self, host: MultiRaft[M], size_of: Callable[[ShardId], int], protocol_of: Callable[[NodeId], int]
@@ -240,7 +244,10 @@ class SnapshotStreams(Generic[M]):
             replica.snapshot_failed(member.replica)
 
     def _update_catch_up_floor(self, now_ms: int) -> None:
-        """Keep the log after each snapshot, within a limit. Members of busy shards could not catch up without it."""
+        """Tell the host which entries to keep for members that get a snapshot, or have just got one.
+
+        A member of a busy shard needs the entries after its snapshot. Without them, it would need another snapshot.
+        """
         floors: dict[ReplicaId, int] = {}
         for hosted, _, stream in self._outgoing.values():
             floors[hosted.replica.id] = min(floors.get(hosted.replica.id, stream.offer.index), stream.offer.index)

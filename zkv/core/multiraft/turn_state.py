@@ -18,7 +18,7 @@ M = TypeVar("M", bound=StateMachine)
 class LocalReplica(Generic[M]):
     """One replica of this process. `machine` is None for a learner that waits for its first snapshot."""
 
-    __slots__ = ("destroyed", "installing", "leader_view", "machine", "replica", "shard", "since_ms", "turn")
+    __slots__ = ("destroyed", "installing", "leadership", "machine", "replica", "shard", "since_ms", "turn")
 
     def __init__(self, shard: ShardId, replica: Replica, machine: M | None) -> None:
         self.shard = shard
@@ -26,7 +26,7 @@ class LocalReplica(Generic[M]):
         self.machine = machine
         self.since_ms = 0  # when it was created here, or loaded
         self.turn = 0  # the last turn that touched it
-        self.leader_view = (0, 0, False)  # term, leader and whether it leads, as of the last such turn
+        self.leadership = (0, 0, False)  # term, leader and whether it leads, as of the last such turn
         self.installing = False  # a snapshot is being installed: Raft messages are dropped, and are sent again
         self.destroyed = False
 
@@ -36,10 +36,11 @@ class Effects:
     """What the process must do after a turn, in this order."""
 
     messages: dict[PeerAddress, list[PeerMessage]] = field(default_factory=dict)  # to peers, at once
-    bulk: dict[PeerAddress, list[PeerMessage]] = field(default_factory=dict)  # to peers, over the bulk sockets
+    bulk: dict[PeerAddress, list[PeerMessage]] = field(default_factory=dict)  # to peers, over the bulk links
     changes: WriteBatch = field(default_factory=dict)  # to the engine, as one batch
     delete_now: list[tuple[bytes, bytes]] = field(default_factory=list)  # engine ranges to delete after `changes`
-    delete_later: list[tuple[bytes, bytes]] = field(default_factory=list)  # the same, at any time: never written again
+    # Ranges that are never written again, to delete at any time.
+    delete_later: list[tuple[bytes, bytes]] = field(default_factory=list)
     flush_engine: bool = False  # flush the engine in the background: `engine_flush_begins`, then `engine_flushed`
     log: LogBatch | None = None  # write and flush, then call `persisted`
 
@@ -61,14 +62,18 @@ class EffectsStore(Protocol):
 
 
 class TurnState(Generic[M]):
-    """One turn after the other. `MultiRaft` begins and ends them; `ReplicaLifecycle` adds to the effects."""
+    """What the present turn has touched and led to. One object serves all turns.
+
+    `MultiRaft` begins and ends the turns; `ReplicaLifecycle` adds to the effects.
+    """
 
     def __init__(self) -> None:
         self.number = 1
         self.now_ms = 0
         self.effects = Effects()
         self.touched: list[LocalReplica[M]] = []
-        self.postponed: dict[ShardId, LocalReplica[M]] = {}  # active since the timers, which activate them again
+        # Used since the last turn with timers; the next such turn activates them.
+        self.postponed: dict[ShardId, LocalReplica[M]] = {}
         self.unfinished: dict[ReplicaId, M] = {}  # machines with applied entries that are not in `effects` yet
 
     def activate(self, hosted: LocalReplica[M]) -> Replica:

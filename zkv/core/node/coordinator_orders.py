@@ -71,10 +71,10 @@ class CoordinatorOrders:
                 return ""
 
     def on_replica_removed(self, message: ReplicaRemoved) -> str:
-        """The group of a local replica reports that it was removed: delete it (rule 22), or report that it is deleted.
+        """Delete a local replica that its shard's leader reports as removed (rule 22), or report that it is deleted.
 
-        Replica ids are never reused, so the report stays true. If its membership is older than the replica's own, it
-        cannot be from the replica's group.
+        Replica ids are never reused, so the report stays true. A report with an older membership than the replica's own
+        is ignored.
         """
         lifecycle = self._host.lifecycle
         hosted = lifecycle.replica(message.target)
@@ -92,7 +92,10 @@ class CoordinatorOrders:
         return f"shard {message.shard}: replica {message.target} was removed from its group and deleted"
 
     def _must_stay(self, command: m.DropShard) -> bool:
-        """Whether the replica cannot be deleted yet. Each check also begins what ends its wait, so all of them run."""
+        """Whether the replica cannot be deleted yet.
+
+        All three checks run, because each also starts the work that ends its wait, such as revoking leases.
+        """
         replica = command.replica
         has_commits = not isinstance(command, m.DropClosedShard) and self._transactions.delays_legacy_drop(replica)
         return any([self._merges.awaits_outcome(replica), has_commits, self._grants.delays_drop(replica)])

@@ -1,4 +1,7 @@
-"""The highest version that a deleted replica of this node may have given (rule 37)."""
+"""Remembers the highest row version that a deleted replica of this node may have given.
+
+The coordinator starts a new table of the same name above it, so that versions never repeat (rule 37).
+"""
 
 from collections.abc import Iterable
 from typing import Final
@@ -20,7 +23,10 @@ _membership = msgspec.msgpack.Decoder(Membership)
 
 
 class DeletedVersions:
-    """`highest` is stored together with the tombstone of each replica, so it is durable before a deletion is."""
+    """The highest row version of all replicas that this node has deleted.
+
+    `highest` is stored together with the tombstone of each replica, so it is durable before a deletion is.
+    """
 
     def __init__(self, rows: KvReader) -> None:
         self.highest = 0
@@ -31,7 +37,7 @@ class DeletedVersions:
         self.highest = int.from_bytes(self._rows.get(_ROW) or b"", "big")
 
     def add(self, hosted: LocalReplica[ShardStateMachine], changes: WriteBatch) -> None:
-        """The replica is deleted in this turn."""
+        """Raise `highest` for a replica that is deleted in this turn."""
         if hosted.machine is None:
             return
         log = hosted.replica.log

@@ -15,7 +15,7 @@ _SHRUNK_BYTES: Final = 1024 * 1024  # or an eighth of a smaller shard
 
 
 class FullFollowers:
-    """Decides for the shards that one node leads."""
+    """Decides when a follower with a full disk gets entries again, for all shards that one node leads."""
 
     def __init__(self, host: MultiRaft[ShardStateMachine], sizes: RowCounter) -> None:
         self._host = host

@@ -13,14 +13,14 @@ _ROWS_MAX: Final = 4_096
 
 
 class LargeRows:
-    """`sizes`: by shard and key."""
+    """A short-lived cache of the sizes of large rows. `sizes` has them by shard and key."""
 
     def __init__(self) -> None:
         self.sizes: dict[tuple[int, bytes], int] = {}
         self._until_ms = 0
 
     def add(self, shard: int, keys: Sequence[bytes], rows: Sequence[bytes | None], now_ms: int) -> None:
-        """These rows were read for the first keys."""
+        """Remember the sizes of the large rows among `rows`, which were read for the first of `keys`."""
         if not self.sizes:
             self._until_ms = now_ms + _KEPT_MS
         for key, row in zip(keys, rows, strict=False):
@@ -28,7 +28,7 @@ class LargeRows:
                 self.sizes[shard, key] = len(row)
 
     def size_of(self, shard: int, keys: Sequence[bytes], now_ms: int) -> int:
-        """The bytes of the known large rows among these."""
+        """Return the total bytes of the rows of these keys that are known to be large."""
         if now_ms >= self._until_ms:
             self.sizes.clear()
         return sum([self.sizes.get((shard, key), 0) for key in keys])

@@ -23,14 +23,14 @@ _REDIRECTS_MAX: Final = 1_000  # shards
 
 
 def is_removed(replica: ReplicaId, own: ShardDescriptor, shown: ShardDescriptor | None) -> bool:
-    """Whether the map is not older than this replica and lacks it. Such a replica gets no messages of any leader."""
+    """Whether the map shows that this replica was removed from its shard. No leader sends to such a replica."""
     if shown is None or shown.membership.version < own.membership.version:
         return False
     return all(member.replica != replica for member in (*shown.membership.voters, *shown.membership.learners))
 
 
 class LeaderCache:
-    """The cache of one node. `find_leader` names the target of each forwarded request; `update` handles the replies."""
+    """Knows to which node a request must be forwarded. `update` learns from the replies to forwarded requests."""
 
     def __init__(self, host: MultiRaft[ShardStateMachine], links: LinkMonitor, follower: MapFollower) -> None:
         self._host = host
@@ -43,7 +43,8 @@ class LeaderCache:
     def find_leader(self, info: ShardDescriptor | None) -> NodeId:
         """The node to forward a request to: the shard's leader. `info`: the shard by the map. "" if there is none.
 
-        If the leader is unknown or silent, the other voters are returned in turn: their reply names the leader.
+        If the leader is unknown or silent, the other voters are returned one after the other: their reply names the
+        leader.
         """
         if info is None:
             return NodeId("")
@@ -76,7 +77,7 @@ class LeaderCache:
         return NodeId("") if leader in self.silent_voters(hosted, shown) else leader
 
     def silent_voters(self, hosted: LocalReplica[ShardStateMachine], info: ShardDescriptor) -> list[NodeId]:
-        """The nodes with a voter of a local replica's group that have sent nothing for SILENT_MS."""
+        """The nodes with a voter of a local replica's shard that have sent nothing for SILENT_MS."""
         others = [voter.node for voter in info.membership.voters if voter.replica != hosted.replica.id]
         return [node for node in others if self._is_silent(node, hosted.since_ms)]
 

@@ -94,9 +94,20 @@ CoordinatorMessage = CoordinatorReply | m.MapRequest | m.NodeCommand | UseReply
 
 
 class Node:
-    """One node. `cluster` is 0 until the node has registered; the process then stores it.
+    """One data node. It owns the parts of the node, routes each message to its part, and orders the work of a turn.
 
-    `gauges`: metrics of the process, for `figures`. `backlogged_clients`: clients that do not read their replies.
+    Invariants:
+
+    - it does no I/O: all that the process must do is in the returned `Turn`
+    - it accepts frames of peers only for its own cluster and data directory (rule 1)
+    - while messages arrive, a turn with timers runs at least every 20 ms (rule 60)
+
+    `host` has the replicas, and `follower` the shard map. `frames` admits requests of clients, `service` serves them,
+    and `pending` has those that wait. `registration` is the session with the coordinator. `cluster` is 0 until the node
+    has registered; the process then stores it.
+
+    `gauges` returns metrics of the process, for `figures`. `backlogged_clients` has the clients that do not read their
+    replies.
     """
 
     def __init__(
@@ -144,7 +155,7 @@ class Node:
         self.frames = ClientFrames(self.service, self.follower, self.access, backlogged_clients)
         self._out = Turn(self.host.effects)
         self._stored_map = StoredMap(rows)
-        self.has_timers = True  # the present or last turn
+        self.has_timers = True  # whether the present or last turn runs the timers
         self.allows_shortcut = False  # the last turn has left nothing for the next one, and nothing has happened since
         self._continues_turn, self._timers_at_ms = False, 0
         self._coordinator_spoke = True  # since the last turn, so its map or policy may be new
@@ -254,7 +265,7 @@ class Node:
         self._out.answers.append((origin, m.StatusAnswer(request.id, _encode(status))))
 
     def read_by_shortcut(self, origin: bytes, frame: RequestFrame) -> ReplyFrame | None:
-        """The usual case of `from_client`: the reply to a frame with one plain read. None: it is another case."""
+        """The usual case of `from_client`: the reply to a frame with one ordinary read. None: it is another case."""
         groups = frame.groups
         if len(groups) != 1 or type(group := groups[0]) is not ReadGroup:
             return None
@@ -430,7 +441,7 @@ class Node:
                 host.effects.messages.setdefault(address, [])  # an empty frame, if there is no other message
 
     def _is_moving_or_waiting(self) -> bool:
-        """Whether rows move or transactions wait. Only the timers continue those."""
+        """Whether rows move or transactions wait. Only a turn with timers continues them."""
         is_moving = self.snapshot_streams.busy or self.merge_driver.is_busy or bool(self._split_proposer.waiting)
         return is_moving or self.transactions.is_waiting
 

@@ -12,9 +12,9 @@ from zkv.core.shardmap.messages import CoordinatorAddresses, MapDelta, MapVersio
 
 
 class Received(NamedTuple):
-    """All messages that a turn handles. They may be decoded while the turn iterates over them. None: `()`.
+    """All messages that a turn handles. They may be decoded while the turn iterates over them.
 
-    Only a list of one request can have a shortcut turn of its own.
+    A field without messages is `()`. A shortcut turn for a single message needs `requests` to be a list of one.
     """
 
     requests: Iterable[tuple[bytes, ClientMessage | PeerFrame]]  # with the routing id of the sender
@@ -46,7 +46,7 @@ class NodeIo(Protocol):
         ...
 
     def has_more(self) -> bool:
-        """Whether more messages wait that this turn must handle too. Not for ever: clients wait for its end."""
+        """Whether more messages wait that this turn must handle too. It must become False soon: clients wait."""
         ...
 
     def now_ms(self) -> int:

@@ -45,7 +45,7 @@ def to_clients(
 def to_leaders(
     forwards: dict[NodeId, dict[bytes, list[Group]]], map_version: int, users: Mapping[bytes, str]
 ) -> Iterator[tuple[NodeId, Forward]]:
-    """The requests to forward: one message for each client, or several if it would have too many groups."""
+    """The requests to forward: one message for each client, or several if it would have too many request groups."""
     groups_max = limits.FRAME_GROUPS_MAX
     for leader, origins in forwards.items():
         for origin, groups in origins.items():
@@ -86,7 +86,7 @@ def peer_address(shard_map: ShardMap | None, node: NodeId) -> tuple[NodeId, int]
 
 
 class PendingWrite(NamedTuple):
-    """An accepted write group. `size`: the bytes of its keys and values."""
+    """A request group of writes that the leader has accepted. `size`: the bytes of its keys and values."""
 
     route: ReplyRoute
     group: WritingGroup
@@ -130,7 +130,7 @@ class PendingRead(NamedTuple):
 
 
 class PendingReplication(NamedTuple):
-    """A write group that waits until `copies` voters have `entry` on disk. `results` is None before the commit."""
+    """A write that waits until `copies` voters have `entry` on disk. `results` is None before the commit."""
 
     write: PendingWrite
     entry: EntryId
@@ -139,7 +139,12 @@ class PendingReplication(NamedTuple):
 
 
 class ShardRequestQueue:
-    """All pending requests of one shard at this node."""
+    """All requests that wait for one shard at this node.
+
+    A write is in `new` until the end of its turn, and in `proposed` until its entry is applied. If it met a lock, it
+    waits in `locked` and then begins again. `copies` has the writes that wait for a number of copies other than a
+    majority. `reads` has the reads that wait for a read-index round.
+    """
 
     __slots__ = ("copies", "locked", "new", "new_bytes", "proposed", "reads")
 
@@ -179,7 +184,10 @@ class ShardRequestQueue:
         return True
 
     def take_new(self, bytes_max: int) -> list[list[PendingWrite]]:
-        """Remove the writes of this turn, in batches of at most `bytes_max`. A larger group is a batch of its own."""
+        """Remove the writes of this turn, in batches of at most `bytes_max`.
+
+        A larger request group is a batch of its own.
+        """
         new, self.new, size = self.new, [], self.new_bytes
         self.new_bytes = 0
         if size <= bytes_max:
@@ -196,14 +204,14 @@ class ShardRequestQueue:
         return batches
 
     def drop_reply(self, pending: PendingReplication) -> None:
-        """The group was answered before its commit: send no reply when it is applied."""
+        """The write was answered before its commit: send no reply when it is applied."""
         known = self.proposed.get(pending.entry.index)
         if known is not None and known[0] == pending.entry.term:
             writes = [one._replace(route=NO_REPLY) if one is pending.write else one for one in known[1]]
             self.proposed[pending.entry.index] = (known[0], writes)
 
     def expired(self, now_ms: int) -> tuple[list[PendingWrite], list[PendingRead], list[PendingReplication]]:
-        """Remove the requests with a passed deadline. A proposed group keeps its place: its entry still applies."""
+        """Remove the requests with a passed deadline. A proposed write keeps its place: its entry still applies."""
         writes: list[PendingWrite] = []
         for index, (term, waiting) in list(self.proposed.items()):
             late = [write for write in waiting if write.is_late(now_ms)]

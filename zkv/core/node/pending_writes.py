@@ -36,9 +36,11 @@ _NOT_PROPOSED: tuple[int, list[PendingWrite]] = (0, [])  # for an entry that thi
 
 
 class PendingWrites:
-    """All waiting requests of one node, by shard, and the replies that go out at the end of the turn.
+    """Keeps the waiting requests of one node, and answers each write when its entry is applied.
 
-    `MultiRaft` calls `apply` for each committed entry. `RequestService` fills the queues.
+    `RequestService` fills the `queues`, one for each shard. `MultiRaft` calls `apply` for each committed entry. A write
+    gets that entry's result only if the entry has the term in which the write was proposed; otherwise another leader
+    has replaced it. `answers` collects the replies that go out at the end of the turn.
     """
 
     def __init__(self) -> None:
@@ -110,7 +112,11 @@ class PendingWrites:
             self._time_out(queue, now_ms)
 
     def _abandon_proposed(self, queue: ShardRequestQueue) -> None:
-        """The entries may commit under another leader, or not. The client retries there with the same numbers."""
+        """Answer the waiting writes of a shard that this node no longer leads.
+
+        A proposed entry may still commit under another leader, so its outcome is unknown. The client retries there with
+        the same sequence numbers.
+        """
         for _, writes in queue.proposed.values():
             for write in writes:
                 self.leadership_lost(write, EFFECT_UNKNOWN)

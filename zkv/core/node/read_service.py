@@ -52,7 +52,14 @@ _VERSION = Struct(">Q").unpack_from  # of a stored row
 
 
 class ReadService:
-    """The reads of all shards of one node."""
+    """Serves the reads of all shards of one node.
+
+    A linearizable read is served only while the leader holds its lease, or after a read-index round (rule 8). The bytes
+    that one client gets in a turn are limited; a read above that limit is refused, and the client repeats it.
+
+    Reads that wait are kept elsewhere: in `locked` for a transaction's outcome, in `waiters` for a changed row, and in
+    `changefeeds` for the next change of a shard.
+    """
 
     def __init__(
         self, host: MultiRaft[ShardStateMachine], pending: PendingWrites, clocks: ShardClocks, grants: GrantService
@@ -72,7 +79,7 @@ class ReadService:
         self._large = LargeRows()
 
     def begin(self) -> None:
-        """Begin a turn."""
+        """Begin a turn: reset the bytes that each client has got."""
         self._sent_bytes.clear()
         self._extra_bytes.clear()
 
@@ -86,7 +93,8 @@ class ReadService:
     ) -> None:
         """Serve a linearizable read at the leader: now, or after a read-index round.
 
-        `has_waited`: for the shard clock. It does not wait again for rows that have expired since it arrived.
+        With `has_waited`, the read has waited for the shard clock already. It then does not wait again for rows that
+        have expired since it arrived.
         """
         replica = hosted.replica
         leader = replica.leader_state
@@ -108,7 +116,7 @@ class ReadService:
     def read_by_shortcut(
         self, hosted: LocalReplica[ShardStateMachine], machine: ShardStateMachine, group: ReadGroup
     ) -> Values | None:
-        """The usual case of `accept`, as the only read of its turn: one small, plain row, under the lease."""
+        """The usual case of `accept`, as the only read of its turn: one small row without flags, under the lease."""
         leader, keys = hosted.replica.leader_state, group.keys
         if leader is None or len(keys) != 1 or machine.is_guarded or self._large.sizes:
             return None
@@ -129,7 +137,7 @@ class ReadService:
         if type(group) is CountKeys:
             return False
         if hosted.replica.is_hibernating:
-            return False  # without heartbeats, its staleness is unknown; the leader serves the read and wakes the group
+            return False  # without heartbeats, its staleness is unknown; the leader serves the read and wakes the shard
         machine = hosted.machine
         complete_ms = self._host.activate(hosted).complete_as_of_ms()
         if machine is None or complete_ms is None or refusals.reject_reason(group, hosted, machine) is not None:
@@ -200,7 +208,10 @@ class ReadService:
         *,
         may_wait: bool,
     ) -> None:
-        """A condition may fail only because a row has expired by the leader's clock. Then the clock moves first."""
+        """Let a request wait for a change, or reply now if one of its conditions fails already.
+
+        If a row of the conditions has expired only by the leader's clock, the shard clock is advanced before the reply.
+        """
         if not self.waiters.add(hosted, machine, route, group, self._host.now_ms + group.budget_ms):
             if may_wait and machine.expirations.is_running:
                 expires_at = first_to_expire(machine, group, {}).next_ms
@@ -210,7 +221,7 @@ class ReadService:
         self.served += group.count
 
     def _read_piece(self, machine: ShardStateMachine, group: ReadPiece, route: ReplyRoute) -> None:
-        """A piece never changes, so locks do not matter."""
+        """Reply with one piece of a large value. A piece never changes, so locks do not matter."""
         key = machine.partition(group.keys[0])
         if not machine.descriptor.owns(key):
             self._refuse(group, route, Reason.BAD_REQUEST, "a key is outside the shard's range")
@@ -367,10 +378,12 @@ class ReadService:
 def read_page(
     machine: ShardStateMachine, stored_rows: KvReader, group: ScanGroup, expiry_filter: ExpiryFilter | None = None
 ) -> Page:
-    """One page within the shard's range. A shard with TTLs needs its `expiry_filter`. Gone rows count toward the bytes.
+    """Read one page of a scan, within the shard's range.
 
-    A forward page also ends after many tombstones of such rows. Other deletions do not end it: clients of work queues
-    and documents expect a full page there.
+    A shard with TTLs needs its `expiry_filter`. Expired rows are left out, but count toward the bytes of the page.
+
+    A forward page also ends after many tombstones of expired rows. Other deletions do not end it: clients of work
+    queues and documents expect a full page there.
     """
     own = machine.descriptor
     start = max(own.start, group.start)

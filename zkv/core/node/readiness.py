@@ -1,4 +1,4 @@
-"""What keeps a node from being ready (rule 68)."""
+"""Finds the reasons why a node does not report itself as ready to its supervisor (rule 68)."""
 
 from zkv.core.multiraft.readiness import Problems, is_caught_up, is_sole_voter
 from zkv.core.node.node import Node
@@ -26,7 +26,10 @@ def node_problems(node: Node, since_ms: int | None) -> Problems:
 
 
 def _shard_problem(node: Node, info: ShardDescriptor, copies: int, since_ms: int | None) -> str:
-    """`copies`: with fewer voters, the shard waits for a replica that this node could get."""
+    """Return why this shard keeps the node from being ready, or "".
+
+    A shard with fewer voters than `copies` waits for a replica that this node could get.
+    """
     me, voters = node.identity, info.membership.voters
     own = [voter for voter in voters if voter.node == me.node]
     if not own:

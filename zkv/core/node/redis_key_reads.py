@@ -10,7 +10,7 @@ from zkv.core.shardmap.table_layouts import REDIS_HEADER_BYTES, after_redis_page
 
 
 def scan_past_pages(engine: KvReader, spaces: SpaceMap, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-    """As `scan_past_pieces`, with only the first of the pages of each hash slot."""
+    """Scan as `scan_past_pieces` does, but skip the pages of Redis collections after the first of each hash slot."""
     while not end or start < end:
         for key, stored in scan_past_pieces(engine, spaces, start, end):
             yield key, stored

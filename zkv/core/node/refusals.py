@@ -63,7 +63,7 @@ def others_full(hosted: LocalReplica[ShardStateMachine]) -> str:
 
 
 class Refusal(NamedTuple):
-    """Why a group is not served. It had no effect."""
+    """Why a request group is not served. It had no effect."""
 
     reason: Reason
     detail: str

@@ -49,7 +49,12 @@ class NodeIdentity:
 
 
 class CoordinatorSession:
-    """The node's registration, heartbeats and reports. `sizes` returns the statistics of the shards that it leads."""
+    """Produces the messages of a node for the coordinator: its registration, heartbeats and reports.
+
+    A change of a replica is repeated in each heartbeat until the coordinator acknowledges it. `registered` is False
+    until a coordinator accepts the node, and again when one no longer knows it. `shard_stats` returns the statistics of
+    the shards that the node leads.
+    """
 
     def __init__(
         self,
@@ -105,7 +110,10 @@ class CoordinatorSession:
 
     @property
     def has_contact(self) -> bool:
-        """Whether a coordinator has replied, even with a refusal: a newer map can explain that."""
+        """Whether a coordinator has replied.
+
+        A refusal counts too: the node then fetches the map, which may explain it.
+        """
         return self.registered or bool(self._refusal)
 
     def replicas_changed(self, deleted: Iterable[tuple[ShardId, ReplicaId]]) -> None:
@@ -235,4 +243,4 @@ def _key(hosted: LocalReplica[ShardStateMachine]) -> _Key:
     machine = hosted.machine
     assert machine is not None
     info = machine.descriptor
-    return (info.range_version, info.membership.version, *hosted.replica.leader_view)
+    return (info.range_version, info.membership.version, *hosted.replica.leadership)

@@ -78,9 +78,19 @@ _CLOCK_SKEW_RETRY_MS = 50  # for a client id from the near future; an increased 
 
 
 class RequestService:
-    """The requests of all shards of one node. The node calls `begin`, `submit` for each group, and `propose`.
+    """Serves the requests for all shards of one node, or passes them on to their leader.
 
-    `leaders` names the node to ask about a shard that this node does not lead. Writes wait for pending `splits`.
+    In each turn, the node calls `submit` for each request group and then `propose`. A turn with timers starts with
+    `begin`.
+
+    Invariants:
+
+    - a write is checked before it enters the log: for its range, size, session, disk space and quota (rule 16)
+    - the accepted writes are bounded in bytes, for each shard and for the node (rule 17)
+    - the writes of a shard are not proposed while it is paused for a split or a read view
+
+    `reads` serves reads, `clocks` expires rows, `grants` delays writes for caches and reservations, and `read_views`
+    pins shards. `forwards` has this turn's requests for other nodes, which `leaders` chooses.
     """
 
     def __init__(
@@ -123,7 +133,7 @@ class RequestService:
     # Requests -------------------------------------------------------------------------------------------------------
 
     def submit(self, group: Group, route: ReplyRoute, info: ShardDescriptor | None, *, forward: bool) -> None:
-        """Handle one group. `info`: the shard by the map. `forward`: another node may be asked to serve it."""
+        """Handle one request group. `info`: the shard by the map. `forward`: another node may be asked to serve it."""
         if isinstance(group, _OF_HOLDERS):
             if isinstance(group, ReleaseGrants):
                 self.grants.release(group)
@@ -155,7 +165,7 @@ class RequestService:
         self._forward_or_redirect(group, route, leader, info, forward=forward)
 
     def read_by_shortcut(self, group: ReadGroup) -> Values | None:
-        """The usual case of `submit`: the reply to a plain read at the leader. None: it is another case."""
+        """The usual case of `submit`: the reply to an ordinary read at the leader. None: it is another case."""
         hosted = self._host.hosted.get(group.shard)
         machine = None if hosted is None else hosted.machine
         if hosted is None or machine is None or refusals.reject_reason(group, hosted, machine) is not None:
@@ -166,7 +176,7 @@ class RequestService:
         return values
 
     def refuse(self, group: Group, route: ReplyRoute, reason: Reason, detail: str, *, retry_ms: int = 0) -> None:
-        """Reject a group that has had no effect."""
+        """Reject a request group that has had no effect."""
         self._reply(route, Rejected(group.id, reason, EFFECT_NONE, detail, retry_ms=retry_ms))
 
     def _serve(
@@ -283,7 +293,7 @@ class RequestService:
     def _submit_reservation(
         self, group: Reserve | EndReservation, route: ReplyRoute, info: ShardDescriptor | None, *, forward: bool
     ) -> None:
-        """A leader of protocol 4 gives no reservation."""
+        """Handle a request about a reservation, or forward it to the leader. A leader of protocol 4 gives none."""
         hosted = self._host.hosted.get(group.shard)
         machine = None if hosted is None else hosted.machine
         if hosted is None or machine is None:
@@ -343,7 +353,7 @@ class RequestService:
         self._reply(route, refusals.not_leader(group, leader, self.me, info, missing))
 
     def _is_unknown_to(self, group: Group, leader: NodeId) -> bool:
-        """Whether the leader's node would refuse the whole frame because of this group."""
+        """Whether the leader's node would refuse the whole frame because of this request group."""
         is_new = isinstance(group, AtomicGroup | GetWithTtl | WaitForChange | ReadChanges | PauseWrites | KnowsHeaders)
         return is_new and self._protocol_of(leader) < protocol_needed(group)
 
@@ -411,7 +421,7 @@ class RequestService:
         return bool(self._shards_with_writes or self.forwards)
 
     def is_paused(self, shard: ShardId) -> bool:
-        """Whether writes to the shard wait for a split or a snapshot."""
+        """Whether writes to the shard wait for a split or a read view."""
         return shard in self._splitting_shards or shard in self.read_views
 
     def awaits_entry(self, shard: ShardId) -> bool:
@@ -469,7 +479,7 @@ class RequestService:
     def _await_copies(
         self, hosted: LocalReplica[ShardStateMachine], machine: ShardStateMachine, write: PendingWrite, entry: EntryId
     ) -> None:
-        """A proposed write asks for fewer or more copies than a majority."""
+        """Prepare the reply to a proposed write that asks for fewer or more copies than a majority."""
         copies, voters = write.group.copies, len(machine.descriptor.membership.voters)
         # The result is known before the commit only if no earlier entry in the log can cause a rejection.
         is_certain = hosted.replica.is_current and self._evicted_at.get(hosted.shard, 0) <= hosted.replica.applied
@@ -482,7 +492,10 @@ class RequestService:
     def _may_reply_early(
         self, hosted: LocalReplica[ShardStateMachine], machine: ShardStateMachine, group: WritingGroup
     ) -> bool:
-        """Whether the reply precedes the commit. While the write has waited, its range or session may have ended."""
+        """Whether the write may be answered before its commit (rule 18).
+
+        Its range and its session are checked again, because they may have ended while it waited.
+        """
         return (
             is_below_majority(group.copies, self._voters_of(machine.descriptor))
             and refusals.reject_reason(group, hosted, machine) is None

@@ -17,7 +17,7 @@ from zkv.ids import NodeId
 def notify_rolled_back(
     host: MultiRaft[ShardStateMachine], effects: Effects, protocol_of: Callable[[NodeId], int]
 ) -> None:
-    """Tell the nodes of the replicas that the last turn has found."""
+    """Tell the nodes of the followers that a local leader has found to lack acknowledged entries."""
     found, host.rolled_back = host.rolled_back, []
     for member, message in found:
         if protocol_of(member.node) >= ROLLED_BACK_SINCE:

@@ -1,4 +1,4 @@
-"""Moves the clocks of the shards that this node leads and that have rows with a TTL, and deletes those (rule 34).
+"""Advances the clocks of the led shards that have rows with a TTL, and deletes their expired rows (rule 34).
 
 A shard clock moves on by the time that passes on its leader. No time of day counts, so a wrong date lets no row
 expire early. A new leader counts from the last clock that its replica has applied. So a row can stay longer after a
@@ -25,7 +25,7 @@ from zkv.core.shard.request_groups import GroupReply, ReadingGroup, WritingGroup
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.ids import NodeId, ShardId
 
-_OBSERVE_MS = 1_000  # between two looks at all replicas
+_OBSERVE_MS = 1_000  # between two checks of all replicas
 _ADVANCE_MS = 10_000  # a clock moves at least this often, so that a restart loses little time
 _RETRY_MS = 5  # until a proposed entry is looked at again
 
@@ -56,7 +56,12 @@ class DelayedRead(NamedTuple):
 
 
 class ShardClocks:
-    """The clocks of one node's shards. Shards without rows with a TTL have none here."""
+    """Proposes the entries that advance the shard clocks of one node. Shards without TTLs cost nothing here.
+
+    A shard's clock is replicated, and changes only by its log. Between two entries, the leader estimates it
+    (`clock_ms`). A read whose row has expired only by that estimate waits in `delayed` until an entry has advanced the
+    clock. `search` finds the rows to delete.
+    """
 
     def __init__(
         self,
@@ -99,13 +104,16 @@ class ShardClocks:
                 self._advance_if_due(hosted, hosted.machine)
 
     def skip(self, shard: ShardId, elapsed_ms: int) -> None:
-        """So much of this node's time does not count for the shard's clock."""
+        """Do not count `elapsed_ms` of this node's time for the shard's clock."""
         reading = self._readings.get(shard)
         if reading is not None:
             self._readings[shard] = reading._replace(at_ms=reading.at_ms + elapsed_ms)
 
     def accepted(self, group: WritingGroup) -> None:
-        """The group will be proposed at the end of this turn, perhaps again."""
+        """Note a request group that will be proposed in this turn.
+
+        If it sets a TTL, the clock is advanced before it.
+        """
         if isinstance(group, AtomicGroup) and sets_ttls(group):
             self._setting_ttls.add(group.shard)
 
@@ -260,7 +268,10 @@ class ShardClocks:
         return True
 
     def _propose(self, hosted: Hosted, machine: ShardStateMachine, clock_ms: int) -> Entry | None:
-        """Each entry that moves the clock names the rows that are due, so that constant writes do not delay those."""
+        """Propose an entry that advances the clock.
+
+        It also names the rows that are due, so that constant writes do not delay their deletion.
+        """
         replica = self._host.activate(hosted)
         if not self.can_store_in_rows(hosted, machine):
             return replica.propose(EntryKind.ADVANCE_CLOCK, encode(AdvanceClock(clock_ms)))

@@ -28,7 +28,8 @@ class SplitProposer:
 
     def __init__(self, host: MultiRaft[ShardStateMachine], protocol_of: Callable[[NodeId], int]) -> None:
         self.waiting: dict[ShardId, tuple[SplitShard, int]] = {}  # the command and its deadline
-        self._woken: set[ShardId] = set()  # of these: were hibernating, so their voters have not replied lately
+        # Waiting shards that were hibernating, so their voters have not replied lately.
+        self._woken: set[ShardId] = set()
         self._postponed: dict[ShardId, int] = {}  # until when a split is expected that large transactions have delayed
         self._host = host
         self._protocol_of = protocol_of
@@ -39,7 +40,10 @@ class SplitProposer:
         self.new.append(command)
 
     def is_postponed(self, shard: ShardId) -> bool:
-        """Whether a split waits for large transactions. No further one may begin, or it could wait for ever."""
+        """Whether a split waits for large transactions.
+
+        No further large transaction may begin then, or the split could wait for ever.
+        """
         return self._postponed.get(shard, 0) > self._host.now_ms
 
     def propose(self) -> list[str]:
@@ -81,7 +85,7 @@ class SplitProposer:
     def _reject_reason(self, hosted: LocalReplica[ShardStateMachine] | None, command: SplitShard) -> str:
         if hosted is None or hosted.machine is None:
             return "no local replica"
-        self._host.activate(hosted).wake()  # the group must not hibernate while the split waits
+        self._host.activate(hosted).wake()  # the shard must not hibernate while the split waits
         info = hosted.machine.descriptor
         if hosted.machine.merging.state.is_busy:
             return "the shard takes part in a merge"

@@ -15,7 +15,9 @@ from zkv.core.protocol.frames import PeerFrame
 
 
 def run_turn(node: Node, io: NodeIo, shortcuts: NodeShortcuts | None = None, *, stopping: bool = False) -> bool:
-    """Run one turn; without `shortcuts`, a full one. `stopping`: transfer leadership away; return whether that is done.
+    """Run one turn of a node. Without `shortcuts`, it is always a full turn.
+
+    With `stopping`, the node transfers its leadership away, and the result says whether that is done.
 
     If more messages have arrived meanwhile, the next call continues the turn: one flush then covers all of them.
     """

@@ -18,7 +18,7 @@ Seen = dict[UploadKey, tuple[UploadRecord, int]]  # each record, and since when 
 
 
 class UploadCleaner:
-    """The uploads of all shards of one node."""
+    """Watches the uploads that no row names, in all shards of one node."""
 
     def __init__(self, host: MultiRaft[ShardStateMachine], read_views: ReadViews) -> None:
         self._host = host
@@ -42,7 +42,10 @@ class UploadCleaner:
                 self._propose(hosted, machine, seen)
 
     def _propose(self, hosted: LocalReplica[ShardStateMachine], machine: ShardStateMachine, seen: Seen) -> None:
-        """A snapshot that was taken while a row named an upload may still read its pieces."""
+        """Propose to delete the uploads that have been unnamed for long enough.
+
+        An upload stays while an older read view is open: a row of that read view may still name it.
+        """
         if machine.merging.state.frozen is not None:
             return
         now_ms, pinned_ms = self._host.now_ms, self._read_views.pinned_since_ms(machine.descriptor.table)

@@ -1,4 +1,4 @@
-"""Checks of write groups before a leader accepts them: their size, write level, need for disk space, and support."""
+"""Checks a request group of writes before its leader accepts it: size, write level, disk space and support."""
 
 from collections.abc import Callable, Iterable
 
@@ -52,7 +52,7 @@ def group_bytes(machine: ShardStateMachine, group: WritingGroup) -> int:
 
 
 def level_reject_reason(group: WritingGroup, voters: int) -> str:
-    """Why the group cannot have its write level, or contain its operations, or ""."""
+    """Return why the request group's write level or its mix of operations is invalid, or ""."""
     if type(group) is WriteGroup:
         return invalid_write_level(group, voters)
     assert isinstance(group, AtomicGroup)
@@ -70,7 +70,7 @@ def _has_upload_step(batch: AtomicBatch) -> bool:
 
 
 def needs_no_space(group: WritingGroup) -> bool:
-    """Whether the group only deletes rows, which a full disk allows."""
+    """Whether the request group only deletes rows, which a full disk allows."""
     return all(
         isinstance(operation, Delete | CheckVersion | CheckRange | ReleaseLocks | EndUpload)
         for operation in group.operations
@@ -78,7 +78,7 @@ def needs_no_space(group: WritingGroup) -> bool:
 
 
 def ttl_reject_reason(group: AtomicGroup) -> str:
-    """Why the group can never change TTLs as it wants, or ""."""
+    """Return why the request group's changes of TTLs are never possible, or ""."""
     if group.is_part and any(isinstance(operation, ExtendTtl) for operation in group.operations):
         return "a transaction over several shards cannot extend the TTL of a row"
     return ""
@@ -104,7 +104,7 @@ def locks_reject_reason(
     hosted: Iterable[LocalReplica[ShardStateMachine]],
     awaits_split: Callable[[ShardId], bool],
 ) -> str:
-    """Why the shard or its node has no room for the locks of the group, or "" (rule 17)."""
+    """Why the shard or its node has no room for the locks of the request group, or "" (rule 17)."""
     if not group.prepares:
         return ""
     if len(machine.transactions.prepared) >= limits.PREPARED_PER_SHARD_MAX:

@@ -32,7 +32,10 @@ class PlacedShard(NamedTuple):
 
 
 class TableLoads:
-    """The shards of a table by number. `held`, `loads`: the shards of each node that has any, and their total size."""
+    """The placement of one table.
+
+    `shards` has its shards by number. `held` has the shards on each node, and `loads` their total size.
+    """
 
     def __init__(self) -> None:
         self.shards: dict[int, PlacedShard] = {}
@@ -86,7 +89,10 @@ def assign(ring: Ring, tokens: Sequence[int], replicas: int) -> list[Owners]:
 
 
 class Assignment:
-    """Changes of a table's placement. `changed`: the new nodes by shard. The table itself is not modified."""
+    """Computes changes to the placement of one table, without modifying the table itself.
+
+    `changed` has the new nodes of each changed shard.
+    """
 
     def __init__(self, ring: Ring, table: TableLoads, replicas: int) -> None:
         self.changed: dict[int, Owners] = {}
@@ -104,7 +110,10 @@ class Assignment:
         return self.changed.get(shard, self._table.shards[shard].owners)
 
     def put(self, shard: int, owners: Owners) -> None:
-        """Set the nodes of a shard. Nodes that are not on the ring must be removed so before the other steps."""
+        """Set the nodes of a shard.
+
+        Use it to remove the nodes that are not on the ring, before `fill` and `rebalance`.
+        """
         loads, size = self._loads, self._table.shards[shard].size
         for node in self.owners(shard):
             loads[node] -= size
@@ -166,7 +175,10 @@ class Assignment:
         return max(excesses) - (min(excesses) if is_on_all else -self._ring.largest_part(self._count) * total)
 
     def _exchanging_nodes(self) -> Iterator[Sequence[str]]:
-        """Return the sets of nodes that can exchange replicas. A zone that must keep one of each shard is one."""
+        """Yield the sets of nodes that can exchange replicas.
+
+        A zone that must keep one replica of each shard is a set of its own.
+        """
         zone_nodes = self._ring.zone_nodes
         if not self._count <= len(zone_nodes) < len(self._parts):
             yield list(self._parts)
@@ -181,7 +193,10 @@ class Assignment:
         yield rest
 
     def _next_move(self, ranked: _Ranked, smallest: int, fixed: Collection[int]) -> tuple[int, str, str] | None:
-        """Return shard, source and target of a move between the fullest and emptiest nodes. One is out of bounds."""
+        """Return shard, source and target of a move from a full node to an empty one, or None.
+
+        At least one of the two nodes is outside the bounds of its fair share.
+        """
         parts, slack = self._parts, SLACK * self._table.total
         low = [(excess, node) for excess, node in ranked[: bisect_left(ranked, (0,))] if -excess > slack * parts[node]]
         for high, source in reversed(ranked):

@@ -2,13 +2,13 @@
 
 A node's fair share of the bytes follows its weight and zone (`fair_shares.fair_by_zone`). Its fair share of the
 requests follows its weight. Replicas move from full nodes to empty ones. Leadership moves from nodes with many requests
-to voters with few. If no voter has few, the leading replica itself moves to a node that has. The hash
-ring places the replicas of hash tables, so only their leaders move here.
+to voters with few. If no voter has few, the leading replica itself moves to a node with few requests. The hash ring
+places the replicas of hash tables, so only their leaders move here.
 
 Four rules prevent oscillation. Hysteresis: balancing of a node begins when it is `begin` away from its share and goes
 on until it is within `end` of it. Gain: a move must lower the fuller of its two nodes by `gain` of the moved size. By
-the same measure, the opposite move is then no gain. Cool-down: a moved shard stays for `cooling_ms`. Averages: replicas
-move for requests averaged over about that time, so short bursts move none.
+the same measure, the opposite move is then no gain. Cool-down: a moved shard stays for `move_cooldown_ms`. Averages:
+replicas move for requests averaged over about that time, so short bursts move none.
 """
 
 from bisect import bisect_right
@@ -29,7 +29,7 @@ _TARGETS_MAX: Final = 8  # how many of the emptiest nodes are tried as the targe
 
 
 class BalancerNode(NamedTuple):
-    """A node. `receives`: it may get replicas and leaderships now."""
+    """A node as the balancer sees it. With `accepts_replicas`, it may get replicas and leaderships now."""
 
     node: NodeId
     weight: float
@@ -91,7 +91,7 @@ class BalancerSettings:
 
 
 class ShareLoad(NamedTuple):
-    """A node's load, also as a multiple of its fair share. `is_off`: the node is being balanced."""
+    """A node's load, also as a multiple of its fair share. It also says whether the node is being balanced."""
 
     load: float
     fullness: float
@@ -113,7 +113,7 @@ class LoadScale:
     off: set[NodeId] = field(default_factory=set)
 
     def update_off(self, before: Collection[NodeId]) -> None:
-        """Determine the nodes to balance, given those of the last decision."""
+        """Determine the nodes to balance. `before` has those of the last decision, which get a narrower bound."""
         for node in self.loads:
             part, factor = (self.bounds.end, 0.5) if node in before else (self.bounds.begin, 1.0)
             if self._is_away(node, part, factor):
@@ -150,7 +150,7 @@ class LoadScale:
         return sorted(above, key=lambda node: (-self.fullness(node), node))
 
     def emptiest(self, nodes: Collection[NodeId]) -> list[NodeId]:
-        """Return those of the nodes that are below their fair shares, the emptiest first."""
+        """Return the given nodes that are below their fair shares, the emptiest first."""
         below = [node for node in nodes if self.excess(node) < 0]
         return sorted(below, key=lambda node: (self.fullness(node), node))
 
@@ -178,14 +178,17 @@ class LoadScale:
 
 @dataclass(slots=True)
 class RangeBalancer:
-    """The state between two decisions. If it is lost, only hysteresis and cool-downs start anew."""
+    """Decides on moves and transfers, and keeps the hysteresis and the cool-downs from one decision to the next.
+
+    If this state is lost, they only start anew.
+    """
 
     settings: BalancerSettings = BalancerSettings()
     off_by_bytes: set[NodeId] = field(default_factory=set)  # nodes being balanced, for the hysteresis
     off_by_requests: set[NodeId] = field(default_factory=set)
     off_by_requests_long: set[NodeId] = field(default_factory=set)
     cooldown_until_ms: dict[ShardId, int] = field(default_factory=dict)  # end of each shard's cool-down after a move
-    transferred: dict[ShardId, int] = field(default_factory=dict)  # and after a leader transfer
+    transferred: dict[ShardId, int] = field(default_factory=dict)  # the same after a leader transfer
     loads: dict[NodeId, tuple[ShareLoad, ShareLoad]] = field(default_factory=dict)  # bytes and requests, last decision
 
     def decide(
@@ -207,7 +210,7 @@ class RangeBalancer:
         replicas: int,
         now_ms: int,
     ) -> Steps[BalanceDecision]:
-        """Like `decide`, over several turns."""
+        """Make the decision of `decide` as a computation that can be spread over several turns."""
         self.cooldown_until_ms = {shard: until for shard, until in self.cooldown_until_ms.items() if now_ms < until}
         self.transferred = {shard: until for shard, until in self.transferred.items() if now_ms < until}
         if not nodes or not shards:

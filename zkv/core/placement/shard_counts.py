@@ -32,9 +32,10 @@ def slots_max(created: int, nodes: int) -> int:
 
 
 def spread_size(split_bytes: int, shards: int, nodes: int) -> int:
-    """Return the size above which a range table with so many shards splits one. 0: splits by size are off.
+    """Return the size above which a shard is split in a range table of `shards` shards. 0: splits by size are off.
 
-    Up to three nodes, each has a replica of every shard, so smaller shards would spread no data.
+    That size is lower while the table has too few shards for the nodes. Up to three nodes, each has a replica of every
+    shard, so smaller shards would spread no data.
     """
     wanted = _shards_min(nodes)
     return split_bytes // SPREAD_PARTS if wanted > max(shards, DEFAULT_SHARDS) else split_bytes

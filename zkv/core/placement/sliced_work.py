@@ -36,7 +36,7 @@ def at_once(steps: Steps[R]) -> R:
 
 
 class SlicedWork(Generic[R]):
-    """At most one computation in progress. `steps` None: there is none."""
+    """Runs one computation, a limited number of shards in each turn. `steps` is None while there is none."""
 
     def __init__(self) -> None:
         self.steps: Steps[R] | None = None

@@ -44,7 +44,7 @@ class LoginReply(Message, tag=98, frozen=True, gc=False):
 class PolicyRequest(Message, tag=99, frozen=True, gc=False):
     """Client to coordinator: request the access policy, unless `known` is its version.
 
-    From a node, `id` is 0: it has the version `known`.
+    A node sends it with `id` 0, to confirm that it has the version `known`.
     """
 
     id: int
@@ -56,10 +56,11 @@ class WholePolicyRequest(PolicyRequest, tag=210, frozen=True, gc=False):
 
 
 class PolicyAnswer(Message, tag=100, frozen=True, gc=False):
-    """Coordinator to each node: the present policy, until the node confirms its version. Also replies to PolicyRequest.
+    """The access policy.
 
-    None: the version has not changed. A client with a login gets the policy without secrets. Also from a node to a
-    coordinator that has lost its map.
+    The coordinator sends it to each node until the node confirms its version, and to a client in reply to
+    PolicyRequest. A client with a login gets it without secrets. `policy` is None if the client has this version
+    already. A node sends it to a coordinator that has lost its map.
     """
 
     id: int

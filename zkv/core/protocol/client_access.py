@@ -56,7 +56,9 @@ class AccessEvent(NamedTuple):
 
 
 class ClientAccess:
-    """The rules of the cluster, as this process knows them, the logins in progress, and events for the audit log.
+    """Handles the logins of one process, and refuses the requests for which a user has no right.
+
+    `rules` are the access rules as this process knows them. Events for the audit log are kept until `take_events`.
 
     `clock` returns seconds. `host_of` returns the address of a connection, whose failed logins are limited.
     """
@@ -95,7 +97,10 @@ class ClientAccess:
         return LoginReply(message.id, step.data, step.token)
 
     def refusals(self, source: bytes, message: UserRequest) -> list[Message]:
-        """Return the replies to a request that its sender may not make. []: it may, or each group needs a check."""
+        """Return the replies that refuse a request, or [] if its sender may make it.
+
+        A RequestFrame is not refused here: the node checks each of its request groups.
+        """
         request = message.request
         needed = MESSAGES[type(request)]
         if needed is Sender.ANY:

@@ -1,4 +1,4 @@
-"""Connection strings: zkv://USER:PASSWORD@HOST:PORT,HOST:PORT/?keys=FILE. A plain list of addresses is one too."""
+"""Connection strings: zkv://USER:PASSWORD@HOST:PORT,HOST:PORT/?keys=FILE. A bare list of addresses is one too."""
 
 import re
 from collections.abc import Iterable
@@ -48,7 +48,10 @@ def parse_target(text: str) -> Target:
 
 
 def without_passwords(text: str, given: Iterable[str]) -> str:
-    """A message without the passwords of these connection strings. It can quote parts of them between commas."""
+    """Return the text without the passwords of these connection strings.
+
+    A text can quote only the part of a password between two commas, so such parts are removed too.
+    """
     for found in filter(None, (_PASSWORD.search(one) or _PASSWORD_WITHOUT_HOST.search(one) for one in given)):
         parts = sorted([found[1], *filter(None, found[1].split(","))], key=len, reverse=True)
         quoted = "|".join([re.escape(one) for part in parts for one in (part, repr(part)[1:-1])])

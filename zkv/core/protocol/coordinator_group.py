@@ -1,4 +1,4 @@
-"""Messages between coordinators, and about their group to nodes and clients."""
+"""Messages between coordinators, and messages about the coordinator group to nodes and clients."""
 
 from typing import Annotated
 
@@ -24,11 +24,11 @@ class CoordinatorInfo(Message, frozen=True, gc=False):
 
 
 class CoordinatorHello(Message, tag=80, frozen=True, gc=False):
-    """Coordinator to coordinator, periodically: the sender's identity and its view of the group.
+    """Coordinator to coordinator, periodically: the sender's identity, and what it knows of the coordinator group.
 
-    `incarnation` names the sender's data directory. `replica` is the sender's member of the group. It is 0 if the data
-    directory is new. `given` is the group from the sender's command line. `heard` lists the other coordinators that the
-    sender has received a hello from: name and incarnation.
+    `incarnation` names the sender's data directory. `replica` is the id of its replica, or 0 if the data directory is
+    new. `configured_group` lists the coordinators from its command line. `known_peers` has the name and incarnation of
+    each coordinator from which it has received a hello.
     """
 
     name: CoordinatorName
@@ -41,7 +41,7 @@ class CoordinatorHello(Message, tag=80, frozen=True, gc=False):
 
 
 class BootstrapGroup(Message, tag=81, frozen=True, gc=False):
-    """Coordinator to a coordinator without a replica: the first membership of the group, which includes the receiver.
+    """Coordinator to a coordinator without a replica: the first membership, which includes the receiver.
 
     Valid once, for the data directory `incarnation`, like a command to create a replica (rule 1).
     """
@@ -51,7 +51,7 @@ class BootstrapGroup(Message, tag=81, frozen=True, gc=False):
 
 
 class RemovedFromGroup(Message, tag=82, frozen=True, gc=False):
-    """Leading coordinator to a replica that the group has removed: delete the replica (rule 22).
+    """Leading coordinator to a coordinator that was removed: delete the replica (rule 22).
 
     `version` is the membership version that the leader has applied. `member` is not part of it.
     """
@@ -71,7 +71,9 @@ class NotLeader(Message, tag=83, frozen=True, gc=False):
 
 
 class ChangeCoordinators(Message, tag=84, frozen=True, gc=False):
-    """Client to coordinator: add or remove a member. Done once it is committed; the group changes step by step.
+    """Client to coordinator: add or remove a member.
+
+    It is done once it is committed; the membership then changes step by step.
 
     `action` "add" adds `info` as a member. "remove" removes the member of that name.
     """

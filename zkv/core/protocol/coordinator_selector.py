@@ -35,8 +35,8 @@ class CoordinatorSelector:
     def set_coordinators(self, addresses: Iterable[str]) -> None:
         """Set the current coordinators. The selected one stays selected.
 
-        No address is forgotten. Addresses that are no longer coordinators are tried last. Several of them, failed since
-        their replacement, would otherwise take so long that the node is marked down.
+        No address is forgotten. Addresses that are no longer coordinators are tried last. Trying several dead addresses
+        first would take so long that the node is marked down.
         """
         self._coordinators = tuple(addresses)
         current, *others = self.addresses
@@ -46,7 +46,7 @@ class CoordinatorSelector:
     def select(self, now_ms: int) -> str:
         """Return the coordinator to send to now.
 
-        It changes if the last one has been silent for too long. `left` is then the old one.
+        It changes if the last one has been silent for too long. `abandoned` is then the old address.
         """
         self.abandoned = ""
         if self._waiting_ms is not None and now_ms - self._waiting_ms >= SILENT_MS:

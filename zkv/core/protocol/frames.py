@@ -19,7 +19,7 @@ Cluster = Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]
 class RequestFrame(Message, tag=1, frozen=True, gc=False):
     """Client to node: all requests of one turn. `map_version` is the version of the client's map.
 
-    If `forwarding` is False, the node replies NOT_LEADER instead of forwarding a group.
+    If `forwarding` is False, the node replies NOT_LEADER instead of forwarding a request group.
     """
 
     cluster: Cluster
@@ -29,7 +29,7 @@ class RequestFrame(Message, tag=1, frozen=True, gc=False):
 
 
 class ReplyFrame(Message, tag=2, frozen=True, gc=False):
-    """Node to client: all replies of one turn, each with the id of its group. `node` is the sender."""
+    """Node to client: all replies of one turn, each with the id of its request group. `node` is the sender."""
 
     map_version: int
     node: NodeId
@@ -58,7 +58,7 @@ class ForwardReply(Message, tag=26, frozen=True, gc=False):
 
 
 class ReplicaRemoved(Message, tag=27, frozen=True, gc=False):
-    """Leader to a replica that missed its removal from the group: delete the replica (rule 22).
+    """Leader to a replica that missed its removal from the shard: delete the replica (rule 22).
 
     `version` is the membership version that the leader has applied. `target` is not part of it.
     """
@@ -97,9 +97,10 @@ class PeerFrame(Message, tag=3, frozen=True, gc=False):
     """Node to node: all messages of one turn to that peer.
 
     Dropped unless `cluster` and `incarnation` are the receiver's own. `incarnation` names its data directory (rule 1).
-    `lane` is the connection: 0 for messages, 1 for snapshots. `sent_ms` is the sender's clock. `heard_ms` returns, for
-    each lane, the receiver's own timestamp on the last frame that arrived (`zkv.core.multiraft.link_monitor`).
-    `protocol` is the sender's version. If it is incompatible, the receiver ignores `messages`.
+    `lane` names the link: 0 is the Raft link, and 1 the bulk link for snapshots. `sent_ms` is the sender's clock.
+    `echoed_ms` returns, for each link, the receiver's own timestamp on the last frame that arrived
+    (`zkv.core.multiraft.link_monitor`). `protocol` is the sender's version. If it is incompatible, the receiver ignores
+    `messages`.
     """
 
     cluster: Cluster

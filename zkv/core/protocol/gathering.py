@@ -11,11 +11,11 @@ Cores = Annotated[float, Meta(ge=0, le=1_000_000)]
 
 
 class CpuReport(Message, tag=170, frozen=True, gc=False):
-    """Node to coordinator: its CPU use since the last sample. Times are in cores: seconds per second.
+    """Node to coordinator: its CPU use since the last sample. All CPU figures are in cores: seconds per second.
 
-    Nodes with the same `machine` run on the same `cores`, of which no process uses `free`. The node has run for `used`,
-    and has been `waiting` for a core. `requests`: per second, as a leader. `can_lead` False: it stops, or its disk is
-    full or slow.
+    Nodes with the same `machine` share the same `cores`, of which `free` are idle. The node has run for `used`, and has
+    waited for a core for `waiting`. `requests` is what it has served per second. `can_lead` is False if the node is
+    stopping, or if its disk is full or slow.
     """
 
     node: NodeId

@@ -40,7 +40,7 @@ class Welcome(Message, tag=41, frozen=True, gc=False):
 class MapRequest(Message, tag=42, frozen=True, gc=False):
     """Client to a coordinator or a node: request the whole map.
 
-    Since protocol version 3 also a coordinator without a map to a node.
+    Since protocol version 3, a coordinator that has lost its map also sends it to the nodes.
     """
 
     id: int
@@ -79,12 +79,12 @@ class CreateTable(Message, tag=44, frozen=True, gc=False):
 
     @property
     def delimiter(self) -> bytes:
-        """See `TableInfo.delimiter`."""
+        """The byte that ends the common part of a key group; b"" if the table has no key groups."""
         return creation_options.delimiter_of(self.nonce)
 
     @property
     def replicas_grow(self) -> bool:
-        """See `TableInfo.replicas_grow`."""
+        """Whether the table gets more replicas as nodes join."""
         return creation_options.replicas_grow(self.nonce)
 
 
@@ -327,9 +327,9 @@ class NodeHeartbeat(Message, tag=63, frozen=True, gc=False):
 
 
 class VersionedHeartbeat(NodeHeartbeat, tag=106, frozen=True, gc=False):
-    """A heartbeat before the first acknowledged one, for a coordinator that has lost its map. Protocol version 4.
+    """A heartbeat that also reports `highest_version`, as VersionedDeletion does. Protocol version 4.
 
-    `highest_version`: as in VersionedDeletion.
+    A node sends these after each registration until one is acknowledged, because the coordinator may have lost its map.
     """
 
     highest_version: int = 0
@@ -363,7 +363,10 @@ class ShardStatsReport(Message, tag=58, frozen=True, gc=False):
 
 
 class StatsWithFastWrites(ShardStatsReport, tag=125, frozen=True, gc=False):
-    """`too_fast`: the shards that are written so fast that a copy of them could not catch up. Protocol version 4."""
+    """A ShardStatsReport that also names the shards that are written too fast for a copy to catch up.
+
+    Protocol version 4.
+    """
 
     too_fast: tuple[ShardId, ...]
 
@@ -436,8 +439,8 @@ class ChangeMember(Message, tag=67, frozen=True, gc=False):
     """Coordinator to leader: change one member, if the membership version is still `expected` (rule 24).
 
     `action`: "learn" adds `member` as a learner. "promote" makes it a voter; refused until it has caught up. "remove"
-    removes it; refused if no quorum of live, caught-up voters would remain, or fewer of them than `kept`. "renew" only
-    advances the version, so that no change planned for the old one can still happen.
+    removes it; refused if no quorum of live, caught-up voters would remain, or fewer of them than `voters_min`. "renew"
+    only advances the version, so that no change planned for the old one can still happen.
     """
 
     shard: ShardId
@@ -467,7 +470,7 @@ class SplitShard(Message, tag=56, frozen=True, gc=False):
 class MergeShard(Message, tag=85, frozen=True, gc=False):
     """Coordinator to the leader of the target: merge the source, unless either has changed since (rules 23, 24).
 
-    `abandon`: abort the merge if it is not decided yet.
+    With `abort`, the leader aborts the merge if it is not decided yet.
     """
 
     merge: Merge
@@ -499,6 +502,9 @@ class ReplicaDeleted(Message, tag=68, frozen=True, gc=False):
 
 
 class VersionedDeletion(ReplicaDeleted, tag=107, frozen=True, gc=False):
-    """No replica that the node has deleted can have given a version above `highest_version`. Protocol version 4."""
+    """A ReplicaDeleted that also bounds the row versions of deleted replicas (rule 37). Protocol version 4.
+
+    No replica that the node has deleted can have given a version above `highest_version`.
+    """
 
     highest_version: int

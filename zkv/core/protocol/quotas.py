@@ -45,7 +45,10 @@ class Quota(Message, frozen=True, gc=False):
 
 
 class Quotas(Message, frozen=True, gc=False):
-    """All quotas, by name. `version`: that of the map command that has set them; 0: there never was one."""
+    """All quotas, by name.
+
+    `version` is the map version at which they were last changed, or 0 if there never was a quota.
+    """
 
     version: int = 0
     tables: tuple[Quota, ...] = ()
@@ -92,7 +95,10 @@ class UseReport(Message, tag=143, frozen=True, gc=False):
 
 
 class TableUse(Message, frozen=True, gc=False):
-    """The bytes of a table. `evictable`: of its shards that can evict. `largest`: of these; 0: there is none."""
+    """The bytes of a table, summed by the coordinator.
+
+    `evictable` counts only the shards that can evict. `largest` is the largest of those shards, or 0 if there is none.
+    """
 
     table: TableId
     size: int
@@ -101,9 +107,9 @@ class TableUse(Message, frozen=True, gc=False):
 
 
 class UseReply(Message, tag=144, frozen=True, gc=False):
-    """Coordinator to node: the tables of the report with this `number`; 0: of none.
+    """Coordinator to node: the sums of the tables in the UseReport with this `number`, or new quotas.
 
-    `quotas` None: the node has the present version.
+    `number` is 0 if it answers no report. `quotas` is None if the node has the present version.
     """
 
     number: int

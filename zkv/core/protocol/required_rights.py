@@ -58,7 +58,7 @@ MESSAGES: Final[Mapping[type[Message], Right | Sender]] = {
     m.StatsRequest: Sender.USER,
     QuotaRequest: Sender.USER,
     SpreadRequest: Sender.USER,
-    RequestFrame: Sender.USER,  # each group needs its own right
+    RequestFrame: Sender.USER,  # each request group needs its own right
     m.CreateTable: Right.ADMIN,
     m.DropTable: Right.ADMIN,
     m.DropTableById: Right.ADMIN,
@@ -145,7 +145,7 @@ _OF_A_TABLE: Final = (m.CreateTable, m.DropTable, m.SplitTable, m.MergeTable)
 
 
 def table_of(message: Message) -> str:
-    """Return the table on which the message needs its right. All others need it on the cluster."""
+    """Return the table on which the message needs its right. For a message about no single table, return CLUSTER."""
     if isinstance(message, SetQuota) and len(message.names) == 1:
         return message.names[0]
     return message.name if isinstance(message, _OF_A_TABLE) else CLUSTER

@@ -25,13 +25,14 @@ class Role(Enum):
 
 
 class ReplicaOrigin(Enum):
-    """How a replica was created in this process.
+    """How a replica came to exist in this process, which decides when it may first vote and campaign.
 
-    True for every new replica: it has never acknowledged a leader (rule 9).
+    A member of this enum is true for a new replica, and false for a restarted one. A new replica has never acknowledged
+    a leader, so it may vote at once (rule 9).
     """
 
     RESTARTED = 0
-    CREATED = 1  # by a create command, with all replicas of its group: the first candidate leads
+    CREATED = 1  # by a create command, with all replicas of its shard: the first candidate leads
     SPLIT = 2  # by a split, beside a follower
     SPLIT_LEADER = 3  # by a split, beside the leader: it campaigns at once
     RESTARTED_AFTER_LEASES = 4  # caches may rely on its earlier lease: even as the only voter, it waits (rule 58)
@@ -112,7 +113,7 @@ class ElectionTimer:
     __slots__ = ("_fast_retry_until_ms", "_rng", "_timeout_ms", "_timing", "deadline_ms", "last_contact_ms", "now_ms")
 
     def __init__(self, timing: Timing, rng: Rng, now_ms: int, *, origin: ReplicaOrigin, only_voter: bool) -> None:
-        """`only_voter`: no other replica can lead, so the timer expires at once."""
+        """Start the timer. With `only_voter`, no other replica can lead, so it usually expires at once."""
         self._timing = timing
         self._rng = rng
         self.now_ms = now_ms
@@ -203,7 +204,7 @@ class ElectionTimer:
             self.retry_soon()
 
     def retry_soon(self, *, has_waited: bool = False) -> None:
-        """Campaign after half to one minimum timeout, because the group already lacks a leader.
+        """Campaign after half to one minimum timeout, because the Raft group already lacks a leader.
 
         `has_waited`: the leader's node has been silent for a timeout, so only the random half of that wait remains.
         The replica still waits a full timeout after its last contact with a leader: its own vote counts too (rule 9).

@@ -1,10 +1,10 @@
-"""Hibernation: an idle group sends no heartbeats (like TiKV's hibernated regions).
+"""Hibernation: an idle Raft group sends no heartbeats (like TiKV's hibernated regions).
 
 A leader offers hibernation in its heartbeats after `Timing.hibernate_after_ms` without requests. After a shorter burst
-of requests it waits only as long as the burst has lasted, so a request every few seconds does not keep the group awake.
-Every peer must have all entries by then. A follower accepts if all its entries are on disk and applied. It must also
-know how fresh its state is: if the other replicas fail, it serves stale reads alone. An accepting follower says so in
-its reply and stops its election timer. Once every member has accepted the same offer, the leader hibernates too. It
+of requests it waits only as long as the burst has lasted, so a request every few seconds does not keep the Raft group
+awake. Every peer must have all entries by then. A follower accepts if all its entries are on disk and applied. It must
+also know how fresh its state is: if the other replicas fail, it serves stale reads alone. An accepting follower says so
+in its reply and stops its election timer. Once every member has accepted the same offer, the leader hibernates too. It
 never does while a member is down or a learner.
 
 Any request or message wakes the leader. It then sends a heartbeat at once, which wakes its followers. It has no lease
@@ -20,7 +20,10 @@ _HOLD_MS = 3_000
 
 
 class Hibernation:
-    """The leader's state. `offered`: heartbeats offer hibernation. `active`: the whole group hibernates."""
+    """The leader's side of hibernation.
+
+    With `offered`, its heartbeats offer hibernation. With `active`, all members have accepted, and it sends none.
+    """
 
     __slots__ = (
         "_after_ms",
@@ -33,7 +36,7 @@ class Hibernation:
     )
 
     def __init__(self, now_ms: int, after_ms: int) -> None:
-        self._after_ms = after_ms  # 0: the group never hibernates
+        self._after_ms = after_ms  # 0: the Raft group never hibernates
         self._burst_began_ms = now_ms - after_ms  # a pause of `after_ms` ends a burst; an election counts as a long one
         self._held_until_ms = 0
         self.last_request_ms = now_ms  # time of the last request
@@ -61,7 +64,7 @@ class Hibernation:
             self.first_round = next_round
 
     def end(self, now_ms: int) -> bool:
-        """End hibernation because of a request. Returns whether the group was hibernating."""
+        """End hibernation because of a request. Returns whether the Raft group was hibernating."""
         was_active = self.active
         if self.offered:
             self.active = self.offered = False

@@ -18,9 +18,16 @@ from zkv.ids import NodeId, ReplicaId
 
 
 class LeaderState:
-    """One leader in one term.
+    """What a replica keeps while it leads, for one term: it replicates the log, and knows when reads are safe.
+
+    Invariants:
+
+    - `peers` has each member of the applied membership, except the leader
+    - the leader has no lease before its first entry is applied, or after it has sent a TimeoutNow (rules 8, 10)
+    - while there is a `guard`, no proposed entry changes a row that a cache may serve (rule 58)
 
     `term_start` is the index of its first entry. Once that entry is committed, all earlier entries are committed too.
+    `rounds` numbers its sends, for the lease and for reads. `thrifty` decides which peers get new entries first.
     """
 
     __slots__ = (
@@ -46,7 +53,7 @@ class LeaderState:
     )
 
     def __init__(self, sender: ReplicaTerm, log: Log, membership: Membership, timing: Timing, now_ms: int) -> None:
-        """`log` ends before the first entry of the term, which the caller appends next."""
+        """Begin to lead. `log` ends before the first entry of the term, which the caller appends next."""
         self._sender = sender
         self._log = log
         self._timing = timing
@@ -143,13 +150,13 @@ class LeaderState:
         return self.transfer.ordered and self.transfer.target is None
 
     def wake(self, now_ms: int) -> None:
-        """A request arrived: end the hibernation of the group, or postpone it."""
+        """A request arrived: end the hibernation of the Raft group, or postpone it."""
         if self.hibernation.end(now_ms):
             self.heartbeat_timer.send_now(now_ms)
             self.defer_quorum_check(now_ms + self._timing.election_ms_min)  # hibernating peers sent no replies
 
     def _may_hibernate(self, now_ms: int) -> bool:
-        """Whether the group is idle: no requests, and no message left to send."""
+        """Whether the Raft group is idle: no requests, and no message left to send."""
         log = self._log
         if not self.hibernation.is_due(now_ms):
             return False
@@ -272,7 +279,10 @@ class LeaderState:
         return True
 
     def promise_lease(self, timer: ElectionTimer) -> int:
-        """See `Replica.promise_lease`. There is no promise while the leader or the members change."""
+        """Return the end of the lease for caches, and make this replica refuse votes until then.
+
+        Return 0 if there is no lease, or while the leader or the members change.
+        """
         is_changing = self.transfer.target is not None or bool(self._log.pending_memberships)
         if is_changing or not self._timing.lease_reads or not self.holds_lease(timer.now_ms):
             return 0
@@ -285,7 +295,10 @@ class LeaderState:
         return self._is_only_voter or now_ms < self.rounds.answered_sent_ms + self._timing.lease_ms
 
     def ask_read(self) -> ReadTicket:
-        """A ticket for the next round. It includes the first entry of this term, which commits all earlier ones."""
+        """Return a ticket for a read that waits for the next round.
+
+        The read also waits until the first entry of this term is applied, which commits all earlier entries.
+        """
         self.rounds.wanted = True
         return ReadTicket(self._sender.term, self.rounds.current + 1, max(self._log.committed, self.term_start))
 
@@ -300,7 +313,8 @@ class LeaderState:
     def reject_reason(self, change: str, member: ReplicaId, kept: int, now_ms: int) -> str | None:
         """Why a membership change or a split cannot start now, or None. `kept`: see `quorum_without` (rule 11).
 
-        A split creates a group from the voters of this one. A voter that lags could have to wait for its new leader.
+        A split creates a Raft group from the voters of this one. A voter that lags could have to wait for its new
+        leader.
         """
         if self._log.pending_memberships:
             return "another membership change is in progress"
@@ -409,7 +423,7 @@ class LeaderState:
         """Send TimeoutNow once the target and a majority have all entries on disk. The lease ends before the send.
 
         Each transfer starts with a new entry. Its acknowledgement proves that the target is up and can persist a vote.
-        Otherwise the group could lose its leader to a failed target or a stalled disk, and with it all reads.
+        Otherwise the shard could lose its leader to a failed target or a stalled disk, and with it all reads.
         """
         peer, last = self.peers[target], self._log.last_index
         if peer.match != last or self._log.committed != last:
@@ -426,7 +440,7 @@ class LeaderState:
         """The usual case of `send`: one append to a peer that has all earlier entries, and nothing else is due.
 
         The entries count as handed out for the disk. A term and a leader transfer need no check: each begins with an
-        entry that is not plain, and a transfer allows no later one.
+        entry that the log allows in no shortcut, and a transfer allows no later one.
         """
         log, timer, rounds = self._log, self.heartbeat_timer, self.rounds
         if timer.heartbeat or timer.commit_notice_due or rounds.wanted:

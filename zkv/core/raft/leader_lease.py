@@ -16,7 +16,7 @@ class LeaseGuard(Protocol):
     """Stands for the caches that rely on a leader's lease (rule 58). It removes itself when none is left."""
 
     def permits(self, kind: EntryKind, payload: bytes) -> bool:
-        """Whether the entry may be proposed now. If not, the guard asks the caches to give way."""
+        """Whether the entry may be proposed now. If not, the guard asks the caches to release the rows."""
         ...
 
     def revoke(self) -> None:

@@ -20,7 +20,7 @@ _BATCH = int(EntryKind.BATCH)
 _MEMBERSHIP = int(EntryKind.MEMBERSHIP)
 _RANGE_CHANGES = frozenset({int(EntryKind.SPLIT), int(EntryKind.FREEZE), int(EntryKind.MERGE)})
 # Entries that change only the rows and the clock of their shard, and so may be in a shortcut turn.
-_PLAIN = frozenset({_BATCH, int(EntryKind.EXPIRE), int(EntryKind.ADVANCE_CLOCK)})
+_SHORTCUT_KINDS = frozenset({_BATCH, int(EntryKind.EXPIRE), int(EntryKind.ADVANCE_CLOCK)})
 _term_of = attrgetter("term")
 
 
@@ -266,17 +266,17 @@ class Log:
     # Shortcut turns: each method does the usual case, or returns nothing and changes nothing
 
     def hand_out_by_shortcut(self) -> tuple[Entry, ...]:
-        """The usual case of `take_unstable` at a leader: the entries are plain, and all earlier ones are applied."""
+        """The usual case of `take_unstable` at a leader: all entries only change rows, and earlier ones are applied."""
         applied = self.applied
         entries = tuple(self._entries[applied - self.start_index :]) if self._next_unstable == applied + 1 else ()
         for entry in entries:
-            if entry.kind not in _PLAIN:
+            if entry.kind not in _SHORTCUT_KINDS:
                 return ()
         self._next_unstable += len(entries)
         return entries
 
     def append_by_shortcut(self, request: AppendRequest) -> bool:
-        """The usual case of `maybe_append`, `commit_to` and `take_unstable`: plain entries follow a flushed log."""
+        """The usual case of `maybe_append`, `commit_to` and `take_unstable`: entries for rows follow a flushed log."""
         index, term, entries = self.last_index, request.term, request.entries
         if not (request.commit <= index == request.previous_index == self.persisted and entries):
             return False
@@ -284,7 +284,7 @@ class Log:
             return False
         for entry in entries:
             index += 1
-            if entry.index != index or entry.term != term or entry.kind not in _PLAIN:
+            if entry.index != index or entry.term != term or entry.kind not in _SHORTCUT_KINDS:
                 return False
         self.append(entries)
         self._next_unstable = index + 1
@@ -297,7 +297,7 @@ class Log:
         self.persisted = self.last_index
 
     def applied_by_shortcut(self) -> None:
-        """The usual case of `take_committed` and `applied_to`: all entries are plain, committed and now applied."""
+        """The usual case of `take_committed` and `applied_to`: the remaining entries are committed and now applied."""
         self.applied = self._delivered = self.last_index
 
     def _note_pending(self, entry: Entry) -> None:

@@ -28,11 +28,11 @@ class EntryKind(IntEnum):
     CLOSE = 12  # empty: the table is being dropped, so the shard refuses all later writes (rule 38)
     DROP_UPLOADS = 13  # DropUploads: delete pieces that no row names, see `core.shard.large_values`
     EVICT_ROWS = 15  # EvictRows: delete rows of a table above its quota, see `core.shard.eviction`
-    COMMAND = 16  # MapCommand, in the coordinators' group, see `core.coordinator.state.state`
+    COMMAND = 16  # MapCommand, in the coordinator group, see `core.coordinator.state.state`
 
 
 class Entry(Message, frozen=True, gc=False):
-    """One log entry of one group, identified by (index, term)."""
+    """One log entry of one Raft group, identified by (index, term)."""
 
     term: int
     index: int
@@ -49,7 +49,7 @@ class Member(Message, frozen=True, gc=False):
 
 
 class Membership(Message, frozen=True, gc=False):
-    """The voters and learners of a group. Each change raises `version` by one."""
+    """The voters and learners of a Raft group. Each change raises `version` by one."""
 
     version: int
     voters: tuple[Member, ...]
@@ -75,7 +75,7 @@ class AppendRequest(Message, tag=20, frozen=True, gc=False):
     `echo_ms` is the latest timestamp in this follower's replies, returned with `commit`, or -1 if the leader has no
     lease. The follower's staleness counts from it (rule 19).
 
-    `rest`: the group is idle, and the follower may hibernate (`core.raft.hibernation`).
+    `hibernate`: the Raft group is idle, and the follower may hibernate (`core.raft.hibernation`).
     """
 
     shard: ShardId
@@ -157,7 +157,7 @@ class LogItem(Message, frozen=True, gc=False):
     `start`: (index, term) of the entry before the first one that the log keeps. All earlier records of the replica are
     void, because a snapshot was installed or a checkpoint rewrote them (rules 5 and 21). `entries` cancel all earlier
     entries of the replica from entries[0].index on (rule 2). `commit`: the commit mark, where replay ends (rule 3); 0:
-    unchanged. `gone`: the replica was deleted.
+    unchanged. `deleted`: the replica was deleted.
     """
 
     replica: ReplicaId

@@ -131,7 +131,10 @@ class Progress:
         return has_all_entries and self.sent_commit == log.last_index
 
     def has_answered_since(self, round_: int) -> bool:
-        """Whether the peer answered a later round than this one. A loss after that shows one heartbeat later."""
+        """Whether the peer answered a later round than this one.
+
+        A message that is lost after that is noticed one heartbeat later.
+        """
         return self.round > round_ and self.phase is Phase.REPLICATE
 
     def is_active(self, since_ms: int) -> bool:
@@ -163,7 +166,7 @@ class HeldEntries:
         self._last = dict.fromkeys(voters, index)
 
     def stepped_down(self, peers: Mapping[ReplicaId, Progress], committed: int) -> None:
-        """This replica has led the group until now."""
+        """This replica has led until now."""
         self._last = {replica: max(self._of(replica), min(peer.match, committed)) for replica, peer in peers.items()}
 
     def elected(self, peers: Mapping[ReplicaId, Progress]) -> None:

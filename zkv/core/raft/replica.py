@@ -131,7 +131,7 @@ class Replica:
         return self.term if self.leader != NO_REPLICA else self._term_state.durable_term
 
     @property
-    def leader_view(self) -> tuple[int, ReplicaId, bool]:
+    def leadership(self) -> tuple[int, ReplicaId, bool]:
         """Published term, leader, and whether this replica leads. The owner compares it after each turn."""
         leader = self.leader
         term = self._term_state.term if leader != NO_REPLICA else self._term_state.durable_term
@@ -267,7 +267,7 @@ class Replica:
     def wake(self, *, is_leader_silent: bool = False) -> None:
         """End hibernation, or postpone it. `is_leader_silent`: its node has sent nothing for an election timeout.
 
-        A leader wakes its group. A follower expects heartbeats again, and campaigns soon if none arrives.
+        A leader wakes its followers. A follower expects heartbeats again, and campaigns soon if none arrives.
         """
         if self.leader_state is not None:
             self.leader_state.wake(self._election_timer.now_ms)
@@ -288,7 +288,10 @@ class Replica:
         return self.leader_state is not None and self.leader_state.has_messages(self._election_timer.now_ms)
 
     def ready(self, *, applies: bool = True) -> Ready:
-        """What the owner must do now, each item once, in the order of the fields. `applies`: with `committed`."""
+        """What the owner must do now, each item once, in the order of the fields.
+
+        Only with `applies` does it include `committed`.
+        """
         out, self._ready = self._ready, Ready()
         if self.leader_state is not None:
             self.leader_state.send(out, self._election_timer.now_ms)
@@ -514,7 +517,7 @@ class Replica:
         if progress is not None and progress.phase is Phase.SNAPSHOT:
             progress.become_probe(next_index, paused=paused)
 
-    # What a leader knows of its group
+    # What a leader knows of its Raft group
 
     @property
     def has_quorum_contact(self) -> bool:
@@ -667,7 +670,7 @@ class Replica:
         """Whether the candidate can have this replica's vote in the term of the request.
 
         An empty learner never votes. It may be deleted at any time and created again by a late split, and would then
-        vote twice. It has acknowledged no entry, so the group does not need its vote.
+        vote twice. It has acknowledged no entry, so the Raft group does not need its vote.
         """
         own = self._term_state
         free = own.vote == request.sender or (own.vote == NO_REPLICA and self.leader == NO_REPLICA)
@@ -785,7 +788,7 @@ class Replica:
     # Members
 
     def _is_member(self, replica: ReplicaId) -> bool:
-        """Whether the replica belongs to this group, as far as this log shows. An empty learner accepts all senders.
+        """Whether the replica is a member, as far as this log shows. An empty learner accepts all senders.
 
         Unapplied changes count: one of two remaining voters may know the other only from such an entry.
         """

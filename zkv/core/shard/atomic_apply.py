@@ -87,7 +87,11 @@ class Overlay:
 
 
 class AtomicApplier:
-    """Applies the batches of one shard. `apply_write` gives one write its version, result and change."""
+    """Applies the atomic batches of one shard.
+
+    It tries the operations on an `Overlay` first, so that a failed condition leaves no change. `apply_write` gives one
+    write its version, result and change.
+    """
 
     def __init__(
         self,
@@ -108,7 +112,9 @@ class AtomicApplier:
     def apply(
         self, client: bytes, batch: AtomicBatch, turn: WriteBatch, part_count: int
     ) -> tuple[list[Result], list[RowChange]]:
-        """The results, and the changes that the caller must make. If one operation fails, the others have NOT_APPLIED.
+        """Apply or prepare one batch. Return its results, and the row changes that the caller must make.
+
+        If one operation fails, the others have the result NOT_APPLIED.
 
         A part of a transaction fails at once if it meets a lock. So no transaction with locks waits for another.
         `part_count`: see PartGroup; 0: the transaction is not large.
@@ -153,7 +159,10 @@ class AtomicApplier:
     def _prepared_puts(
         self, commit: CommitShard, puts: tuple[Put | PutWithTtl, ...], *, is_blind: bool
     ) -> PreparedWrites:
-        """As `_prepared`. These puts cannot fail, so they need not be tried first. `is_blind`: see PreparedWrites."""
+        """Return the prepared writes of puts without conditions. They cannot fail, so they need not be tried first.
+
+        With `is_blind`, the rows may expire under their locks: see PreparedWrites.
+        """
         writes = {self._partition(put.key): put.value for put in puts}
         ttls: tuple[tuple[bytes, int], ...] = ()
         if self._expirations.has_ttls:
@@ -175,7 +184,10 @@ class AtomicApplier:
         return PreparedWrites(commit.table, commit.key, tuple(reads), values, commit.map_version, ttls)
 
     def _changed_ttls(self, ttls: dict[bytes, int]) -> tuple[tuple[bytes, int], ...]:
-        """`PreparedWrites.ttls`. Until the commit, the locks keep the old TTLs."""
+        """Return the TTLs that the commit must set, for `PreparedWrites.ttls`.
+
+        Until then, the rows keep the old ones.
+        """
         in_rows, old = self._expirations.in_rows, self._expirations.old.by_key
         return tuple([(key, ttl_ms) for key, ttl_ms in ttls.items() if ttl_ms or in_rows or key in old])
 
@@ -279,9 +291,10 @@ class AtomicApplier:
 
 
 def range_fingerprint(rows: ShardRows, overlay: Overlay, start: bytes, end: bytes, *, rows_max: int) -> tuple[int, int]:
-    """(number of rows, highest version) of the partition keys [start, end). Above `rows_max` rows: (one more, 0).
+    """Return the number of rows and their highest version for the partition keys [start, end).
 
-    So many gone rows that their scan would stall the node give the same result, until the leader has deleted them.
+    With more than `rows_max` rows, the result is (`rows_max` + 1, 0), which fails the check. The result is the same if
+    the range has so many expired rows that their scan would stall the node, until the leader has deleted them.
     """
     written = {key: one for key, one in overlay.latest.items() if start <= key and (not end or key < end)}
     versions = [change.version for change in written.values() if change.value is not None]
@@ -297,7 +310,7 @@ def range_fingerprint(rows: ShardRows, overlay: Overlay, start: bytes, end: byte
 
 
 def _header_in(operation: PutLarge | AppendLarge) -> LargeValue | None:
-    """None: the header is invalid."""
+    """Return the header of the large value that the operation writes, or None if it is invalid."""
     if isinstance(operation, PutLarge):
         return None if operation.value.is_appended else operation.value
     try:
@@ -353,7 +366,7 @@ def atomic_group_bytes(group: AtomicGroup, own: ShardDescriptor, partition: Call
 
 
 def write_bytes(operations: tuple[Operation, ...], own: ShardDescriptor, partition: Callable[[bytes], bytes]) -> int:
-    """As `atomic_group_bytes`, for the operations of a write group. This is on the hot path."""
+    """Return the bytes of the keys and values of a WriteGroup, or -1 if a key is outside the shard's range."""
     start, end = own.start, own.end
     size = 0
     for operation in operations:

@@ -104,7 +104,10 @@ class IncrementWithTtl(Message, tag=12, frozen=True, gc=False):
 
 
 class PutKeepingTtl(PutIf, tag=13, frozen=True, gc=False):
-    """As PutIf, for a row that exists. Its expiry time stays, which can have changed without a new version."""
+    """Write an existing row as PutIf does, and keep its expiry time.
+
+    The client cannot simply repeat the TTL that it has read: a TTL can change without a new version.
+    """
 
     version: Annotated[int, Meta(ge=1, le=2**63 - 1)]
 
@@ -253,11 +256,13 @@ class AtomicGroup(Message, tag=4, frozen=True, gc=False):
 
 
 class PartGroup(AtomicGroup, tag=20, frozen=True, gc=False):
-    """A part of a large transaction, or the release of its locks. `part_count` shows how long it may take.
+    """A part of a large transaction, or the release of its locks.
 
-    That is the number of all its parts, and one more for each TIMED_PART_BYTES.
-    A shard can get several parts, and keeps a record for each. All results of a prepared part are 0. The numbers stay
-    within PARTS_WINDOW_SEQUENCES.
+    `part_count` shows how long the transaction may take. It is the number of all its parts, plus one for each
+    TIMED_PART_BYTES of their size.
+
+    A shard can get several parts, and keeps a record for each. All results of a prepared part are 0. The sequence
+    numbers stay within PARTS_WINDOW_SEQUENCES.
     """
 
     part_count: Annotated[int, Meta(ge=1, le=limits.PARTS_WINDOW_SEQUENCES)]
@@ -274,7 +279,7 @@ def appended_range(prefix: bytes) -> tuple[bytes, bytes]:
 
 
 def keys_written(group: AtomicGroup) -> bool:
-    """Whether the group can change rows. Conditions alone need no disk space."""
+    """Whether the request group can change rows. Conditions alone need no disk space."""
     return any(not isinstance(operation, CheckVersion | CheckRange | ReleaseLocks) for operation in group.operations)
 
 
@@ -307,7 +312,7 @@ def has_only_puts(operations: tuple[AtomicOperation, ...]) -> bool:
 
 
 def sets_ttls(group: AtomicGroup) -> bool:
-    """Whether the group gives a row a TTL, or changes one."""
+    """Whether the request group gives a row a TTL, or changes one."""
     return any(
         type(one) is PutWithTtl
         or type(one) is ExtendTtl

@@ -1,8 +1,8 @@
 """Client requests to one shard, and the replies.
 
-A group contains all that one client requests of one shard in one turn. Its `id` is chosen by the client and returned in
-the reply. A write group of n operations uses the n sequence numbers from `first` on (rule 12). Keys are user keys. The
-shard computes the partition keys itself, and checks its range again when it applies the entry (rule 14).
+A request group contains all that one client requests of one shard in one turn. Its `id` is chosen by the client and
+returned in the reply. A WriteGroup of n operations uses the n sequence numbers from `first` on (rule 12). Keys are user
+keys. The shard computes the partition keys itself, and checks its range again when it applies the entry (rule 14).
 """
 
 from enum import IntEnum
@@ -29,7 +29,7 @@ ALL = 0  # WriteGroup.copies: every voter
 MAJORITY = -1
 
 OPERATION_BYTES: Final = 24  # upper bound on an operation's size in a frame or an entry, beside its key and value
-GROUP_BYTES: Final = 128  # the same for a group, beside its operations
+GROUP_BYTES: Final = 128  # upper bound on the size of a request group, beside its operations
 
 
 class Put(Message, tag=1, frozen=True, gc=False):
@@ -105,12 +105,12 @@ Result = int | Deleted | Incremented | Failed  # int: the new version after a pu
 class WriteGroup(Message, tag=1, frozen=True, gc=False):
     """Writes of one client to one shard, in order.
 
-    - `range_version`: the shard's range version that the client knows. Groups with an older one are rejected.
+    - `range_version`: the shard's range version that the client knows. A request with an older one is rejected.
     - `lowest`: the lowest sequence number of this client that still waits for a reply.
     - `budget_ms`: the remaining time. It is not a clock reading, because the clocks of two machines differ.
     - `copies`: the number of replicas that must have the writes on disk before the reply: MAJORITY, ALL, or a count. A
       count below the majority is answered before the commit and without versions (rule 18).
-    - `retry`: an operation of the group may have been sent before, so the effect of a rejection is unknown.
+    - `retry`: one of the operations may have been sent before, so the effect of a rejection is unknown.
     """
 
     id: Count
@@ -136,7 +136,7 @@ class WriteGroup(Message, tag=1, frozen=True, gc=False):
 
 
 def is_below_majority(copies: int, voters: int) -> bool:
-    """Whether so many copies can exist before a majority, which alone decides the outcome of a write.
+    """Whether a write level of `copies` is below a majority, so that the reply can come before the commit.
 
     Half of an even number does not count as below. During a move a shard has one more voter, and a former majority must
     remain valid.
@@ -145,7 +145,7 @@ def is_below_majority(copies: int, voters: int) -> bool:
 
 
 def invalid_write_level(group: WriteGroup, voters: int) -> str:
-    """Why the group cannot have its write level, or ""."""
+    """Why the request group cannot have its write level, or ""."""
     if group.copies in (MAJORITY, ALL):
         return ""
     if group.copies > voters:
@@ -204,7 +204,7 @@ class ScanGroup(Message, tag=3, frozen=True, gc=False):
 
 
 class Written(Message, tag=1, frozen=True, gc=False):
-    """The results of the group, in order. `committed` False: w is below the majority, and the versions are 0.
+    """The results of a request group, in order. `committed` False: w is below the majority, and the versions are 0.
 
     `holders`: the replicas known to have the writes on disk at the time of the reply.
     """
@@ -240,7 +240,7 @@ class Page(Message, tag=3, frozen=True, gc=False):
 
 
 class Reason(IntEnum):
-    """Why a group was rejected. The number is the wire format."""
+    """Why a request group was rejected. The number is the wire format."""
 
     NOT_LEADER = 1  # retry at `descriptor.leader`; effect none
     STALE_RANGE = 2  # the range has changed: `descriptor` is the shard as the node knows it; effect none
@@ -269,7 +269,7 @@ ABOVE_QUOTA: Final = "the table is above its quota"
 
 
 class Rejected(Message, tag=4, frozen=True, gc=False):
-    """The group was rejected. `effect` covers only this attempt: an earlier attempt may have taken effect."""
+    """A request group was rejected. `effect` covers only this attempt: an earlier attempt may have taken effect."""
 
     id: int
     reason: Reason

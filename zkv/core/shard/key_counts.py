@@ -16,7 +16,9 @@ class CountKeys(ScanGroup, tag=40, frozen=True, gc=False):
 
 
 class KeyCounts(NamedTuple):
-    """`expiring`: the keys with a TTL. `rows`: also pages and markers. An expired row counts until it is deleted.
+    """The numbers of Redis keys and rows in a shard. An expired row counts until it is deleted.
+
+    `expiring` counts the keys with a TTL. `rows` also counts pages and markers.
 
     `expired`: the keys that were deleted or replaced after their expiry time, since the count began.
     """
@@ -28,7 +30,7 @@ class KeyCounts(NamedTuple):
     size: int = 0  # the bytes of all rows
 
     def plus(self, other: "KeyCounts") -> "KeyCounts":
-        """The sums."""
+        """Return the sum of both counts, field by field."""
         return KeyCounts(*map(add, self, other))
 
 

@@ -11,7 +11,7 @@ class ScanKeys(ScanHeaders, tag=44, frozen=True, gc=False):
 
     Once the page has `enough` rows, it ends with the first row of a further hash slot; 0: it is as long as `limit`.
 
-    An older node gets a plain scan in its place. So the client must also accept other rows, and whole values.
+    An older node gets an ordinary scan in its place. So the client must also accept other rows, and whole values.
     """
 
     enough: Count = 0
@@ -24,7 +24,7 @@ class ScanKeys(ScanHeaders, tag=44, frozen=True, gc=False):
 class ReadKeys(ReadHeaders, tag=45, frozen=True, gc=False):
     """As ReadHeaders, but the metadata row of a string ends after its type and its time of expiry.
 
-    An older node gets a plain read in its place. So the client must also accept whole strings.
+    An older node gets an ordinary read in its place. So the client must also accept whole strings.
     """
 
     def with_values(self) -> ReadHeaders:

@@ -21,7 +21,10 @@ def is_metadata(key: bytes) -> bool:
 
 
 class ShardMetadata:
-    """The records by key. Only applied entries change them, in the same way on every replica."""
+    """All metadata records of one replica, in memory and by key.
+
+    Only applied entries change them, in the same way on every replica. `take_changes` returns what must be stored.
+    """
 
     def __init__(self, stored: Iterable[tuple[bytes, bytes]]) -> None:
         self._records = dict(stored)

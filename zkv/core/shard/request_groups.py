@@ -1,4 +1,7 @@
-"""All groups that a client can send to a shard, and all replies."""
+"""The request groups that a client can send to a shard, by kind, and their replies.
+
+A request group is one message with operations of one client for one shard. It is answered as a whole.
+"""
 
 from collections.abc import Iterable
 
@@ -36,7 +39,7 @@ GroupReply = Written | Values | Page | Changed | _Changes | SnapshotReply | Reje
 
 
 def entry_bytes(group: WritingGroup) -> int:
-    """Upper bound on the size of the group in a log entry, beside its keys and values."""
+    """Upper bound on the size of the request group in a log entry, beside its keys and values."""
     size = GROUP_BYTES + OPERATION_BYTES * group.count
     if isinstance(group, AtomicGroup):
         size += sum([head_bytes(batch.commit_shard, batch.participants) for batch in group.batches])

@@ -36,7 +36,10 @@ class Tombstones:
         return min([key for key in self._keys if start < key < end], default=end)
 
     def slice_end(self, start: bytes, end: bytes) -> bytes:
-        """Where a long slice of the partition keys [start, end) ends. An `end` of b"" means no end."""
+        """Return where a slice of the partition keys [start, end) must end, so that it passes few tombstones.
+
+        An `end` of b"" means no end.
+        """
         if len(self._keys) < _LONG_SLICE:
             return end
         inside = self._between(start, end)
@@ -89,5 +92,5 @@ class ResumableScan:
         return rows, bool(self._ranges)
 
     def pause(self) -> None:
-        """Close the iterator, which keeps the engine from freeing old data."""
+        """Close the iterator, because an open one keeps the engine from freeing old data."""
         self._open = None

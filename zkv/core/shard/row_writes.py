@@ -42,7 +42,7 @@ def apply_write(operation: Operation, version: int, key: bytes, read: ReadRow) -
 
 
 def _increment(key: bytes, stored: bytes | None, by: int, version: int) -> WriteOutcome:
-    """No row counts as 0. A row keeps its TTL."""
+    """Add `by` to the integer in the row. A missing row counts as 0, and an existing row keeps its TTL."""
     row = unpack_row(stored) if stored else Row(0, b"0")
     number = _parse_integer(row.value)
     if number is None:

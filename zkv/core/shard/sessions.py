@@ -50,7 +50,7 @@ class Session:
     def drop_below(self, lowest: int) -> None:
         """Drop the results below `lowest`, for which the client no longer waits.
 
-        An older value of a late request is ignored.
+        A late request can carry an older `lowest`, which is ignored.
         """
         if lowest <= self.lowest:
             return
@@ -93,7 +93,11 @@ class Session:
 
 
 class Sessions:
-    """All sessions of one shard, the least recently used first."""
+    """The client sessions of one shard, the least recently used first.
+
+    `floor` is the newest creation time of an evicted client id. It never falls. A client without a session is accepted
+    only if its id is newer, so no retry is applied twice after an eviction (rule 13).
+    """
 
     def __init__(self, floor: bytes, records: Iterator[tuple[ClientId, SessionRecord]]) -> None:
         self.floor = floor  # a creation time, BIRTH_BYTES long

@@ -47,7 +47,11 @@ class RowChange(NamedTuple):
 
 
 class ShardRows:
-    """`turn`, in each method, has the changes that the engine does not have yet."""
+    """Reads and changes the rows of one replica while entries are applied.
+
+    Every change goes through this class, so that the expiry times, the uploads and the history stay consistent with the
+    rows. In each method, `turn` has the changes that the engine does not have yet; new changes are added to it.
+    """
 
     def __init__(
         self,
@@ -86,7 +90,7 @@ class ShardRows:
         return is_gone(key, stored, self._expirations.clock_ms, self.keeps_row)
 
     def expiry_filter(self) -> ExpiryFilter:
-        """Shows stored rows to one read, until the next entry is applied."""
+        """Return a filter that hides gone rows from one read. It is valid until the next entry is applied."""
         return ExpiryFilter(self._expirations.clock_ms, self._old.by_key, self.keeps_row)
 
     def in_range(self, turn: WriteBatch, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
@@ -105,12 +109,12 @@ class ShardRows:
                 yield engine_key[SPACE_BYTES:], stored
 
     @property
-    def is_plain(self) -> bool:
+    def allows_put_shortcut(self) -> bool:
         """Whether a put without a TTL changes only its row: there is no old expiry record, large value or history."""
         return not (self._old.by_key or self.uploads.by_row or self._history.keep_ms)
 
-    def put_plain(self, turn: WriteBatch, key: bytes, version: int, value: bytes) -> None:
-        """As `change` for such a put, while `is_plain` holds."""
+    def put_shortcut(self, turn: WriteBatch, key: bytes, version: int, value: bytes) -> None:
+        """Store a put without a TTL: the shortcut for `change`, while `allows_put_shortcut` holds."""
         turn[self.spaces.row_key(key)] = pack_row(version, value)
 
     def change(
@@ -169,7 +173,7 @@ class ShardRows:
         return counter
 
     def _cause(self, turn: WriteBatch, key: bytes) -> int:
-        """Only a shard without members of protocol 3 has expiry times in its rows."""
+        """Return the cause of a change for changefeeds: EXPIRED if the stored row is gone, and otherwise REQUESTED."""
         stored = self.stored(turn, key) if self._expirations.in_rows else None
         return EXPIRED if stored is not None and self.is_gone(key, stored) else REQUESTED
 

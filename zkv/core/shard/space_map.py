@@ -17,7 +17,10 @@ More = tuple[tuple[bytes, int], ...]  # (first partition key, space) of each fur
 
 
 class SpaceMap:
-    """`space` holds the start of the range, and `more` the rest. Immutable."""
+    """Maps the partition keys of one replica to keys of the engine. Immutable.
+
+    A space is a numbered prefix in the engine. `space` holds the start of the shard's range, and `more` the rest.
+    """
 
     __slots__ = ("_first", "_prefixes", "_starts", "more", "space")
 
@@ -35,7 +38,7 @@ class SpaceMap:
         return self._prefixes[bisect_right(self._starts, partition_key)] + partition_key
 
     def row_keys(self, partition_keys: list[bytes]) -> list[bytes]:
-        """`row_key` of each."""
+        """Return the engine key of each of these partition keys."""
         first = self._first
         return (
             [self.row_key(key) for key in partition_keys] if self._starts else [first + key for key in partition_keys]

@@ -82,9 +82,21 @@ def rejected_as_closed(group: WritingGroup) -> Rejected:
 
 
 class ShardStateMachine:
-    """The state of one shard as of `applied`. Its owner writes `changes`, and calls `finish` once in each turn.
+    """Applies the committed entries of one shard to its rows, sessions and metadata.
 
-    Reads see the engine as of the last finished turn. Conditions of writes also see the changes of the current turn.
+    Invariants:
+
+    - entries are applied in order, and give the same state on every replica
+    - the version `counter` never falls (rule 15)
+    - an operation with a stored result is not applied again (rule 12)
+    - a frozen shard changes no rows or sessions until its merge has ended (rule 23)
+
+    `descriptor` has the range and the members as of `applied`. `rows` changes the rows, and `sessions` remembers the
+    results. `transactions`, `expirations`, `uploads` and `history` keep their records in `metadata`. `partition`
+    converts a user key to a partition key, and `user` converts it back.
+
+    The owner calls `finish` once in each turn, and then writes `changes` to the engine. Reads see the engine as of the
+    last finished turn. Conditions of writes also see the changes of the current turn.
     """
 
     def __init__(
@@ -142,7 +154,7 @@ class ShardStateMachine:
     def apply(
         self, entry: Entry, changes: WriteBatch, groups: tuple[WritingGroup, ...] | None
     ) -> list[list[Result] | Rejected]:
-        """Apply the entry after `applied`. Returns the outcome of each group of a BATCH, in order.
+        """Apply the entry after `applied`. Returns the outcome of each request group of a BATCH, in order.
 
         `groups`: the decoded payload, if the caller has it.
         """
@@ -335,13 +347,13 @@ class ShardStateMachine:
             self.is_closed = True
 
     def _apply_upload(self, step: PutPiece | EndUpload, changes: WriteBatch) -> Result:
-        """From now on, no node of protocol 3 gets these rows, as with expiry times in them (rule 16)."""
+        """Store a piece, or end an upload. From now on, no node of protocol 3 gets the shard's rows (rule 16)."""
         self.expirations.store_in_rows()
         self.counter += 1
         return apply_upload(self.rows, changes, self.descriptor, step, self.partition(step.key), self.counter)
 
     def _drop_uploads(self, payload: bytes, changes: WriteBatch) -> None:
-        """A frozen shard ignores the entry, as in `_resolve`. The counter shows that the rows have changed."""
+        """Delete the pieces of unnamed uploads, unless the shard is frozen. The counter rises, because rows change."""
         if self.merging.state.frozen is None:
             self.counter += 1
             drop_uploads(self.rows, changes, decode_drop(payload), self.transactions.is_locked)
@@ -357,14 +369,14 @@ class ShardStateMachine:
         self.counter = self.rows.keep_new_ttls(changes, self.counter)
 
     def _delete_expired(self, changes: WriteBatch, key: bytes) -> None:
-        """With protocol 3, the deletion takes a version only for a changefeed."""
+        """Delete one expired row. In a shard as protocol 3 stores it, that takes a version only for a changefeed."""
         if self.history.keep_ms or self.expirations.in_rows:
             self.counter += 1
         self.rows.change(changes, key, self.counter, None, cause=EXPIRED if self.expirations.in_rows else REQUESTED)
         self.rows.expired.add(self.spaces.row_key(key))
 
     def _evict_rows(self, payload: bytes, changes: WriteBatch) -> None:
-        """A frozen shard ignores the entry, as in `_resolve`."""
+        """Delete the rows that an EVICT_ROWS entry names and that are unchanged, unless the shard is frozen."""
         if self.merging.state.frozen is None:
             read, is_locked = partial(self.rows.stored, changes), self.transactions.is_locked
             for key in evicted_keys(payload, self.descriptor.range_version, read, is_locked):
@@ -395,7 +407,10 @@ class ShardStateMachine:
             self.rows.change(changes, key, self.counter, value, ttls.get(key, KEEP_TTL), flags, last, REQUESTED)
 
     def _update_guard(self) -> None:
-        """`is_guarded`: the shard is frozen or closed, keeps changes, or has locks. Otherwise writes need no check."""
+        """Set `is_guarded`: the shard is frozen or closed, keeps changes, or has locks.
+
+        Otherwise writes need no check.
+        """
         refuses_writes = self.is_closed or self.merging.state.frozen is not None
         self.is_guarded = refuses_writes or bool(self.transactions.prepared or self.history.keep_ms)
 
@@ -424,7 +439,7 @@ class ShardStateMachine:
         session = self.sessions.find(client)
         if session is None:
             return self.sessions.expired(group)
-        # rejected groups too: the sessions must be the same on every replica, even after a restart
+        # Also stored for a rejected request: sessions must be equal on every replica, even after a restart.
         self._changed_sessions[client] = session
         first, lowest = group.first, group.lowest
         window = limits.PARTS_WINDOW_SEQUENCES if type(group) is PartGroup else limits.WINDOW_SEQUENCES
@@ -470,22 +485,22 @@ class ShardStateMachine:
 
     def _apply_all(self, operations: tuple[Operation, ...], changes: WriteBatch) -> list[Result]:
         """Apply operations that were never applied before. A put does not read the old row."""
-        rows, partition, is_plain = self.rows, self.partition, self.rows.is_plain
+        rows, partition, allows_put_shortcut = self.rows, self.partition, self.rows.allows_put_shortcut
         results: list[Result] = []
         for operation in operations:
             if not isinstance(operation, Put):
                 results.append(self._apply_operation(operation, changes))
                 continue
             self.counter = version = self.counter + 1
-            if is_plain:
-                rows.put_plain(changes, partition(operation.key), version, operation.value)
+            if allows_put_shortcut:
+                rows.put_shortcut(changes, partition(operation.key), version, operation.value)
             else:
                 rows.change(changes, partition(operation.key), version, operation.value)
             results.append(version)
         return results
 
     def _apply_retry(self, group: WriteGroup, session: Session, changes: WriteBatch) -> list[Result]:
-        """Apply a group that may be a partial retry: operations with a stored result are not applied again."""
+        """Apply a request group that may be a partial retry: operations with a stored result are not applied again."""
         results: list[Result] = []
         known = session.results(group.first, len(group.operations))
         for sequence, operation in enumerate(group.operations, group.first):

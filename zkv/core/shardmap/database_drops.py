@@ -1,4 +1,4 @@
-"""Shows that the table of a Redis database has come and gone between two looks at the shard map (rule 67)."""
+"""Detects that the table of a Redis database was created and dropped between two checks of the map (rule 67)."""
 
 from collections import Counter
 from collections.abc import Iterable
@@ -12,14 +12,17 @@ _LIFE_VERSIONS: Final = 3  # at least: a table is created, marked as dropping, a
 
 
 class DatabaseLook(NamedTuple):
-    """`table`: its id; 0: there is none. `drops` rises whenever such a table can have been dropped."""
+    """The state of a Redis database's table at one check, to compare with the next.
+
+    `table` is its id, or 0 if there is none. `drops` rises whenever a table of this name may have been dropped.
+    """
 
     table: int
     drops: int
 
 
 class DatabaseDrops:
-    """Counts for one follower of the map."""
+    """Counts the drops of Redis databases that one copy of the map has seen, or may have missed."""
 
     def __init__(self) -> None:
         self._by_name = Counter[str]()
@@ -31,11 +34,11 @@ class DatabaseDrops:
         return DatabaseLook(0 if info is None else info.table, self._gaps + self._by_name[name])
 
     def before_delta(self, shard_map: ShardMap, delta: MapDelta) -> None:
-        """The delta is applied next."""
+        """Count the drops in a delta. Call it before the delta is applied, while the map has the names."""
         self._count(shard_map.tables[one] for one in delta.dropped_tables if one in shard_map.tables)
 
     def replaced(self, old: ShardMap, new: ShardMap) -> None:
-        """A snapshot takes the place of the map."""
+        """Count the drops that a snapshot shows or may hide, when it replaces the map."""
         self._gaps += new.incarnation != old.incarnation or new.version - old.version >= _LIFE_VERSIONS
         self._count(info for table, info in old.tables.items() if table not in new.tables)
 

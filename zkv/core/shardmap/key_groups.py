@@ -1,25 +1,25 @@
 """Key groups of a range table with a delimiter: the keys that are equal up to and including the first delimiter.
 
-A shard begins inside a group only on request, which the gateways make for their own tables. Such a group is cut, and
-splits as other keys do. Each other group is in one shard. A key without a delimiter is a group of its own.
+A key group normally lies in one shard. A shard begins inside one only on request, which the gateways make for their own
+tables. That key group is then "cut", and splits as other keys do. A key without a delimiter is a key group of its own.
 """
 
 from zkv.core.shardmap.partitioner import after_prefix
 
 
 def group_start(key: bytes, delimiter: bytes) -> bytes:
-    """Return the lowest possible key of the group that has this key."""
+    """Return the lowest possible key of the key group that has this key."""
     position = key.find(delimiter)
     return key[: position + 1] if position >= 0 else key
 
 
 def group_end(key: bytes, delimiter: bytes) -> bytes:
-    """Return the lowest key above the group; b"" if there is none."""
+    """Return the lowest key above the key group of this key; b"" if there is none."""
     return after_prefix(group_start(key, delimiter)) if delimiter in key else key + b"\0"
 
 
 def cut_groups(start: bytes, end: bytes, delimiter: bytes) -> tuple[bytes, ...]:
-    """Return the beginnings of the groups that have a border of the shard [start, end) inside."""
+    """Return the beginnings of the key groups that have a border of the shard [start, end) inside."""
     borders = (start, end) if delimiter else ()
     return tuple([group for border in borders if (group := group_start(border, delimiter)) != border])
 
@@ -30,10 +30,10 @@ def unit_start(key: bytes, delimiter: bytes, cut: tuple[bytes, ...]) -> bytes:
 
 
 def split_key_between_groups(at: bytes, start: bytes, end: bytes, delimiter: bytes) -> bytes:
-    """Return the key nearest to `at` at which the shard [start, end) can be split. b"": the shard is one group.
+    """Return the key nearest to `at` at which the shard [start, end) can be split. b"": it has one key group.
 
-    It is the beginning of the group of `at`, or of the next group if the shard begins there. Without a delimiter, and
-    in a cut group, it is `at`. Nodes choose the beginning of a group already, if they know the table.
+    It is the beginning of the key group of `at`, or of the next key group if the shard begins there. Without a
+    delimiter, and in a cut key group, it is `at`. Nodes that know the table choose such a beginning already.
     """
     if not delimiter or not at or at.startswith(cut_groups(start, end, delimiter)):
         return at

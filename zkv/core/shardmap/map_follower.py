@@ -16,7 +16,7 @@ BUFFERED_DELTAS_MAX: Final = 1_024
 
 
 class MapFollower:
-    """The map and what is missing from it. The owner requests a snapshot while `wants_snapshot` is true.
+    """One process's copy of the shard map. The owner requests a snapshot while `wants_snapshot` is true.
 
     Invariants: within one incarnation `map.version` never falls. `_buffer` holds consecutive versions of
     `_incarnation`. The first of them connects to each snapshot of version `_min_version` or later.
@@ -24,18 +24,18 @@ class MapFollower:
 
     def __init__(self, *, buffered_max: int = BUFFERED_DELTAS_MAX) -> None:
         self.map: ShardMap | None = None
-        self.snapshots_refused = 0  # too old, or of another group: requested again
+        self.snapshots_refused = 0  # too old, or of another coordinator group: requested again
         self.drops = DatabaseDrops()
         self._buffered_max = buffered_max
         self._wants_snapshot = True
-        self._incarnation: int | None = None  # of the group of the last broadcast; None: no broadcast yet
+        self._incarnation: int | None = None  # of the last broadcast; None: there was none yet
         self._min_version = 0  # a snapshot below this version would leave a gap
         self._buffer: list[MapDelta] = []
         self._addresses_version = 0  # map version as of which the coordinator addresses are known
 
     @property
     def wants_snapshot(self) -> bool:
-        """Whether a snapshot must be requested: at the start, after a gap, and after a change of the group."""
+        """Whether a snapshot must be requested: at the start, after a gap, and in a new incarnation."""
         return self._wants_snapshot
 
     def voters_of(self, info: ShardDescriptor) -> int:
@@ -92,11 +92,11 @@ class MapFollower:
         self._buffer.clear()
 
     def _refuse(self, snapshot: MapSnapshot) -> None:
-        """Refuse a snapshot of another group than the one that broadcasts.
+        """Refuse a snapshot from another coordinator group than the one that broadcasts.
 
-        If nothing was missed, the other group may be the newer one: request another snapshot. The map stays until a
-        second snapshot of that group confirms it. A late duplicate from the old group must not replace the map. The
-        next broadcast of the current group ends the doubt.
+        If this copy was up to date, the snapshot may come from a newer coordinator group, so another snapshot is
+        requested. The map stays until that second snapshot confirms the change, because a late duplicate from an old
+        coordinator group must not replace it. The next broadcast shows which coordinator group is current.
         """
         self.snapshots_refused += 1
         if not self._wants_snapshot:

@@ -35,7 +35,7 @@ class NodeAdminState(IntEnum):
 
     SERVING = 0
     DRAINING = 1  # its replicas move to other nodes; it serves them until then
-    REMOVED = 2  # removed for good; it leaves the map once no group has a member on it
+    REMOVED = 2  # removed for good; it leaves the map once no shard has a member on it
 
 
 class TableInfo(Message, frozen=True, gc=False):
@@ -94,7 +94,7 @@ class ClusterSettings(Message, frozen=True, gc=False):
 class MapDelta(Message, tag=30, frozen=True, gc=False):
     """The changes from `version` - 1 to `version`. Published only once they are durable (rule 24).
 
-    `incarnation` names the coordinator group. Versions of two groups are not comparable.
+    `incarnation` names the coordinator group. Versions of two incarnations are not comparable.
     """
 
     incarnation: int
@@ -130,7 +130,10 @@ class MapVersion(Message, tag=32, frozen=True, gc=False):
 
 
 class CoordinatorAddresses(Message, tag=33, frozen=True, gc=False):
-    """Broadcast after each MapVersion, by a group of several: its coordinators' addresses as of this map version."""
+    """The addresses of the coordinators as of this map version.
+
+    It is broadcast after each MapVersion if the cluster has several coordinators.
+    """
 
     incarnation: int
     version: int

@@ -61,7 +61,7 @@ class _Table:
 
 
 class ShardMap:
-    """The map at one version, plus newer descriptors from redirects.
+    """The shard map at one version, indexed to find the shard of a key. Redirects may add newer descriptors.
 
     Invariants: `version` rises by one with each delta. Per shard, (range version, membership version, term) never
     falls. `layout_changes` counts all changes except those of leaders and terms.

@@ -43,7 +43,11 @@ class Weight(NamedTuple):
 
 
 class Layout:
-    """The rows of a table. In this class, each row stands for itself."""
+    """Tells quotas what the rows of a table mean. In this base class, each row is data and stands alone.
+
+    The subclasses know the tables of the Redis gateway, of documents and of queues. There, some rows are dependents,
+    which are part of another row's value. Others are bookkeeping, which even a full table must accept.
+    """
 
     def __init__(self, *, has_dependents: bool = False) -> None:
         self.has_dependents = has_dependents
@@ -61,7 +65,7 @@ class Layout:
         return b""
 
     def is_owner(self, key: bytes) -> bool:
-        """Whether the key is such a prefix."""
+        """Whether the key is that of an owner row: it equals the prefix of renamed dependents (see `dependents`)."""
         return False
 
     def dependent_bytes(self, key: bytes, value: bytes) -> int:
@@ -117,7 +121,10 @@ class _RedisLayout(Layout):
         return len(value) == REDIS_HEADER_BYTES and value[:1] == b"w" and key.startswith(b"h", _REDIS_KIND_AT)
 
     def weight(self, key: bytes, value: bytes) -> Weight:
-        """Events need no limit: each commit replaces those of its slot. Consumers can only read a stream by writing."""
+        """Weigh a Redis row. Keyspace events weigh nothing, because each commit replaces those of its slot.
+
+        Of a stream, only the entries are data: consumers must write the rest in order to read it.
+        """
         if self.is_marker(key, value):
             return Weight(bookkeeping=len(key) + len(value))
         if self.is_dependent(key) or self.is_bookkeeping(key, value):
@@ -159,11 +166,14 @@ class _DocumentLayout(Layout):
         return _DOCUMENT_DATA.match(key) is None
 
     def precedes_deletion(self, key: bytes, value: bytes) -> bool:
-        """The placeholder of a session is empty if its commit only deletes documents."""
+        """Whether the row is the placeholder of a session whose commit only deletes documents. It is empty then."""
         return not value and _DOCUMENT_SESSION.match(key) is not None
 
     def weight(self, key: bytes, value: bytes) -> Weight:
-        """Only collections need a limit: the other rows expire, or each collection has a few."""
+        """Weigh a document row. Of the bookkeeping, only the names of collections count.
+
+        The other bookkeeping rows need no limit: they expire, or each collection has only a few.
+        """
         if key.startswith(_COLLECTION_NAMES):
             return Weight(bookkeeping=_COLLECTION_BYTES)
         return Weight() if self.is_bookkeeping(key, value) else super().weight(key, value)
@@ -178,7 +188,10 @@ class _QueueLayout(Layout):
         return is_small and _QUEUE_RECORD.match(value) is not None and _QUEUE_RECORD_KEY.match(key) is not None
 
     def weight(self, key: bytes, value: bytes) -> Weight:
-        """All records weigh the same. So each job can change its state for ever, and none can be added."""
+        """Weigh a queue row.
+
+        All job records weigh the same, so in a full table jobs can change state but not be added.
+        """
         if self.is_record(key, value):
             return Weight(_QUEUE_RECORD_BYTES)
         size = len(key) + len(value)
@@ -221,7 +234,7 @@ def is_same_redis_slot(key: bytes, other: bytes) -> bool:
 
 
 def is_redis_database(table: str) -> bool:
-    """Whether a gateway creates and drops the table as needed. So its quota does not depend on its existence."""
+    """Whether the table is a Redis database. Gateways create and drop it as needed, so its quota outlasts it."""
     return _REDIS_DATABASE.fullmatch(table) is not None
 
 
@@ -231,6 +244,6 @@ def is_of_gateways(table: str) -> bool:
 
 
 def never_evicted(table: str, delimiter: bytes = b"") -> str:
-    """What the table with this delimiter has that must not be evicted, or ""."""
+    """Return what the table holds that must not be evicted, as text for an error; "" if it may evict."""
     can_have_queues = delimiter == b"/" and not is_redis_database(table)
     return _NEVER_EVICTED.get(table, 'the delimiter "/", and so can have work queues' if can_have_queues else "")

@@ -40,7 +40,7 @@ class SnapshotOffer(Message, tag=70, frozen=True, gc=False):
 class MergeSnapshotOffer(Message, tag=74, frozen=True, gc=False):
     """The SnapshotOffer of a shard that took part in merges, with its merge state. Protocol version 2.
 
-    The space in `merging` is the sender's. Rows copied by an undecided merge are at the end of the stream.
+    The space in `merge_state` is the sender's. Rows copied by an undecided merge are at the end of the stream.
     """
 
     offer: SnapshotOffer
@@ -87,9 +87,9 @@ class SnapshotInstalled(Message, tag=73, frozen=True, gc=False):
 class ResumeCredit(Message, tag=88, frozen=True, gc=False):
     """A SnapshotCredit of a member with a partial snapshot of an earlier stream. Protocol version 2.
 
-    `reached` is the last key of the partial snapshot. After the first ResumeCredit of a stream, the leader starts with
-    digests of the rows up to that key. `number` is the number of a digest, or -1. `wanted` are the positions in that
-    digest with different rows: the leader sends them.
+    `partial_end` is the last key of the partial snapshot. After the first ResumeCredit of a stream, the leader starts
+    with digests of the rows up to that key. `number` is the number of a digest, or -1. `requested` are the positions in
+    that digest with different rows: the leader sends them.
     """
 
     sender: ReplicaId

@@ -94,7 +94,7 @@ class SnapshotReceiver:
         """Compare a digest with the partial snapshot.
 
         Return the ranges to delete in this turn, before `credit(digest.number)` is sent. None: send no reply, or the
-        stream is `damaged`.
+        stream `is_corrupt`.
         """
         number = digest.number
         is_expected = self._next <= number < self._next + limits.SNAPSHOT_CREDIT_CHUNKS
@@ -112,7 +112,7 @@ class SnapshotReceiver:
         return None if self.is_corrupt else result.excess
 
     def receive(self, chunk: SnapshotChunk, rows: KvReader) -> WriteBatch | None:
-        """Return the rows to write, if this chunk is the next one or was requested. None: ignored, or `damaged`."""
+        """Return the rows to write, if this chunk is the next one or was requested. None: it is ignored, or corrupt."""
         if chunk.stream != self.offer.stream or self._has_ended:
             return None
         compared = self._compared.get(chunk.number)
@@ -180,7 +180,7 @@ class SnapshotReceiver:
         return None if self.is_corrupt else changes
 
     def _advance_reached(self, chunk: SnapshotChunk) -> None:
-        """Advance `reached` to the last key of the chunk."""
+        """Advance `last_key` to the last key of the chunk."""
         last = max([key for kind, key, _ in chunk.rows if kind == DATA], default=self.last_key)
         if last is not None:
             self.last_key = max(last, self.last_key or b"")

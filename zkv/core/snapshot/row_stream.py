@@ -32,7 +32,7 @@ class RowStream(Protocol):
 
 
 class PinnedRows:
-    """A consistent view of a shard's rows, then of its sessions and kept changes, as of the creation of this object.
+    """Iterates over a shard's rows, sessions and kept changes, all as they were when this object was created.
 
     `ranges` are engine ranges, as returned by `ShardStateMachine.row_slices`, with a PAUSE between them. `sessions` is
     the space of the sessions. `history` has the kept changes as of now. `brought` is the space of the data copied by an

@@ -38,7 +38,10 @@ class Admission(NamedTuple):
 
 
 class CoordinatorAccess:
-    """Decides by the replicated policy, and sends it to the nodes. `users`: the pending changes of the policy."""
+    """Checks the logins and rights of a coordinator's clients, and sends the access policy to the nodes.
+
+    It decides by the replicated policy. `users` has the pending changes of that policy.
+    """
 
     def __init__(self, state: CoordinatorState, liveness: Liveness, users: UserRequests, rng: Rng) -> None:
         self.clients = ClientAccess(rng, lambda: liveness.now_ms / 1_000)
@@ -48,7 +51,10 @@ class CoordinatorAccess:
         users.is_published = self.publisher.is_confirmed
 
     def receive(self, source: bytes, message: AccessMessage, leader: str | None) -> Admission:
-        """Handle a message. `leader`: the address of the leader, unless this coordinator replies itself.
+        """Handle a login, a request of a user, or a request for the policy.
+
+        `leader` is None if this coordinator answers requests itself. Otherwise it is the leader's address, or "" if
+        that is unknown.
 
         Only the leader knows that its policy is the newest one.
         """
@@ -70,7 +76,10 @@ class CoordinatorAccess:
         return Admission((), request, self.clients.rules.user_of(message.token))
 
     def redirect(self, request: m.MapRequest, leader: str) -> list[Message]:
-        """The replies of a coordinator that does not lead, to a sender that may read the map: any node has it too."""
+        """Return the replies of a follower to a request for the map: the leader's address, and those of some nodes.
+
+        The sender can then fetch the map from a node. The caller has checked that the sender may read the map.
+        """
         replies: list[Message] = [NotLeader(request_id(request), leader)]
         if request.id:  # 0: from a node
             nodes = sorted(self._state.map.nodes.values(), key=lambda node: (node.state, node.node))
@@ -78,7 +87,7 @@ class CoordinatorAccess:
         return replies
 
     def handled(self, source: bytes, message: AdmittedMessage, user: str) -> None:
-        """Note an administrative command for the audit log. `user` "": an administrator's key."""
+        """Record an administrative command in the audit log. `user` is "" if the sender has an administrator's key."""
         only_reads = isinstance(message, m.PlanRequest) or (
             isinstance(message, m.DropTableById) and not message.table_id
         )
@@ -86,7 +95,11 @@ class CoordinatorAccess:
             self.clients.record(command_event(source, user, message))
 
     def _replies_of_follower(self, source: bytes, message: AccessMessage, leader: str) -> list[Message]:
-        """Without a leader, a user can log in to learn the nodes. No login is refused: the policy may be outdated."""
+        """Return the replies of a coordinator that does not lead: usually, it names the leader.
+
+        While no leader is known, it accepts a correct login, so that the user can learn the addresses of nodes. It
+        never refuses a login, because its policy may be outdated.
+        """
         if isinstance(message, Login) and not leader:
             reply = self.clients.login(source, message)
             return [NotLeader(message.id, leader) if reply.error else reply]

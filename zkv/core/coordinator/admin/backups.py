@@ -26,7 +26,7 @@ class BackupRequests(PendingRequests[RecordBackup]):
         self.protocols: Callable[[], Mapping[str, int]] = dict
 
     def apply_to(self, changeset: Changeset) -> None:
-        """Follow the oldest request."""
+        """Write the backup time of the oldest pending request into the changeset."""
         request = next((pending.request for pending in self._pending.values()), None)
         if request is not None and self._state.version_floor is not None:
             changeset.put_backup_time(request.kind, request.time_s)

@@ -16,7 +16,7 @@ WAIT_MS: Final = 10_000  # then the reply is Timeout
 
 
 class CoordinatorRequests(PendingRequests[ChangeCoordinators]):
-    """Pending requests for one coordinator more or less. The reply is sent once the decision is committed."""
+    """Pending requests to add or remove one coordinator. The reply is sent once the decision is committed."""
 
     limit = 10
     kind = "changes of the coordinators"
@@ -26,7 +26,7 @@ class CoordinatorRequests(PendingRequests[ChangeCoordinators]):
         self.members = Membership(0, ())  # current membership of the group; the caller keeps it up to date
 
     def apply_to(self, changeset: Changeset) -> None:
-        """Write the first change that is possible: the group changes one member at a time."""
+        """Write the first change that is possible: the coordinator group changes one member at a time."""
         for pending in self._pending.values():
             change = pending.request
             if not self._is_done(change) and self._reject_reason(change) is None:

@@ -69,7 +69,7 @@ class DropRequests(PendingRequests[DropTable | ForceDrop]):
         self._remove_deleted_tables(changeset)
 
     def waiting(self) -> dict[str, str]:
-        """What each drop waits for that is held up in its first step, by the name of the table."""
+        """Return, by table name, why each drop is held up in its first step."""
         closings = self._closings
         tables = [table for table in closings.tables() if closings.waited_ms(table) >= REPORTED_WAIT_MS]
         reasons = {self._state.map.tables[table].name: closings.wait_reason(table) for table in tables}

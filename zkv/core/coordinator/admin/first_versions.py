@@ -1,4 +1,4 @@
-"""The first version of a new table: above all versions of earlier tables with its name (rule 37).
+"""Chooses the first row version of a new table: above all versions of earlier tables with its name (rule 37).
 
 The replicated state has one number, the version floor: no dropped table has given a version above it. It exists from
 the moment at which all coordinators have stated a protocol that can read it. A shard begins to count at the range
@@ -34,7 +34,10 @@ class FirstVersions:
         self._has_reported: set[NodeId] = set()
 
     def record(self, message: NodeHeartbeat | ReplicaDeleted) -> None:
-        """Note the version in a node's message. Its first heartbeats have one, unless it is 0."""
+        """Note the highest version of a deleted replica that a node reports.
+
+        The first heartbeats of a node carry that version, unless it is 0.
+        """
         if isinstance(message, VersionedHeartbeat | VersionedDeletion):
             self._reported = max(self._reported, message.highest_version)
         if isinstance(message, NodeHeartbeat) and message.node in self._liveness.connections:

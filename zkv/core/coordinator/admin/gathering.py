@@ -26,7 +26,7 @@ class GatheringRequests(PendingRequests[SetGathering]):
         self.protocols: Callable[[], Mapping[str, int]] = dict
 
     def apply_to(self, changeset: Changeset) -> None:
-        """Follow the oldest request."""
+        """Write the setting of the oldest pending request into the changeset."""
         request = next((pending.request for pending in self._pending.values()), None)
         if request is not None and self._state.version_floor is not None:
             changeset.put_gathers(is_on=request.is_on)

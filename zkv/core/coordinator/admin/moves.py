@@ -65,7 +65,7 @@ class MoveRequests(PendingRequests[MoveReplica | MoveLeadership]):
     def orders(self) -> Iterator[tuple[NodeId, TransferLeader]]:
         """Yield the command for each requested transfer of leadership, with the node of the leader.
 
-        `replies` comes first: it ends the requests that are done or refused.
+        Call `replies` before this method, because it ends the requests that are done or refused.
         """
         for pending in self._pending.values():
             request = pending.request

@@ -94,7 +94,10 @@ class NodeRequests(PendingRequests[Change]):
                     )
 
     def _must_wait(self, changeset: Changeset, change: Change) -> bool:
-        """Whether to wait for the next command, because this one changes data that decides about the request."""
+        """Whether the request must wait for the next map command.
+
+        That is so if `changeset` changes a state of nodes on which the checks of the request depend.
+        """
         if not isinstance(change, ChangeNode) or change.action not in ("drain", "replace", "remove"):
             return False
         if change.action == "remove":  # a node that is up again may hold replicas
@@ -252,7 +255,7 @@ class NodeRequests(PendingRequests[Change]):
         return None
 
     def _drain_reject_reason(self, node: NodeInfo) -> str | None:
-        """Return an error if too few nodes would remain for the node's replicas."""
+        """Return why the node cannot be drained, usually because too few nodes would remain. None: it can."""
         if node.admin_state == NodeAdminState.REMOVED:
             return f"{node.node} was removed"
         rest = [
@@ -271,7 +274,7 @@ class NodeRequests(PendingRequests[Change]):
         return None
 
     def _removal_reject_reason(self, node: NodeInfo) -> str | None:
-        """Return an error if a shard would lose its majority, and with it its rows."""
+        """Return why the node cannot be removed: a shard would lose its majority, and so its rows. None: it can."""
         for shard in self._shards_on(node.node):
             info = self._state.map.shards[shard]
             if info.state == ShardState.DROPPING:

@@ -20,7 +20,7 @@ R = TypeVar("R", bound=_Numbered)
 
 @dataclass(slots=True)
 class PendingRequest(Generic[R]):
-    """A request without a reply. `plan`: the plan, table or map version that carries it out; 0: none yet."""
+    """A request that has no reply yet. `plan`: the plan, table or map version that carries it out; 0: none yet."""
 
     request: R
     since_ms: int
@@ -30,8 +30,9 @@ class PendingRequest(Generic[R]):
 class PendingRequests(Generic[R]):
     """A bounded number of pending requests, by client and request number.
 
-    Each is checked against the committed map whenever that changes. A repeated request therefore gets the same reply,
-    and so does one that another coordinator has started. A subclass defines the reply in `_result`.
+    The reply depends only on the committed state, against which each request is checked whenever that state changes. A
+    repeated request therefore gets the same reply, even if an earlier leader began the change. A subclass defines the
+    reply in `_result`.
     """
 
     limit: ClassVar[int]

@@ -27,7 +27,10 @@ class QuotaRequests(PendingRequests[SetQuota]):
         self.protocols: Callable[[], Mapping[str, int]] = dict
 
     def apply_to(self, changeset: Changeset) -> None:
-        """Follow the oldest request, and forget the quotas of dropped tables, also if a new one gets the name now."""
+        """Write the quotas of the oldest pending request into the changeset, and remove the quotas of dropped tables.
+
+        A quota is also removed if the same changeset gives the name of its table to a new table.
+        """
         quotas = {quota.name: quota for quota in self._state.quotas.tables}
         request = next((pending.request for pending in self._pending.values()), None)
         if request is not None and self._is_supported() and self._refusal(request) is None:
@@ -36,7 +39,7 @@ class QuotaRequests(PendingRequests[SetQuota]):
         changeset.put_quotas([one for name, one in quotas.items() if name in names or is_redis_database(name)])
 
     def _changed(self, request: SetQuota) -> dict[str, Quota]:
-        """All quotas after the request."""
+        """Return all quotas by name, as they would be after the request."""
         quotas = {quota.name: quota for quota in self._state.quotas.tables}
         for name in request.names:
             quota = quotas.pop(name, Quota(name))

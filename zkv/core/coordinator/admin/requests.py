@@ -39,7 +39,7 @@ from zkv.core.raft.ready import Rng
 
 
 class AdminRequests:
-    """The pending requests of a coordinator. `eligibility`: the nodes of a changeset."""
+    """All pending requests of a coordinator, with one `PendingRequests` for each kind of request."""
 
     def __init__(
         self,

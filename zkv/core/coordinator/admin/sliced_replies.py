@@ -1,4 +1,4 @@
-"""Replies that need all shards, such as the status. In a large cluster, each takes several turns."""
+"""Replies that must visit all shards, such as the status. In a large cluster, each is computed over several turns."""
 
 from collections import deque
 from collections.abc import Callable
@@ -15,7 +15,7 @@ Replies = list[tuple[bytes, Message]]
 
 
 class SlowReplies:
-    """The requests that wait. One reply is computed at a time."""
+    """A queue of requests whose replies take several turns to compute. One reply is computed at a time."""
 
     def __init__(self) -> None:
         self._waiting: deque[tuple[bytes, Callable[[], Steps[Message]]]] = deque()

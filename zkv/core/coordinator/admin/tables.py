@@ -30,7 +30,7 @@ FIRST_NODES_MS: Final = 3_000  # the default table waits this long for DEFAULT_R
 
 
 def requested_ranges(request: CreateTable, nodes: int = 1) -> tuple[KeyRange, ...]:
-    """Return the key ranges of the requested shards on so many nodes. Raises InvalidRequest."""
+    """Return the key ranges of the new table's shards in a cluster of `nodes` nodes. Raises InvalidRequest."""
     shards = request.shards
     if request.partitioner == Partitioner.HASH:
         shards = shards or default_shards(nodes)
@@ -222,7 +222,10 @@ def _is_same_request(settings: TableSettings, request: CreateTable) -> bool:
 def update_tables(
     changeset: Changeset, requests: TableRequests, default: DefaultTable, now_ms: int, *, is_stable: bool
 ) -> None:
-    """Create the first table of a new cluster, or follow the requests. `is_stable`: no node has changed lately."""
+    """Create the first table of a new cluster, or else the requested tables.
+
+    `is_stable`: no node has changed lately.
+    """
     up = [node for node in changeset.nodes() if node.accepts_replicas]
     if changeset.never_had_tables:
         default.apply_to(changeset, up, now_ms)

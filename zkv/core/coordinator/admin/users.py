@@ -128,7 +128,7 @@ def _with_passwords(user: User, request: AddPassword | RetirePassword) -> User:
 
 
 def changed_policy(policy: AccessPolicy, request: PolicyChange) -> AccessPolicy:
-    """Return the policy after a request that is possible."""
+    """Return the policy with the request applied. The caller has checked that the request is valid."""
     match request:
         case PutUser():
             user = find_user(policy, request.name)

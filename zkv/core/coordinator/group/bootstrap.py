@@ -1,11 +1,11 @@
 """Creates the coordinator group: its first members agree on the membership and on the replica id of each.
 
 The member with the smallest name decides. Every other member must first report an empty data directory, the same
-configured group, and the current incarnation of the deciding member.
+configured coordinators, and the current incarnation of the deciding member.
 
 The decision is on the disk of that member before it is sent. If the member then loses its disk, it finds that the
-others have replicas already, and creates no second group. A late BootstrapGroup is refused by members that know a newer
-incarnation of its sender (rule 1).
+others have replicas already, and creates no second coordinator group. A late BootstrapGroup is refused by members that
+know a newer incarnation of its sender (rule 1).
 """
 
 from zkv.core.protocol.coordinator_group import BootstrapGroup, CoordinatorHello, CoordinatorInfo
@@ -37,9 +37,9 @@ class GroupBootstrap:
         return Membership(FIRST_VERSION, tuple(members))
 
     def accepted(self, bootstrap: BootstrapGroup, hellos: dict[NodeId, CoordinatorHello]) -> Member | None:
-        """Return this coordinator's member record in a group that another has created.
+        """Return this coordinator's member record in the first membership, which another coordinator has decided.
 
-        None: the message is not for it.
+        None: the message is for another data directory, or is outdated.
         """
         initiator, me = bootstrap.membership.voters[0], None
         for member in bootstrap.membership.voters:

@@ -1,4 +1,4 @@
-"""Tracks whether this coordinator leads its group, and when it may send replies.
+"""Tracks whether this coordinator leads the coordinator group, and when it may send replies.
 
 Leadership begins with the first lease. By then an entry of the own term is applied, and so is every earlier committed
 entry. It ends with the term.
@@ -32,7 +32,7 @@ class LeadershipTracker:
 
     @property
     def leading(self) -> bool:
-        """Whether it leads, with or without a lease."""
+        """Whether this coordinator leads, with or without a lease."""
         return self._term != 0
 
     def update(self, hosted: LocalReplica[M] | None) -> LeadershipChange:

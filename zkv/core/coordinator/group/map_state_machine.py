@@ -42,7 +42,7 @@ class _SpaceRows:
 
 
 class MapStateMachine:
-    """The map of one replica.
+    """Applies the log of the coordinator group to a `CoordinatorState`, and stores that state as rows.
 
     `state` belongs to the caller and stays the same object when a snapshot replaces the rows.
     """
@@ -87,7 +87,7 @@ class MapStateMachine:
         changes[prefixed_key(b"a", self.replica)] = records.encode(record)
 
     def counters(self) -> tuple[int, bytes]:
-        """Return the counters of a snapshot. This group has none."""
+        """Return empty counters for a snapshot: the map has no row versions and no client sessions."""
         return 0, _NO_FLOOR
 
     def take_split_result(self) -> None:
@@ -106,7 +106,7 @@ class MapStateMachine:
         return False
 
     def kept_changes(self) -> Iterator[tuple[bytes, bytes]]:
-        """None: there are no changefeeds of the map."""
+        """Return no changes: the map has no changefeeds."""
         return iter(())
 
     def row_slices(self) -> list[tuple[bytes, bytes]]:

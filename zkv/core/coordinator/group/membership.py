@@ -30,7 +30,7 @@ def next_membership_change(
 ) -> MembershipChange | None:
     """Return the next change. None: the membership is as wanted, or the missing coordinators are not up.
 
-    `incarnations`: that of each coordinator that is up. A voter that is down keeps its place.
+    `incarnations` has the incarnation of each coordinator that is up. A voter that is down keeps its place.
     """
     for learner in membership.learners:
         fits = learner.node in wanted and incarnations.get(learner.node, learner.incarnation) == learner.incarnation

@@ -22,7 +22,7 @@ CoordinatorRow = dict[str, int | str | None]
 
 
 class CoordinatorPeers:
-    """The other coordinators by name. `given`: the configured group, including `me`."""
+    """What this coordinator has received from the others, by name. `given` lists the configured ones and `me`."""
 
     def __init__(self, me: NodeId, incarnation: int, given: tuple[CoordinatorInfo, ...]) -> None:
         self.info = next(info for info in given if info.name == me)
@@ -102,9 +102,12 @@ class CoordinatorPeers:
     def _address(
         self, name: NodeId, configured: Mapping[NodeId, CoordinatorInfo], wanted: Mapping[NodeId, CoordinatorInfo]
     ) -> str:
-        """Return the address from the last hello. While a coordinator is silent, its known addresses take turns.
+        """Return the address from the last hello.
 
-        The stored one is outdated after a move, and the configured one may be older than the stored one.
+        While a coordinator is silent, its known addresses are tried one after the other.
+
+        No single source is reliable: the replicated address is outdated after a move, and the configured address may be
+        older still.
         """
         hello = self.known.get(name)
         if hello is not None and self._now_ms - self._heard_ms[name] <= limits.NODE_DOWN_MS:

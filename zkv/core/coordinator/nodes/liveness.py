@@ -14,7 +14,7 @@ from zkv.ids import NodeId
 
 # After a longer gap between two ticks, the coordinator itself was paused. At rest it ticks once a heartbeat.
 TICK_GAP_MS: Final = limits.REGISTER_MS + limits.NODE_DOWN_MS // 3
-REGISTRATION_MS: Final = 200  # for the repeated registrations of the replicas of 1,000 shards
+REGISTRATION_MS: Final = 200  # the time that a new leader needs for the registrations of 1,000 shards
 CONFLICT_MS: Final = 2 * limits.REGISTER_MS  # earlier heartbeats of the current node may have waited in a queue
 
 
@@ -43,9 +43,13 @@ class NodeIdConflict:
 
 @dataclass(slots=True)
 class Liveness:
-    """Connections by node, on one clock. Silence is counted from `listening_since_ms` at the earliest.
+    """Decides which nodes are up, from the time of their last message to this coordinator.
 
-    A node that its peers cannot reach counts as silent, although it sends heartbeats.
+    A node counts as down only after a silence that this coordinator could have observed. So silence is counted from
+    `listening_since_ms` at the earliest: the start of leadership, or the end of a pause of this process. A node that
+    its peers cannot reach counts as silent, although it sends heartbeats.
+
+    `connections` has the registered nodes. `conflicts` has the registrations that wait because their id may be in use.
     """
 
     now_ms: int
@@ -57,7 +61,8 @@ class Liveness:
     def start(self, shards: int = 0) -> None:
         """Start to lead: no node is connected, and none counts as silent yet.
 
-        The registrations report all replicas of so many shards. Heartbeats wait after them, which is no silence.
+        All nodes now register again and report their replicas, and heartbeats queue up behind these reports. So the
+        more `shards` the cluster has, the later the count of silence begins.
         """
         self.connections.clear()
         self.conflicts.clear()
@@ -131,7 +136,7 @@ class Liveness:
         return current.state == NodeState.UP and self.now_ms - self.listening_since_ms <= limits.NODE_DOWN_MS
 
     def add_conflict(self, source: bytes, register: Register) -> None:
-        """Keep the claimant waiting. Its next Register succeeds if the current node has become silent."""
+        """Keep a registration waiting whose id may be in use. Its retry succeeds once the current node is silent."""
         current = self.conflicts.get(register.node)
         same = current is not None and current.register.incarnation == register.incarnation
         since = current.since_ms if current is not None and same else self.now_ms
@@ -154,9 +159,9 @@ class Liveness:
         return True
 
     def take_rejected_conflict(self, node: NodeId) -> NodeIdConflict | None:
-        """Return and forget the claimant to refuse, because the current node is alive.
+        """Return and forget the waiting registration for this id. It must be refused, since the current node is alive.
 
-        None: no conflict, or a very recent one.
+        None: no registration waits, or it is so recent that the current node's heartbeat may be older.
         """
         conflict = self.conflicts.get(node)
         if conflict is None or self.now_ms - conflict.since_ms < CONFLICT_MS:

@@ -1,4 +1,4 @@
-"""The nodes as one scheduling decision sees them: which keep, lose or receive replicas."""
+"""Decides which nodes may keep replicas, which must lose them, and which may receive new ones."""
 
 from collections.abc import Collection
 from typing import NamedTuple
@@ -20,7 +20,7 @@ class RemovalCause(NamedTuple):
 
 
 class NodeEligibility:
-    """The nodes of one changeset.
+    """Tells a scheduler which nodes may keep or receive replicas, by the nodes of one changeset.
 
     `lost_replicas`: missing after their node came back. `dead`: nodes silent for longer than the grace period.
     `outdated`: nodes with a lower protocol than others. An older replica could not read the shard's log (rule 28).

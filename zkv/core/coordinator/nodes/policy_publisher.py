@@ -46,5 +46,5 @@ class PolicyPublisher:
         return all(self._confirmed.get(source) == version for source in self._nodes())
 
     def _nodes(self) -> dict[bytes, int]:
-        """The protocol of each connection."""
+        """Return the protocol version of each connected node, by the routing id of its connection."""
         return {one.source: one.protocol for one in self._liveness.connections.values()}

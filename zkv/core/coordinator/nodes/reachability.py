@@ -23,7 +23,10 @@ def describe_unreachable(node: str, address: str, reporters: Iterable[str]) -> s
 
 
 class Reachability:
-    """The latest report of each node. `update` writes its result to `Liveness.unreachable_since_ms`."""
+    """Decides which nodes are unreachable, from the latest report of each node about its peers.
+
+    `update` writes the result to `Liveness.unreachable_since_ms`.
+    """
 
     def __init__(self, liveness: Liveness) -> None:
         self._liveness = liveness

@@ -97,9 +97,10 @@ def registered(register: Register, current: NodeInfo | None) -> NodeInfo:
 
 
 class NodeRegistry:
-    """Registered nodes that the map does not show yet, and replicas that were lost with a disk.
+    """Handles the registrations and heartbeats of nodes, and writes the resulting node states into the map.
 
-    `lost_replicas`: replicas that are missing after their node came back with the same data directory.
+    A registration is answered only when the committed map shows the node. `lost_replicas` has the replicas that are
+    missing after their node came back with the same data directory.
     """
 
     def __init__(self, state: CoordinatorState, liveness: Liveness, reports: ReplicaReports, maps: MapSender) -> None:
@@ -196,7 +197,10 @@ class NodeRegistry:
         return replies
 
     def _accept(self, source: bytes, register: Register) -> Replies:
-        """Return the reply. After a change of the leader, all nodes register at once, and nearly all have the map."""
+        """Return the reply that accepts a registration.
+
+        A large map is left out for a node that may have it: after a change of the leader, all nodes register at once.
+        """
         shard_map, protocol = self._state.map, versions.PROTOCOL_VERSION
         may_have_map = register.cluster and register.protocol >= versions.SHORT_REGISTRATION_SINCE
         if may_have_map and shard_map.bytes > limits.REGISTRATION_MAP_BYTES_MAX:

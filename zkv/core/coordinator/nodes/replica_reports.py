@@ -34,7 +34,12 @@ def merge_report(current: ShardDescriptor, reported: ShardDescriptor) -> ShardDe
 
 
 class ReplicaReports:
-    """The latest report of each replica by node, and reported descriptors that are newer than the map."""
+    """Keeps what nodes report about their replicas, and finds where the reports differ from the map.
+
+    A report never replaces one with a later epoch. The differences are descriptors that are newer than the map, and
+    replicas that the map no longer has. `by_node` has the latest report of each replica, and `leading` the latest
+    report of each shard's leader.
+    """
 
     def __init__(self) -> None:
         self.by_node: dict[NodeId, dict[ReplicaId, ShardReport]] = {}
@@ -162,8 +167,7 @@ class ReplicaReports:
                 yield node, report
 
     def removed_members(self, shard_map: IndexedMap) -> Iterator[tuple[Member, ShardDescriptor]]:
-        """Yield replicas on live nodes that are no longer members. Their group tells them to delete themselves (rule
-        22).
+        """Yield the replicas on live nodes that are no longer members. Their leader has them deleted (rule 22).
 
         A majority of the members must have applied the removal first. A voter that has not applied it may still need
         the vote of the removed replica.
@@ -198,7 +202,7 @@ class ReplicaReports:
                 self.leading.pop(info.shard, None)
 
     def _stored(self, replicas: Mapping[ReplicaId, NodeId]) -> list[tuple[NodeId, ShardReport]]:
-        """Return the reports of those of the replicas that their nodes still have."""
+        """Return the node and the report of each of these replicas, unless its node has deleted it."""
         reports = ((node, self.by_node.get(node, {}).get(replica)) for replica, node in replicas.items())
         return [(node, report) for node, report in reports if report is not None]
 

@@ -87,7 +87,7 @@ class TableSizes:
         self._recounts = {table: one for table, one in self._recounts.items() if one[1]}
 
     def due(self) -> list[tuple[bytes, Message]]:
-        """The quotas for the nodes that have not confirmed them: a new version at once, then after each RESEND_MS."""
+        """Return the quotas for each node that has not confirmed them: a new version at once, then every RESEND_MS."""
         quotas, now_ms = self._state.quotas, self._liveness.now_ms
         if not quotas.version or (quotas.version == self._sent_version and now_ms < self._send_at_ms):
             return []
@@ -99,11 +99,14 @@ class TableSizes:
         return [(source, UseReply(0, quotas)) for source in sources if self._confirmed[source] != quotas.version]
 
     def node_registered(self, source: bytes) -> None:
-        """The node may have restarted, without its quotas."""
+        """Send the quotas to this node again, because it may have restarted and lost them."""
         self._confirmed.pop(source, None)
 
     def quotas(self) -> tuple[tuple[Quota, int], ...]:
-        """Each quota with the bytes of its table; 0 without a limit, because then no node counts them."""
+        """Return each quota with the bytes of its table.
+
+        The bytes are 0 if it has no limit: no node counts them then.
+        """
         tables = [(quota, self._state.map.table(quota.name)) for quota in self._state.quotas.tables]
         return tuple([(quota, self._size(table.table) if table is not None else 0) for quota, table in tables])
 
@@ -122,7 +125,10 @@ class TableSizes:
         return min([self._state.protocol, *protocols]) < PAGES_IN_HEADS_SINCE
 
     def _forget_unlimited(self) -> None:
-        """Nodes do not report a table without a limit, so its sizes would be outdated under the next one."""
+        """Forget the sizes of tables that have lost their limit.
+
+        Nodes no longer report these tables, so the sizes would be outdated if a limit is set again.
+        """
         before, self._limited = self._limited, {quota.name for quota in self._state.quotas.tables if quota.max_bytes}
         for table in filter(None, map(self._state.map.table, before - self._limited)):
             self._recounts.pop(table.table, None)
@@ -130,11 +136,18 @@ class TableSizes:
                 self._count(info.shard, None)
 
     def _size(self, table: TableId) -> int:
-        """After a split or a merge, the sum before stands until the new ranges are counted."""
+        """Return the bytes of a table.
+
+        After a split or merge, they stay at least as before until the new shards report.
+        """
         return max(self._sizes[table], self._recounts[table][0] if table in self._recounts else 0)
 
     def _use(self, table: TableId) -> TableUse:
-        """Only counted bytes are evicted: the sum before a split would not fall."""
+        """Return the sums of a table for its nodes.
+
+        A table that evicts gets only the reported bytes. The sum from before a split does not fall when rows are
+        evicted, so it would cause too many evictions.
+        """
         size = self._sizes[table] if self._state.map.tables[table].name in self._evicting[1] else self._size(table)
         return TableUse(table, size, self._evictable[table], self._largest.get(table, _NO_SHARD))
 

@@ -7,7 +7,7 @@ writes, and its leader reports the commit records that are left. No time-out end
 A shard that has lost a majority of its disks cannot be closed, but cannot commit either. The drop waits for it only if
 a replica that is left may have a commit record, which a recovery of the shard would save.
 
-The shards stay ACTIVE meanwhile, so their replicas are repaired as usual. The second step is in `drop`.
+The shards stay ACTIVE meanwhile, so their replicas are repaired as usual. The second step is in `drop.py`.
 """
 
 from collections.abc import Iterator
@@ -32,7 +32,10 @@ _NAMED_MAX: Final = 5  # shards whose wait is described
 
 
 class TableClosings:
-    """The reports of closed shards. They are only in memory: the leaders of the shards repeat them."""
+    """Tracks the tables whose shards are being closed, and decides when their replicas may be deleted.
+
+    The reports of closed shards are kept only in memory, because the leaders of the shards repeat them.
+    """
 
     def __init__(self, state: CoordinatorState, liveness: Liveness) -> None:
         self._state = state
@@ -69,7 +72,7 @@ class TableClosings:
         return is_new
 
     def tables(self) -> list[TableId]:
-        """The tables in this step."""
+        """Return the tables whose shards are being closed."""
         return list(self._awaited_by_table())
 
     def forgotten_tables(self) -> list[TableId]:
@@ -112,7 +115,7 @@ class TableClosings:
                 yield info
 
     def _awaited_by_table(self) -> dict[TableId, dict[ShardId, ShardDescriptor]]:
-        """The shards that may still have or get commit records, for each table in this step."""
+        """Return the shards that may still have or get commit records, for each table that is being closed."""
         shard_map = self._state.map
         basis = (shard_map, shard_map.version)
         if basis != self._basis:
@@ -146,14 +149,20 @@ class TableClosings:
         return [voter for voter in info.membership.voters if not is_lost(self._state.map, voter)]
 
     def _report_of(self, info: ShardDescriptor) -> ClosedShard | None:
-        """The report counts for the range in the map. A shard that was recovered from one copy may be open again."""
+        """Return the shard's report, if it is valid for the range and the membership that the map shows.
+
+        The membership matters because a shard that was recovered from one copy may be open again.
+        """
         report = self._reports.get(info.table, {}).get(info.shard)
         if report is None or (report.start, report.end) != (info.start, info.end):
             return None
         return self._without_dropped_tables(report) if report.member_version >= info.membership.version else None
 
     def _without_dropped_tables(self, report: ClosedShard) -> ClosedShard:
-        """No commit record is needed for these. A node cannot always tell them from tables that its map lacks yet."""
+        """Return the report without participants in dropped tables, which need no commit record.
+
+        The node cannot always do this itself: it cannot tell a dropped table from one that its map lacks yet.
+        """
         awaited = tuple([participant for participant in report.awaited if participant.table in self._state.map.tables])
         if len(awaited) == len(report.awaited):
             return report

@@ -37,7 +37,9 @@ _Key = tuple[NodeId, type[NodeCommand], ShardId, ReplicaId, int]
 
 
 class OrderDispatcher:
-    """Commands that are due. The committed state implies them; only the time of the last attempt is kept.
+    """Derives the commands to nodes from the committed state, and repeats each until its effect is reported.
+
+    It keeps no queue, only the time of each last attempt, so a new leader sends the same commands.
 
     Each command names the data directory or the membership version that it was made for. A late or repeated one has no
     effect.
@@ -150,7 +152,10 @@ class OrderDispatcher:
                 yield leader.node, order
 
     def _removal_notices(self) -> Iterator[tuple[NodeId, NodeCommand]]:
-        """Yield notices about removed replicas for the leaders of their groups. A replica obeys only its own group."""
+        """Yield notices about removed replicas for the leaders of their shards.
+
+        The leader passes the notice on, because a replica accepts its removal only from its own Raft group.
+        """
         for member, info in self._reports.removed_members(self._state.map):
             leader = info.leader_member()
             if leader is not None and self.is_live(leader) and self.is_live(member):

@@ -26,7 +26,10 @@ LEASE_WAIT_MS: Final = limits.ELECTION_MS_MIN  # longer than a lease, with the d
 
 
 class TableDrops:
-    """The replicas of dropped tables that nodes have reported as deleted. A new leader asks for the reports again."""
+    """Tracks which replicas of dropped tables are deleted, and decides when a table is gone.
+
+    The reports are kept only in memory. A new leader orders the deletions again, and so gets them again.
+    """
 
     def __init__(self, state: CoordinatorState, liveness: Liveness) -> None:
         self.deleted: dict[ReplicaId, bool] = {}  # True: the report had a version
@@ -71,13 +74,13 @@ class TableDrops:
         return [*dropping.values(), *(right_of(dropping[plan.shard], plan.split) for plan in splits)]
 
     def shards_of(self, table: TableId) -> list[ShardDescriptor]:
-        """The `shards` of one table."""
+        """Return the shards of one table that are being dropped."""
         return [info for info in self.shards() if info.table == table]
 
     def is_gone(self, table: TableId) -> bool:
         """Whether all replicas on live nodes are deleted, and the others cannot serve.
 
-        These are deleted as orphans when their nodes return.
+        The other replicas are deleted as orphans when their nodes return.
         """
         shards = self._unfinished_of(table)
         if sum(1 for _ in islice(filter(self._awaits_report, shards), DELETIONS_MAX)) == DELETIONS_MAX:
@@ -86,14 +89,20 @@ class TableDrops:
         return all(are_gone)
 
     def are_versions_known(self, table: TableId) -> bool:
-        """Whether each entry that the table has committed was in the log of a replica that reported a version."""
+        """Whether the reports of deleted replicas cover the highest row version that the table has given.
+
+        They do if each committed entry was in the log of a replica that has reported its version.
+        """
         return not any(
             self._has_majority(info, lambda member: not self.deleted.get(member.replica))
             for info in self.shards_of(table)
         )
 
     def awaited_nodes(self, table: TableId) -> list[NodeId]:
-        """The nodes that are down and may still serve a shard of the table together."""
+        """Return the nodes that are down, and together may hold a majority of one of the table's shards.
+
+        They may only be cut off and still serve clients, so the drop waits for them.
+        """
         shard_map, unfinished = self._state.map, self.unfinished()
         down = [node.node for node in shard_map.nodes.values() if self._liveness.state_of(node) != NodeState.UP]
         on_down = {info.shard for node in down for info in shard_map.shards_on(node)}

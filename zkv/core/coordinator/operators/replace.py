@@ -132,7 +132,9 @@ def _keep_recovered_voter(plan: ReplacePlan, members: Membership, eligibility: N
 
 
 def _use_voter_on_target_node(plan: ReplacePlan, members: Membership, eligibility: NodeEligibility) -> ReplacePlan:
-    """Let a repair end with the voter that its target node has already: a plan that was lost with the map has added it.
+    """Complete a repair with the voter that its target node has already, if it has one.
+
+    An earlier plan, which was lost with the map, may have added that voter.
 
     A node cannot hold two replicas of a shard, so the plan's own new replica would never catch up.
     """
@@ -230,7 +232,7 @@ def _pick_other_target(
 def _replace_voter(changeset: Changeset, info: ShardDescriptor, voter: Member, eligibility: NodeEligibility) -> None:
     """Replace a voter with a lost disk on its own node, unless the node is leaving.
 
-    `replica_targets` handles that case.
+    For a node that is leaving, `replica_targets` chooses another node.
     """
     node = changeset.node(voter.node)
     if node is None or not eligibility.keeps_replicas(node):
@@ -270,7 +272,7 @@ def update_creating_shard(
 ) -> None:
     """Make a CREATING shard ACTIVE once every voter is created, or a majority is and the others are declared dead.
 
-    The group serves from its first election on, so it may hold acknowledged writes while the map still says CREATING.
+    The shard serves from its first election on, so it may hold acknowledged writes while the map still says CREATING.
     The shard is therefore recreated only if a majority of the disks is lost, never because nodes do not answer (promise
     1). It also becomes ACTIVE late: a missing voter of a CREATING shard can still be created. A missing voter of an
     ACTIVE shard can only be replaced, which needs a majority of the others.
@@ -304,5 +306,5 @@ def _recreate_shard(changeset: Changeset, info: ShardDescriptor, eligibility: No
     members = tuple(changeset.new_member(node) for node in nodes)
     changeset.drop_shard(info.shard)
     recreated = structs.replace(info, shard=changeset.new_shard(), membership=Membership(1, members))
-    # The new group starts at term 0. The old term would outrank its leaders (rule 24).
+    # The new Raft group starts at term 0. The old term would outrank its leaders (rule 24).
     changeset.put_shard(structs.replace(recreated, leader=ReplicaId(0), term=0))

@@ -1,4 +1,4 @@
-"""Selects the plans that may take a step now: one a shard, and a limited number a node."""
+"""Selects the plans that may take a step now: one plan for each shard, and a limited number for each node."""
 
 from collections import Counter
 
@@ -70,7 +70,7 @@ def _priority(plan_and_step: tuple[ReplacePlan, ReplaceStep]) -> tuple[bool, boo
     """Sort key for the plans of one shard: extra learners first, then repairs, then started plans.
 
     An extra learner may occupy the node that another plan needs. A started plan blocks splits and merges, so it must
-    not wait after one that has not started.
+    not wait behind one that has not started.
     """
     plan, step = plan_and_step
     return (plan.cause != Cause.ORPHAN, not plan.cause.is_repair, step == "learn", plan.id)

@@ -1,8 +1,8 @@
 """Decides how a coordinator group without a map begins: it founds a cluster, or recovers the one of its nodes.
 
-The group may have lost its data directories (rule 1). So its leader waits for registrations. If they name one cluster
-and nothing is missing, the leader recovers the map. If only new nodes register, it founds a new cluster. In all other
-cases an operator decides: `zkv recover map`.
+The coordinators may have lost its data directories (rule 1). So their leader waits for registrations. If they name one
+cluster and nothing is missing, the leader recovers the map. If only new nodes register, it founds a new cluster. In all
+other cases an operator decides: `zkv recover map`.
 """
 
 from collections.abc import Callable, Mapping
@@ -66,7 +66,7 @@ class _Survivor:
 
 @dataclass(slots=True)
 class ClusterSearch:
-    """The nodes that have registered with a coordinator without a map.
+    """Collects the nodes that register with a coordinator without a map, and decides on its first map command.
 
     `is_over`: no search is needed, because the operator wants a new cluster (`--new-cluster`). `protocols`: versions
     that the other members of the group have stated. One before MAP_RECOVERY_SINCE could not apply a recovered map.

@@ -21,9 +21,10 @@ NAMED_MAX: Final = 10  # shards that a sentence names
 
 
 class RebuiltMap(NamedTuple):
-    """`first_id`: above every id, and every map version, that any node knows. `problems`: sentences on what is missing.
+    """A shard map that was rebuilt from the nodes.
 
-    Without a problem, the map is complete.
+    `first_id` is above every id, and every map version, that any node knows. `problems` says in sentences what is
+    missing; without a problem, the map is complete.
     """
 
     map: MapSnapshot

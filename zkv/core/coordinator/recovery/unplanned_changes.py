@@ -24,7 +24,8 @@ def complete_unplanned_changes(
 ) -> None:
     """Write changed ranges without a plan, once the reported shards cover all keys of the table again.
 
-    `newer`: reported descriptors that are newer than the map. `unknown`: those of shards that the map lacks.
+    `newer`: reported descriptors that are newer than the map. `unknown`: reported descriptors of shards that the map
+    lacks.
     """
     if state.counters.shard < IDS_PER_RECOVERY:
         return  # the map was never recovered

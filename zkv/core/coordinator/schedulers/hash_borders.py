@@ -1,6 +1,7 @@
-"""The borders that a hash table must have: those of its creation, and enough for the nodes (`shard_counts`).
+"""Decides which borders between the shards of a hash table must exist.
 
-Missing ones are added by splits, and no merge removes one.
+A table keeps the borders of its creation, and needs enough shards for the nodes (`shard_counts`). Splits add the
+missing borders, and no merge removes a required one.
 """
 
 from collections.abc import Iterable
@@ -17,14 +18,20 @@ from zkv.ids import TableId
 
 
 class HashBorders(NamedTuple):
-    """The rule for one table. `created`: its shard count at the creation. `nodes`: see `serving_nodes`."""
+    """The required borders of one hash table.
+
+    `created` is the number of shards at its creation, and `nodes` the result of `serving_nodes`.
+    """
 
     created: int
     nodes: int
 
     @classmethod
     def of(cls, state: CoordinatorState, table: TableId, nodes: int) -> "HashBorders":
-        """Return the rule for a hash table. A recovered map lacks the creation request."""
+        """Return the required borders of a hash table.
+
+        A recovered map lacks the creation request. The present number of shards, up to the default, then replaces it.
+        """
         settings = state.settings.get(table)
         if settings is None:
             return cls(min(len(state.map.shards_of(table)), DEFAULT_SHARDS), nodes)

@@ -1,4 +1,4 @@
-"""Transfers leaders to the home of their machine, see `leader_gathering`.
+"""Transfers leaders to the home of their machine: the one node there that should lead (`leader_gathering`).
 
 A shard that is not led by its home may show that the home has just stopped or died, and a transfer to such a node
 pauses the shard. So a transfer waits for a heartbeat that the home has sent after the shard was found.
@@ -25,7 +25,7 @@ _RETRY_MS_MAX: Final = 600_000
 
 
 class HomeTransfers:
-    """In each round, orders the transfers that the previous one has found."""
+    """Works in rounds: each round orders the transfers to a home that the previous round has found."""
 
     def __init__(self, liveness: Liveness) -> None:
         self._liveness = liveness

@@ -1,11 +1,12 @@
-"""Decides on which machines leaders gather, and on which node: the home (rule 59).
+"""Decides when the nodes of one machine put all their leaders on one of them, the home (rule 59).
 
-Nodes that compete for cores serve more with one leader, because it has larger batches. They compete if they are under
-load and can get less than a core each. With _CORES_MAX or more together, several leaders are faster than one.
+Nodes that compete for cores serve more requests with one leading node, because it has larger batches. They compete if
+they are under load and can get less than a core each. With _CORES_MAX or more cores together, several leading nodes are
+faster than one.
 
-Gathering changes the CPU use that caused it. So it ends only at other thresholds, and after limits.GATHER_HOLD_MS.
-That time doubles whenever it ends under load. Nothing is stored: a new coordinator decides again, and chooses the node
-that leads most.
+Gathering changes the CPU use that caused it. To avoid oscillation, it ends only at wider thresholds than it began, and
+only after limits.GATHER_HOLD_MS. That time doubles whenever gathering ends under load. Nothing is stored: a new
+coordinator decides again, and chooses the node that leads most.
 """
 
 from collections.abc import Iterable, Mapping
@@ -21,7 +22,7 @@ EVERY_MS: Final = 250
 _CORES_MAX: Final = 2.5
 _CORES_MARGIN: Final = 0.5  # so many more cores end the competition
 _LOAD_CORES: Final = 0.2  # nodes that together use or wait for less are not under load
-_LOAD_KEPT: Final = 0.5  # of the thresholds of load: so much keeps leaders gathered
+_LOAD_KEPT: Final = 0.5  # gathered leaders stay gathered at this share of the thresholds of load
 _PAUSE_WEIGHT: Final = 4  # time without competition cancels a quarter as much time with it, so that bursts add up
 _REPORTS_MISSED_MAX: Final = 3
 
@@ -30,7 +31,7 @@ NO_NODES: Final[frozenset[NodeId]] = frozenset()
 
 
 def barred_leaders(homes: Homes, voters: Iterable[NodeId]) -> frozenset[NodeId]:
-    """Return the nodes that must not get the leadership of a shard with these voters: their home could lead it."""
+    """Return the nodes that must not lead a shard with these voters, because their home is a voter and can lead it."""
     return NO_NODES.union(*[homes[voter] for voter in voters if voter in homes]) if homes else NO_NODES
 
 
@@ -45,7 +46,7 @@ class _Machine:
     reason: str = ""
 
     def observe(self, reports: list[CpuReport], passed_ms: int, now_ms: int) -> None:
-        """Take the reports of its nodes, the newest last."""
+        """Update whether this machine's leaders gather, from the CPU reports of its nodes, the newest last."""
         used, requests = sum([one.used for one in reports]), sum([one.requests for one in reports])
         demand, newest = used + sum([one.waiting for one in reports]), reports[-1]
         available = min(used + newest.free, newest.cores)
@@ -67,7 +68,11 @@ class _Machine:
 
 
 class Gathering:
-    """`homes`: the present decision. It is replaced when it changes, and never modified."""
+    """Decides from the CPU reports of the nodes on which machines leaders gather.
+
+    `homes` is the present decision. It is replaced when it changes and never modified, so readers can compare it by
+    identity.
+    """
 
     def __init__(self, state: CoordinatorState) -> None:
         self.homes: Homes = {}
@@ -156,7 +161,10 @@ class Gathering:
         return events
 
     def statistics(self) -> dict[str, list[dict[str, object]]]:
-        """Return a row for each machine with gathered leaders. `spread_in_ms`: if the competition does not resume."""
+        """Return a row for each machine with gathered leaders.
+
+        `spread_in_ms` is the time until gathering ends, unless the nodes compete for cores again.
+        """
         rows: list[dict[str, object]] = []
         for machine in self._machines.values():
             if machine.home is not None and machine.home in self.homes:

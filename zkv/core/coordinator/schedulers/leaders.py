@@ -24,7 +24,7 @@ from zkv.ids import NodeId, ShardId
 STABLE_MS: Final = 10_000  # wait after a node joined, left or returned
 TRANSFER_EVERY_MS: Final = 1_000
 RETRY_MS: Final = 30_000  # a shard gets no second transfer within this time, whatever the outcome of the first
-PIN_MS: Final = 120_000  # the same after an administrator has chosen the leader
+PIN_MS: Final = 120_000  # a shard gets no transfer for this time after an administrator has chosen its leader
 
 Transfer = tuple[ShardDescriptor, Member]  # a shard and its next leader
 
@@ -49,7 +49,7 @@ class LeaderScheduler:
     _found: list[Transfer] = field(default_factory=list)
 
     def nodes_changed(self, now_ms: int) -> None:
-        """Wait CALM_MS before the next transfer, because a node joined, left or returned."""
+        """Wait STABLE_MS before the next transfer, because a node joined, left or returned."""
         self._stable_from_ms = now_ms + STABLE_MS
         self._basis, self._search.steps = (), None
 
@@ -76,8 +76,8 @@ class LeaderScheduler:
     ) -> tuple[NodeId, TransferLeader] | None:
         """Return the next transfer command and the node of the current leader. None: no transfer.
 
-        Shards in `busy` are skipped. `transfers` are those of the range balancer; used and outdated ones are removed.
-        `by_requests`: the shards of hash tables that it balances.
+        Shards in `busy` are skipped. `transfers` is the queue of the range balancer; this method removes used and
+        outdated items from it. `by_requests` has the shards of hash tables whose leaders the range balancer places.
         """
         if not self.is_due(now_ms):
             return None
@@ -199,7 +199,10 @@ def _next_transfer(
 
 
 def _candidates(info: ShardDescriptor, homes: Homes) -> list[Member]:
-    """Return the voters that may have the leadership. A leader beside its home is left to `home_transfers`."""
+    """Return the voters that may lead the shard.
+
+    If the leader should be on the home of its machine, only the leader is returned: `home_transfers` moves it.
+    """
     barred = barred_leaders(homes, [voter.node for voter in info.membership.voters])
     if leader_of(info) in barred:
         return [voter for voter in info.membership.voters if voter.replica == info.leader]

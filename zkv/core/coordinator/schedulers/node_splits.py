@@ -19,7 +19,7 @@ _WHY: Final = "its table needs more shards, so that each node can lead"
 
 
 class NodeSplits:
-    """The shards to halve, as of the last `find`."""
+    """Finds the hash shards with too many slots, and plans their splits."""
 
     def __init__(self, state: CoordinatorState, index: ReplicaIndex) -> None:
         self._state = state
@@ -31,7 +31,9 @@ class NodeSplits:
         self._wanted = []
 
     def find(self, eligibility: NodeEligibility, is_excluded: Callable[[ShardId], bool]) -> set[int]:
-        """Find the shards to halve. Return all shards of their tables: these wait with their balancing.
+        """Find the shards to halve.
+
+        Return all shards of their tables, which are not balanced until these splits are done.
 
         A shard that cannot split now does not count, so it keeps no other shard from moving.
         """

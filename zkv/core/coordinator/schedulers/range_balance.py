@@ -1,6 +1,7 @@
 """Balances range tables: takes the statistics of shard leaders, and plans replica moves and leader transfers.
 
-The leaders of busy shards of hash tables take part as well. Those of the others are balanced by count, see `leaders`.
+The leaders of busy shards of hash tables take part as well. The leaders of the other hash shards are balanced by count,
+see `leaders`.
 
 The decision itself is in `placement.range_balancer`. The collected statistics are not replicated. A new leader waits
 for FIRST_MS until it has received them.
@@ -42,9 +43,10 @@ _PREVIEWED: Final = 10  # simulated decisions; without a limit of concurrent mov
 
 
 class RangeBalanceScheduler:
-    """Runs the range balancer. `leader_transfers`: queued transfers, which the leader scheduler takes.
+    """Runs the range balancer at intervals, and turns its decisions into plans.
 
-    `busy_hash_shards`: those whose leaders the last decision has balanced.
+    `leader_transfers` is a queue from which the leader scheduler takes transfers. `busy_hash_shards` has the hash
+    shards whose leaders the last decision has balanced.
     """
 
     def __init__(self) -> None:

@@ -1,4 +1,4 @@
-"""The shards of each table as placement sees them, kept from one computation of moves to the next."""
+"""Keeps the shards of each table as placement needs them, so that no computation of moves starts from nothing."""
 
 from itertools import islice
 
@@ -15,7 +15,11 @@ from zkv.ids import ShardId, TableId
 
 
 class ReplicaIndex:
-    """`shards`: all but those being dropped. `version` rises with each change of them, other than of a leader."""
+    """The placement of all shards, updated from the changes of the map.
+
+    `shards` has all shards except those being dropped, and `tables` their loads by table. `version` rises whenever the
+    range, membership or state of a shard changes, but not for a new leader.
+    """
 
     def __init__(self) -> None:
         self.shards: dict[ShardId, ShardDescriptor] = {}
@@ -63,7 +67,10 @@ def _placement_of(info: ShardDescriptor | None) -> object:
 
 
 def _placed(info: ShardDescriptor) -> PlacedShard:
-    """The shards of a range table have pseudo-random tokens and equal sizes: see `range_balance` for their bytes."""
+    """Return the shard as the hash ring places it.
+
+    The shards of a range table get pseudo-random tokens and equal sizes, because `range_balance` balances their bytes.
+    """
     owners = tuple({voter.node: None for voter in info.membership.voters})  # a node can have a lost replica too
     if info.partitioner == Partitioner.HASH:
         return PlacedShard(shard_token(info.table, info.start), max(len(slots_of(info)), 1), owners)

@@ -46,7 +46,7 @@ class ShardReplicas(NamedTuple):
 def wanted_moves(
     index: ReplicaIndex, eligibility: NodeEligibility, *, balance: bool, pinned: Collection[int] = ()
 ) -> list[Move]:
-    """Return the wanted moves, most urgent first. `index` has the shards of the eligibility's changeset.
+    """Return the wanted moves, most urgent first. `index` must have the shards of `eligibility.changeset`.
 
     `balance`: nodes below their fair share of a hash table get more replicas, but not those of the `pinned` shards.
     Range tables are balanced by size and requests: see `range_balance`.
@@ -99,7 +99,7 @@ class _Planner:
         return moves
 
     def _spreads(self, replicas: int) -> bool:
-        """Whether a shard with two replicas in one zone loses one of them."""
+        """Whether a shard with two replicas in one zone must move one of them to another zone."""
         return self._balance and len(self._ring.zone_nodes) >= replicas
 
     def _irregular_shards(self) -> list[ShardId]:
@@ -133,7 +133,7 @@ class _Planner:
 
 
 def is_not_started(plan: ReplacePlan, info: ShardDescriptor) -> bool:
-    """Whether it is a balancing plan without any effect so far."""
+    """Whether the plan only balances and has changed nothing yet, so that a better plan may replace it."""
     return plan.cause == Cause.BALANCE and not plan.rolling_back and not has_begun(plan, info.membership)
 
 

@@ -36,7 +36,11 @@ EXCLUDE_MS: Final = 60_000  # a shard is excluded for this time after an adminis
 
 
 class ReplicaScheduler:
-    """Schedules replica plans. `dead`: nodes declared dead at the last `update_nodes`."""
+    """Decides which replicas move, and writes the plans for these moves into each changeset.
+
+    Repairs and drains come first. Balancing runs only while the nodes are stable and none of those runs. `dead` has the
+    nodes that were down for longer than the grace period at the last `update_nodes`.
+    """
 
     def __init__(self, state: CoordinatorState, liveness: Liveness) -> None:
         self.dead: frozenset[NodeId] = frozenset()
@@ -139,7 +143,7 @@ class ReplicaScheduler:
         return moves
 
     def _plan_moves(self, changeset: Changeset, eligibility: NodeEligibility) -> list[Move] | None:
-        """Compute the moves: first from leaving nodes and to short shards, and only then for balance.
+        """Compute the moves: first from leaving nodes and for shards with too few replicas, and only then for balance.
 
         A hash table that needs more shards for the nodes gets them first, so that no large shard moves in vain.
         """
@@ -156,7 +160,7 @@ class ReplicaScheduler:
         return wanted_moves(self._index, eligibility, balance=True, pinned=waiting.union(self._pinned_until_ms))
 
     def cancel(self, changeset: Changeset, plan: ReplacePlan) -> None:
-        """Cancel a plan, undo its changes and exclude its shard for EXCLUDE_MS. See `may_cancel`."""
+        """Cancel a plan, undo its changes and exclude its shard for EXCLUDE_MS. See `cancel_reject_reason`."""
         info = changeset.shard(plan.shard)
         rolled_back = (
             roll_back(plan, info.membership) if info is not None and has_begun(plan, info.membership) else None
@@ -191,7 +195,9 @@ class ReplicaScheduler:
         self._excluded_until_ms.clear()
 
     def _is_dead(self, info: NodeInfo, grace_ms: int) -> bool:
-        """Whether a node has been down for longer than the grace period. A node with a replacement has none.
+        """Whether a node has been down for longer than the grace period.
+
+        A node with a named replacement gets no grace period.
 
         Pauses of this coordinator count as well. Otherwise a coordinator with frequent pauses would never declare a
         node dead. After a pause, nodes that have returned get NODE_DOWN_MS to send a heartbeat.

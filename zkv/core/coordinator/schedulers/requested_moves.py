@@ -112,7 +112,7 @@ def _voters_reason(eligibility: NodeEligibility, info: ShardDescriptor) -> str:
 
 
 def _zone_reason(eligibility: NodeEligibility, info: ShardDescriptor, request: MoveReplica) -> str:
-    """Return whether the shard would have fewer zones after the move."""
+    """Return why the move is refused if it would leave the shard in fewer zones. Empty: it would not."""
     zones = {node.node: zone_of_node(node) for node in eligibility.changeset.nodes()}
     others = {zones[voter.node]: voter.node for voter in info.membership.voters if voter.node != request.source}
     zone = zones[request.target]

@@ -8,8 +8,9 @@ A shard is hot if its request rate exceeds both `split_requests` and HOT_SHARE o
 hot in every report of its leader for `hot_ms`, so a short burst causes no split. An evenly loaded table is split until
 each node can lead its fair share of the load, and no further.
 
-In a table with a delimiter, the split key moves to the beginning of a key group. A shard with one group is not split,
-unless the group is cut. The same holds for the slots of a hash table.
+In a table with a delimiter, the split key moves to the beginning of a key group. A shard with one key group is not
+split, unless that key group has been cut. In a hash table, the split key moves to the beginning of a slot, and a shard
+with one slot is not split.
 
 A hot shard is not split if one key gets most of its requests, if there is one node, or if balancing is off. Nodes
 whose leaders gather count as one.
@@ -39,7 +40,8 @@ from zkv.core.shardmap.slots import nearest_split_key
 from zkv.ids import ShardId, TableId
 
 CONCURRENT_SPLITS_MAX: Final = 4  # size and load splits that run at a time in the whole cluster
-OVERGROWN: Final = 2  # times the split size; a move for balance then yields to the split
+# At this many times the split size, a move for balance is rolled back, so that the shard can split.
+OVERGROWN: Final = 2
 HOT_SHARE: Final = 0.6  # of the average request rate of a node; two evenly loaded shards for each node stay below it
 HOT_SHARDS_MAX: Final = 2_048  # a table with this number of shards is split by size only
 
@@ -175,7 +177,10 @@ class SplitScheduler:
         )
 
     def kept_and_recomputed(self, state: CoordinatorState) -> tuple[dict[str, object], dict[str, object]]:
-        """Return the sums and sets that each report updates, and the same computed from all statistics."""
+        """Return the values that each report updates, and the same values computed afresh.
+
+        They must be equal (rule 57).
+        """
         self._follow(state)
         known = [size for size in self.latest.values() if size.shard in state.map.shards]
         large = {size.shard for size in known if self._is_large(size)}
@@ -232,7 +237,10 @@ class SplitScheduler:
 
 
 def split_size(first_bytes: int, shard_map: ShardMap) -> int:
-    """Return the size above which a shard of this cluster is split, given that of a cluster with few shards. 0: off."""
+    """Return the size above which a shard of this cluster is split. 0: off.
+
+    `first_bytes` is that size in a cluster with few shards.
+    """
     per_nodes = limits.SPLIT_DOUBLING_SHARDS_PER_NODE * max(len(shard_map.nodes), 1)
     doublings = len(shard_map.shards) // min(per_nodes, limits.SPLIT_DOUBLING_SHARDS_MAX)
     return max(first_bytes, min(first_bytes << doublings, limits.SPLIT_BYTES_DOUBLED_MAX))
@@ -270,7 +278,11 @@ def is_valid_split_key(info: ShardDescriptor, size: ShardStats, at: bytes) -> bo
 
 
 def _undo_balancing(changeset: Changeset, size: ShardStats) -> None:
-    """A split waits for a copy of the shard. Each failure restarts that copy, and the shard grows meanwhile."""
+    """Roll back a move for balance that keeps an overgrown shard from splitting.
+
+    A split waits until the shard is copied to its learner. Each failure restarts that copy, and the shard grows
+    meanwhile.
+    """
     info = changeset.shard(size.shard)
     if info is None or not info.membership.learners or not changeset.has_room():
         return

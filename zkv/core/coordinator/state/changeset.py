@@ -28,7 +28,12 @@ from zkv.ids import NodeId, ReplicaId, ShardId, TableId
 
 
 class Changeset:
-    """Pending changes. The committed state is not modified. Writing a committed value again is no change."""
+    """The coordinator's state as it will be after the next map command: the committed state with changes on top.
+
+    The parts of the driver write their changes here one after the other, and each sees the changes of those before.
+    `command` then turns them into one log entry. The committed state is never modified, and writing a committed value
+    again is no change. "With pending changes" below means that a result includes the changes made so far.
+    """
 
     def __init__(self, state: CoordinatorState) -> None:
         self._state = state
@@ -70,7 +75,7 @@ class Changeset:
         return self._nodes.get(node) or self._state.map.nodes.get(node)
 
     def nodes(self) -> list[NodeInfo]:
-        """Return all nodes with pending changes."""
+        """Return all nodes, including the pending changes."""
         current = self._state.map.nodes | self._nodes
         return [info for node, info in current.items() if node not in self._dropped_nodes]
 
@@ -79,11 +84,11 @@ class Changeset:
         return list(self._nodes.values())
 
     def shards(self) -> list[ShardDescriptor]:
-        """Return all shards with pending changes."""
+        """Return all shards, including the pending changes."""
         return list(self.shards_by_id().values())
 
     def shards_by_id(self) -> dict[ShardId, ShardDescriptor]:
-        """Return the `shards` in a new dictionary."""
+        """Return all shards by id in a new dictionary, including the pending changes."""
         current = self._state.map.shards | self._shards
         for shard in self._dropped_shards:
             current.pop(shard, None)
@@ -152,7 +157,7 @@ class Changeset:
         return [plan for number, plan in sorted(current.items()) if number not in self._finished_splits]
 
     def tables(self) -> list[TableInfo]:
-        """Return all tables with pending changes, oldest first."""
+        """Return all tables, including the pending changes, oldest first."""
         current = self._state.map.tables | self._tables
         return [info for table, info in sorted(current.items()) if table not in self._dropped_tables]
 

@@ -62,11 +62,11 @@ class IndexedMap(ShardMap):
         return found
 
     def in_state(self, state: ShardState) -> list[ShardDescriptor]:
-        """Return the shards that are being created, or those being dropped, in the order of their ids."""
+        """Return the shards in `state`, which must be CREATING or DROPPING, in the order of their ids."""
         return [info for info in self.descriptors(self.inactive) if info.state == state]
 
     def descriptors(self, shards: Collection[ShardId]) -> list[ShardDescriptor]:
-        """Return those of the shards that the map has, in the order of their ids."""
+        """Return the descriptors of these shards in the order of their ids. Shards that the map lacks are left out."""
         return [self.shards[shard] for shard in sorted(shards) if shard in self.shards]
 
     def changes_since(self, version: int) -> list[Change] | None:
@@ -91,7 +91,7 @@ class IndexedMap(ShardMap):
         }
 
     def apply(self, delta: MapDelta) -> None:
-        """Like `ShardMap.apply`."""
+        """Apply a delta as `ShardMap.apply` does, and update the indexes."""
         touched = {table.table for table in delta.tables}.union(delta.dropped_tables)
         before = {table: self.tables[table] for table in touched if table in self.tables}
         changed = {info.shard for info in delta.shards}.union(delta.dropped_shards)

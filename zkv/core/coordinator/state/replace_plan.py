@@ -52,7 +52,7 @@ class Cause(IntEnum):
 class ReplacePlan(Message, frozen=True, gc=False):
     """Replace replicas of one shard by a new replica with a new id (rule 1).
 
-    The new replica is added as a learner, promoted once it has caught up, and then the old ones are removed. The group
+    The new replica is added as a learner, promoted once it has caught up, and then the old ones are removed. The shard
     has one voter more during the change, never one fewer (rule 11).
 
     `old_replicas`: the replica to replace, and earlier new replicas of this plan that were lost. Empty if the shard
@@ -197,7 +197,7 @@ class OperatorRow(NamedTuple):
 
 
 def operator_row(plan: ReplacePlan, info: ShardDescriptor | None, *, waits: bool = False) -> OperatorRow:
-    """Return the row of a replica plan. `waits`: the limits per node delay it."""
+    """Return the row of a replica plan. `waits` is true if the limit of plans for each node delays it."""
     step: str = "done"
     if info is not None:
         step = next_step(plan, info.membership, info.leader).step

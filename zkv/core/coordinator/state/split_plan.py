@@ -60,10 +60,12 @@ def shards_being_created(plans: Iterable[SplitPlan]) -> Collection[ShardId]:
 
 
 def can_never_apply(plan: SplitPlan, info: ShardDescriptor) -> bool:
-    """Whether the membership or range version has moved on, the latter by an aborted merge.
+    """Whether the split entry is outdated, because the shard's membership or range version has risen since.
 
-    The split entry can never apply then. The reporting replica has applied all earlier entries, so its range would show
-    the split.
+    An aborted merge raises the range version without changing the range.
+
+    The entry cannot have been applied before either: the reporting replica has applied all earlier entries, so its
+    range would show the split.
     """
     entry = plan.split
     return info.membership.version > entry.member_version or info.range_version > entry.range_version

@@ -191,6 +191,9 @@ class CoordinatorState:
 
     Version 0 is the state before the first command, which sets the cluster's id and the group's incarnation. Replicas
     that applied the same commands hold the same state.
+
+    `operators`, `splits` and `merges` have the plans in progress, by number. `counters` has the next id of each kind.
+    `settings` has the request that created each table, so that a retry is recognised.
     """
 
     def __init__(self) -> None:
@@ -204,7 +207,7 @@ class CoordinatorState:
         self.thresholds = SplitMergeThresholds()
         self.access = AccessPolicy()
         self.quotas = Quotas()
-        self.gathers = True  # see `schedulers.gathering`
+        self.gathers = True  # see `schedulers.leader_gathering`
         self.is_upgraded = False  # see `admin.upgrade`
         self.backups: BackupTimes = {}
         self.version_floor: int | None = None  # see `first_versions`
@@ -286,7 +289,7 @@ class CoordinatorState:
         vars(self).update(vars(other))
 
     def follows(self, command: MapCommand) -> bool:
-        """Whether the command takes effect: it follows the map's version in the same group, or is the first one.
+        """Whether the command takes effect: it follows the map's version in the same incarnation, or is the first one.
 
         The first version is 1, or above all earlier ones if the map was recovered.
         """

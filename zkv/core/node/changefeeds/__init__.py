@@ -1,0 +1,5 @@
+"""Serves changefeeds at a node.
+
+`change_reads` returns the changes that a shard has kept, or waits for the next; begin there. `retention` decides how
+long a shard keeps its changes, and `history_cleaner` deletes those that no replica needs.
+"""

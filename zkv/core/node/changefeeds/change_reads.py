@@ -28,7 +28,7 @@ ShardState = tuple[int, int, int, bool]  # it differs after a change, a new rete
 
 @dataclass(slots=True)
 class WaitingRead:
-    """A request without changes to return so far. Those before `position` did not match.
+    """A changefeed read that has no changes to return so far. The changes before `position` did not match it.
 
     A request without a position begins where the shard was when it arrived, also if the shard first has to begin to
     keep changes. So it includes all writes that were sent after it.
@@ -41,7 +41,10 @@ class WaitingRead:
 
 
 class ChangeReads:
-    """The reads of changefeeds on one node. Shards without a changefeed cost nothing here."""
+    """Serves the changefeed reads of one node, and keeps those that wait for a change.
+
+    Shards without a changefeed cost nothing here.
+    """
 
     def __init__(self, host: MultiRaft[ShardStateMachine], reply: Callable[[ReplyRoute, GroupReply], None]) -> None:
         self._host = host
@@ -59,7 +62,10 @@ class ChangeReads:
         return self._host.now_ms if self.has_news() else min(self._check_at_ms, self._retention.next_ms())
 
     def has_news(self, changed: ShardId | None = None) -> bool:
-        """Whether a shard for which a read waits has changed since the last `run`. Only `changed` can have."""
+        """Whether a shard for which a read waits has changed since the last `run`.
+
+        If `changed` is given, the caller knows that no other shard has changed.
+        """
         if changed is not None and changed not in self.waiting:
             return False
         return any(self._seen.get(shard) != self._state(shard) for shard in self.waiting)
@@ -170,5 +176,8 @@ def _beginning(machine: ShardStateMachine, read: WaitingRead, now: bytes) -> Cha
 
 
 def _amid_parts(group: ReadChanges) -> Rejected:
-    """A changefeed gets all changes of a transaction in a shard, or none (rule 54)."""
+    """Refuse to begin a changefeed while a large transaction is half applied.
+
+    A changefeed must get all changes of a transaction in a shard, or none (rule 54).
+    """
     return Rejected(group.id, Reason.UNAVAILABLE, EFFECT_NONE, "the shard is applying a large transaction")

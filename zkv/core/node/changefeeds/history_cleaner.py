@@ -1,6 +1,7 @@
 """Deletes the stored changes that no replica of this node can read any more.
 
-Two replicas can read the changes of one space after a split. So a space is looked at here, and not by its replicas.
+Two replicas can read the changes of one space after a split. So the node decides for each space, and not a single
+replica.
 """
 
 from collections.abc import Iterator
@@ -17,14 +18,14 @@ _INTERVAL_MS: Final = 5_000
 
 
 class HistoryCleaner:
-    """The stored changes of one node."""
+    """Checks the stored changes of one node at intervals, and deletes those that are not needed."""
 
     def __init__(self, host: MultiRaft[ShardStateMachine]) -> None:
         self._host = host
         self._due_ms = 0
 
     def run(self) -> None:
-        """Delete what is not needed. Called at the begin of a turn, when the engine has exactly the applied entries.
+        """Delete what is not needed. Called at the start of a turn, when the engine has exactly the applied entries.
 
         A snapshot that is being received can fill spaces that no record names yet. So nothing is deleted meanwhile.
         """

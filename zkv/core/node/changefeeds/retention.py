@@ -45,7 +45,10 @@ class Demands:
 
 
 class Ages:
-    """When a shard had reached which version, for one range version."""
+    """Samples of the time at which a shard reached a version, to find the changes that are old enough to drop.
+
+    The samples are valid for one range version.
+    """
 
     def __init__(self, range_version: int) -> None:
         self.range_version = range_version
@@ -66,7 +69,7 @@ class Ages:
 
 
 class RetentionKeeper:
-    """The retention of all shards of one node."""
+    """Proposes the entries that set how long each led shard keeps its changes, and that drop old changes."""
 
     def __init__(self, host: MultiRaft[ShardStateMachine]) -> None:
         self._host = host

@@ -18,7 +18,10 @@ _THIS_NODE = NodeId("")
 
 
 class ClientFrames:
-    """The frames of clients at one node. `backlogged`: clients that do not read their replies."""
+    """Checks the frames of clients at one node, and submits their request groups.
+
+    `backlogged` has the clients that do not read their replies. Their requests are refused.
+    """
 
     def __init__(
         self, service: RequestService, follower: MapFollower, access: UserAccess, backlogged: Container[bytes]
@@ -40,7 +43,7 @@ class ClientFrames:
             self._submit(group, route, forward=frame.forwarding)
 
     def read_by_shortcut(self, frame: RequestFrame, group: ReadGroup, origin: bytes, cluster: int) -> Values | None:
-        """The usual case of `submit`, for the only group of the frame. None: it is another case."""
+        """The usual case of `submit`, for the only request group of the frame. None: it is another case."""
         if frame_refusal(frame, cluster, backlogged=origin in self._backlogged) is not None:
             return None
         return self._service.read_by_shortcut(group)
@@ -48,7 +51,10 @@ class ClientFrames:
     def submit_for_user(
         self, message: Login | UserRequest, origin: bytes, cluster: int
     ) -> tuple[list[Message], ClientRequest | None]:
-        """Handle a message of a client that must log in. Returns the replies, and the request if it has no groups."""
+        """Handle a message of a client that must log in.
+
+        Returns the replies, and the request itself if it is not for a shard.
+        """
         clients = self._access.clients
         if isinstance(message, Login):
             return [clients.login(origin, message)], None
@@ -67,7 +73,7 @@ class ClientFrames:
         return replies, None
 
     def forwarded(self, message: Forward, sender: NodeId) -> None:
-        """Handle requests that another node has forwarded. Those of a user are checked again."""
+        """Handle requests that another node has forwarded. The rights of their user are checked again."""
         route = ReplyRoute(sender, message.origin)
         if isinstance(message, UserForward):
             self._submit_permitted(message.groups, route, message.user, forward=False)

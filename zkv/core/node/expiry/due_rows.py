@@ -20,10 +20,10 @@ _SCAN_AGAIN_MS: Final = 1_000  # from the end of a scan to the next
 
 
 class DueRows:
-    """The rows of one replica, for one term and range version. All times are those of the shard clock.
+    """Finds the expired rows of one replica, for one term and range version.
 
-    The heap, or the running scan, finds each row that expires before `unknown_ms`. Then the next scan is due.
-    `capacity`: of the heap.
+    A heap of at most `capacity` keys has the earliest expiry times. The heap, or the running scan, finds each row that
+    expires before `unknown_ms`. At that time the next scan is due. All times are times of the shard clock.
     """
 
     def __init__(self, machine: ShardStateMachine, term: int, capacity: int) -> None:
@@ -40,12 +40,12 @@ class DueRows:
         machine.expirations.notice = self.add
 
     def close(self) -> None:
-        """The replica does not lead any more, or its range has changed."""
+        """End the search, because the replica does not lead any more, or its range has changed."""
         self.machine.expirations.notice = None
         self.pause_scan()
 
     def add(self, key: bytes, expires_at: int) -> None:
-        """The row has this expiry time."""
+        """Note that the row has got this expiry time."""
         clock_ms = self.machine.expirations.clock_ms
         if expires_at <= clock_ms:
             self._urgent.add(key, clock_ms + LOCKED_MS if self.machine.transactions.is_locked(key) else clock_ms)
@@ -61,7 +61,7 @@ class DueRows:
         return -NEVER_MS if self._found else min(self._urgent.next_ms(), self._earliest.next_ms())
 
     def take(self, horizon_ms: int) -> tuple[bytes, ...]:
-        """Remove the keys for one Expire entry with this horizon."""
+        """Remove and return keys that expire by `horizon_ms`, as many as fit into one Expire entry."""
         keys: dict[bytes, None] = {}
         size = 0
         while len(keys) < limits.EXPIRE_KEYS_MAX and size < _ENTRY_BYTES:
@@ -76,7 +76,7 @@ class DueRows:
         return tuple(keys)
 
     def fit(self, capacity: int) -> None:
-        """Set the capacity. Above it, forget the later half."""
+        """Set the capacity of the heap. If it is exceeded, forget the latest keys until half of it is used."""
         self.capacity = capacity
         if self._earliest.size > capacity:
             self.unknown_ms = min(self.unknown_ms, self._earliest.shrink(capacity // 2))

@@ -9,7 +9,10 @@ _KEY_BYTES: Final = 128  # a key counts once more for each so many bytes
 
 
 class ExpiryHeap:
-    """Each key has one time: the last that was added. `size`: the number of keys, with long ones counting more."""
+    """A heap of keys by expiry time. Adding a key again replaces its time.
+
+    `size` is the number of keys, with long keys counting more.
+    """
 
     def __init__(self) -> None:
         self.size = 0

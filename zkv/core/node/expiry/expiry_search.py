@@ -14,13 +14,13 @@ from zkv.ids import ShardId
 Hosted = LocalReplica[ShardStateMachine]
 
 _SLICE_MS: Final = 10  # between two slices of a scan
-_FULL_SLICE_MS: Final = 5  # the same, if an eighth of the last slice was due
+_FULL_SLICE_MS: Final = 5  # between two slices, if an eighth of the last slice was due
 _SHARE_MS: Final = 1_000  # then the scan of the next shard continues
 _SHARDS_MIN: Final = 5  # one heap gets at most this part of the node's keys, so that it is sorted quickly
 
 
 class ExpirySearch:
-    """`shards`: those that this node leads and that store expiry times in their rows.
+    """Keeps a `DueRows` for each shard that this node leads and that stores expiry times in its rows.
 
     `horizon_ms`: the time up to which the rows of a shard are due now.
     """

@@ -43,7 +43,10 @@ def prefix_of(key: bytes) -> bytes:
 
 
 class ChangedKeys:
-    """User keys, and the prefixes of appends: their keys are known only when they are applied."""
+    """The rows that some writes can change: user keys, and the prefixes of appends.
+
+    An append is known only by its prefix, because it gets its key when it is applied.
+    """
 
     __slots__ = ("keys", "prefixes")
 
@@ -66,7 +69,10 @@ class ChangedKeys:
 
 
 def changed_by_groups(groups: Iterable[WritingGroup]) -> ChangedKeys:
-    """A prepare counts as its writes: after it, the transaction can commit without this shard."""
+    """Return the keys that these request groups can change.
+
+    A prepare counts like the writes that it holds: after it, the transaction can commit without asking this shard.
+    """
     changed = ChangedKeys()
     for group in groups:
         for operation in group.operations:

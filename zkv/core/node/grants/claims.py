@@ -11,7 +11,10 @@ _KEY_BYTES: Final = 128  # the memory of a key or range, beside its bytes
 
 
 class Claims:
-    """`keys` and `ranges` are all that is claimed. `written`: the keys that no other holder may share."""
+    """The keys and ranges that a reservation has or asks for.
+
+    `keys` and `ranges` are all that is claimed. `written` has the keys that no other holder may claim too.
+    """
 
     __slots__ = ("keys", "ranges", "written")
 

@@ -1,8 +1,11 @@
-"""Leases are kept in memory, so a process that starts knows only that some may exist (rule 58).
+"""Keeps a restarted node from breaking the cache leases that it gave before the restart (rule 58).
 
-A replica with other voters cannot lead before those leases have ended (rule 9). An only voter could. So it gives leases
-only after its node has stored a mark, and a node with the mark lets it wait for an election timeout after a start.
-One of two voters needs the mark too: a crash can undo that it has applied the promotion of the other.
+Leases are kept in memory, so a new process knows only that some may exist. A replica with other voters cannot lead
+before those leases have ended (rule 9), but an only voter could. So an only voter gives leases only after its node has
+stored a mark. After a start, a node with that mark lets it wait for an election timeout.
+
+A shard with two voters needs the mark too: after a crash, its leader may not have applied the promotion of the second
+voter, and may be the only voter again.
 """
 
 from typing import Final
@@ -15,7 +18,7 @@ _MARK_ROW: Final = b"g"
 
 
 class EarlierLeases:
-    """What one node stores for its next process, and assumes of its last one."""
+    """Stores the mark for the node's next process, and knows how long leases of its last process may last."""
 
     def __init__(self, host: MultiRaft[ShardStateMachine]) -> None:
         self._host = host
@@ -28,7 +31,7 @@ class EarlierLeases:
             self._host.lifecycle.restart_origin = ReplicaOrigin.RESTARTED_AFTER_LEASES
 
     def replicas_loaded(self) -> None:
-        """Each loaded replica may have been a leader."""
+        """Assume leases for one election timeout if any replica was loaded, because it may have been a leader."""
         if self._host.hosted or self._host.lifecycle.pending_split_children:
             self._until_ms = self._host.now_ms + self._host.timing.election_ms_min
 

@@ -32,10 +32,13 @@ Hosted = LocalReplica[ShardStateMachine]
 
 
 class GrantService:
-    """The leases and reservations of all shards of one node. `resume` gets the writes of one shard that have waited.
+    """Keeps the cache leases and the reservations of all shards of one node.
 
-    `shards` has those with a lease, a reservation or a recent revocation. `run` must be called at `due_ms`; 0: at once.
-    `settling` has those in which requests for reservations wait for entries.
+    The invariant: no granted key changes before its holder has released it, or its lease has ended (rule 58).
+
+    `shards` has the shards with a lease, a reservation or a recent revocation. `settling` has the shards in which
+    requests for reservations wait for entries to be applied. `run` must be called at `due_ms`; 0 means at once.
+    `resume` is called with the writes of one shard that need not wait any more.
     """
 
     def __init__(
@@ -60,7 +63,7 @@ class GrantService:
         host.on_pause = self._paused
 
     def renew(self, hosted: Hosted, group: RenewLease, route: ReplyRoute) -> Renewed:
-        """Open or extend a lease, at most to the end of the leader's own."""
+        """Open or extend a lease, at most to the end of the leader's own Raft lease."""
         replica, now_ms = self._host.activate(hosted), self._host.now_ms
         replica.wake()
         until_ms = replica.promise_lease() if self._may_renew(hosted, group.holder) and not route.node else 0
@@ -122,7 +125,7 @@ class GrantService:
                 self.serve(group.shard)
 
     def serve(self, shard: ShardId) -> None:
-        """Reservations of one of `shards` may have ended: first resume the writes that waited, then give the next ones.
+        """Resume the shard's writes that need not wait any more, and then give the next reservations.
 
         The caller calls it again after it has proposed the shard's writes.
         """
@@ -240,7 +243,10 @@ class GrantService:
         return bool(writes)
 
     def _paused(self, elapsed_ms: int) -> None:
-        """A pause cannot be told from a clock that jumped. So it counts neither for leases nor for granted TTLs."""
+        """Extend all leases by a pause of this process, and keep it off the clocks of their shards.
+
+        The node cannot tell a pause from a clock that jumped. After a jump, the holders would still use their grants.
+        """
         for shard, grants in self.shards.items():
             for lease in grants.leases.values():
                 lease.end_ms += elapsed_ms
@@ -253,7 +259,10 @@ def _covers(changes: list[ChangedKeys], key: bytes) -> bool:
 
 
 def _can_be_cached(row: bytes | None) -> bool:
-    """`row`: as in the reply, with its remaining time."""
+    """Whether a row may be granted: it is no large value, and does not expire soon.
+
+    `row` is in the form of a reply, with its remaining time.
+    """
     if row is None:
         return True
     flags = row[FLAGS_AT]

@@ -27,7 +27,7 @@ class GrantCounts:
         return True
 
     def remove(self, holder: bytes, keys: list[bytes]) -> None:
-        """These grants have ended."""
+        """Stop counting these grants of the holder."""
         self.size -= sum(map(len, keys)) + _GRANT_BYTES * len(keys)
         count = self.by_holder.pop(holder, 0) - len(keys)
         if count:
@@ -35,7 +35,9 @@ class GrantCounts:
 
 
 class Lease:
-    """It exists until `end_ms`, or until its holder releases all keys. `route`: where invalidations go.
+    """The right of one client, the holder, to serve its granted keys of one shard from its cache.
+
+    It lasts until `end_ms`, or until the holder releases all keys. Invalidations go to `route`.
 
     - `serials`: the granted keys, each with the serial of its latest read. `top_serial`: the highest of all.
     - `invalidated`: the granted keys that the holder must release, with the time of the first request, oldest first.

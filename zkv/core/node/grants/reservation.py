@@ -1,4 +1,4 @@
-"""The records of reservations at a leader: a request, what its holder has got, and the rest that follows."""
+"""The records of reservations at a leader: a request, the reservation that it gets, and the pause that follows."""
 
 from typing import Final, NamedTuple
 
@@ -53,12 +53,18 @@ class Reservation:
         self._protected_until_ms = now_ms + _PROTECTED_MS if now_ms >= first.overdue_ms else 0
 
     def yields_to(self, age: tuple[int, int], now_ms: int) -> bool:
-        """Whether a holder of this age takes its keys. So holders never wait for each other in a circle for long."""
+        """Whether an older holder of this age may take the keys away.
+
+        This prevents holders from waiting in a circle.
+        """
         return age < self.age and now_ms >= self._protected_until_ms
 
 
 class Rest(NamedTuple):
-    """Keys that are not reserved again before `end_ms`. `only_for_readers`: a holder that writes can get them."""
+    """A pause after a reservation: its keys are not reserved again before `end_ms`, so that others get them.
+
+    With `only_for_readers`, a holder that wants to write can still reserve them.
+    """
 
     claims: Claims
     end_ms: int

@@ -1,4 +1,4 @@
-"""What a leader reads for the reply to a request for a reservation. With it, the holder needs no read of its own."""
+"""Reads the rows that a leader sends with a reservation, so that the holder needs no read of its own."""
 
 from typing import Final
 
@@ -21,8 +21,13 @@ def meets_locks(machine: ShardStateMachine, group: Reserve) -> bool:
     return bool(machine.transactions.holders(operations))
 
 
-def plain_rows(machine: ShardStateMachine, group: Reserve, turn: WriteBatch) -> tuple[tuple[bytes, bytes | None], ...]:
-    """The first rows of the keys, as far as they are small and have no TTL. `turn`: what the engine lacks so far."""
+def rows_for_holder(
+    machine: ShardStateMachine, group: Reserve, turn: WriteBatch
+) -> tuple[tuple[bytes, bytes | None], ...]:
+    """Return the rows of the read keys, up to a limit of bytes. Rows with flags, such as a TTL, are left out.
+
+    `turn` has the applied changes that the engine lacks so far.
+    """
     if machine.expirations.old.by_key:  # the flags of a row do not show these expiry times
         return ()
     rows: list[tuple[bytes, bytes | None]] = []

@@ -31,7 +31,7 @@ _REFUSED_MS: Final = 1_000  # without grants for the keys of a refused entry, un
 
 
 class Line(NamedTuple):
-    """Where a write waits: behind those of its session that wait for reservations, or else for caches."""
+    """Names a queue of waiting writes. Each client session has two: one waits for reservations, one for caches."""
 
     session: bytes
     is_for_reservations: bool
@@ -50,7 +50,11 @@ class WaitingWrites(NamedTuple):
 
 
 class ShardGrants:
-    """What a leader has given in one term. While there are leases, it is the guard of that leader's log."""
+    """The leases and reservations that one leader has given in one term, and the writes that wait for them.
+
+    While there are leases, this object is the guard of the leader's log: `permits` sees each entry before it is
+    appended.
+    """
 
     def __init__(
         self,
@@ -162,7 +166,7 @@ class ShardGrants:
             self.reservations.settle(self._host.effects.changes)
 
     def coming_changes(self) -> list[ChangedKeys]:
-        """What waits or is in the log, and is not in the rows yet."""
+        """Return the keys of all writes that wait or are in the log, and are not applied yet. They get no grant."""
         replica, known = self._hosted.replica, self._unapplied
         if replica.applied == replica.log.last_index and not self.waiting and self._refused is None:
             return []

@@ -1,8 +1,9 @@
 """The reservations of one shard: which holder gets its keys next, and which writes must wait for them (rule 74).
 
-A reservation ends with its holder's commit, and after RESERVATION_MS at the latest. A write that meets one goes before
-the next holder. Its keys then rest for as long as it has waited, so writes wait for at most half of the time. Only
-writes of clients wait. The leader's own entries and a transfer of the leadership ignore reservations.
+A reservation ends with its holder's commit, and after RESERVATION_MS at the latest. A write that has waited for a
+reservation goes before the next holder. The keys then rest: they are not reserved again for as long as the write has
+waited. So writes wait for at most half of the time. Only writes of clients wait. The leader's own entries and a
+transfer of the leadership ignore reservations.
 """
 
 from collections.abc import Callable
@@ -14,7 +15,7 @@ from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node.grants.changed_keys import ChangedKeys
 from zkv.core.node.grants.claims import Claims
 from zkv.core.node.grants.reservation import Reservation, ReservationCounts, ReserveRequest, Rest
-from zkv.core.node.grants.reserved_rows import meets_locks, plain_rows
+from zkv.core.node.grants.reserved_rows import meets_locks, rows_for_holder
 from zkv.core.node.pending_requests import PendingWrite, ReplyRoute
 from zkv.core.raft.election import FOREVER_MS
 from zkv.core.shard.atomic_batch import AtomicGroup, CheckRange, CheckVersion, ExtendTtl, PartGroup
@@ -36,7 +37,11 @@ class Verdict(Enum):
 
 
 class ShardReservations:
-    """`held`: by holder. `waiting`: requests for keys of others. `settling`: requests that wait only for the log."""
+    """Gives the reservations of one shard, and judges the writes that meet them.
+
+    A request is first in `waiting`, until no other holder has its keys. It is then in `settling`, until the entries
+    that were in the log before it are applied, and gets its reply. `held` has the reservations by holder.
+    """
 
     def __init__(
         self,
@@ -86,7 +91,7 @@ class ShardReservations:
         self._deny_waiting(lambda request: request.group.holder == group.holder)
 
     def end_all(self) -> None:
-        """The replica does not lead any more."""
+        """End all reservations and requests, because the replica does not lead any more."""
         for reservation in list(self.held.values()):
             self._end(reservation)
         self._deny_waiting(lambda request: True)
@@ -134,7 +139,7 @@ class ShardReservations:
                 self.settling.append(request)
                 continue
             may_read = not is_locked and machine.merging.state.frozen is None and leader.takes_lease_read(now_ms)
-            rows = plain_rows(machine, group, turn) if may_read else ()
+            rows = rows_for_holder(machine, group, turn) if may_read else ()
             self._counts.given += 1
             self._reply(request.route, Reserved(group.id, True, rows))
 
@@ -192,7 +197,7 @@ class ShardReservations:
     # Internal -------------------------------------------------------------------------------------------------------
 
     def _has_room(self, request: ReserveRequest) -> bool:
-        """The limits bound the work for each write."""
+        """Whether the shard is within its limits of reservations and ranges. They bound the work for each write."""
         if len(self.held) + len(self.waiting) + len(self._rests) >= limits.RESERVATIONS_PER_SHARD_MAX:
             return False
         if not request.claims.ranges:
@@ -284,7 +289,10 @@ class ShardReservations:
 
 
 def due_ms(write: PendingWrite) -> int:
-    """Until when a write waits at most. A part of a transaction goes on before its locks in other shards time out."""
+    """Return until when a write waits for reservations at most.
+
+    A part of a transaction over several shards waits half as long, so that its locks in other shards do not time out.
+    """
     group = write.group
     is_part = isinstance(group, AtomicGroup) and group.is_part
     return write.arrived_ms + min(limits.RESERVATION_MS // (2 if is_part else 1), group.budget_ms // 2)

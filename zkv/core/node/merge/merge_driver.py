@@ -34,7 +34,10 @@ _TURN_MS: Final = 5
 
 
 class MergeDriver:
-    """All merges of one node. `protocol_of`: the version that another node has stated (rule 16)."""
+    """Advances all merges of one node, and routes their messages.
+
+    `protocol_of` returns the protocol version that another node has stated (rule 16).
+    """
 
     def __init__(
         self,

@@ -11,7 +11,7 @@ from zkv.ids import NodeId, ShardId
 
 
 class MergePeers:
-    """The merge messages of one node. `deliver` handles a message that this node sends to itself."""
+    """Sends the merge messages of one node. `deliver` handles a message that the node addresses to itself."""
 
     def __init__(
         self,
@@ -33,7 +33,7 @@ class MergePeers:
         return [voter.node for voter in info.membership.voters] if info is not None else default
 
     def send(self, node: NodeId, message: MergeMessage, *, bulk: bool = False) -> None:
-        """Send a message to a node; over the bulk socket if it is large."""
+        """Send a message to a node; over the bulk link if it is large."""
         if node == self.me:
             self._deliver(message, node)
             return

@@ -204,7 +204,11 @@ class MergeSource:
         return True
 
     def _send_chunk(self, machine: ShardStateMachine, request: FetchMergeChunk, sender: NodeId) -> None:
-        """An empty chunk shows the target that the merge goes on. The next turn then reads the next slice."""
+        """Send the next chunk of rows to the target.
+
+        Among many deleted rows, a chunk can be empty. It then only shows the target that the merge goes on, and the
+        next turn reads the next slice.
+        """
         merge = request.merge
         passed_for, after = self._passed.pop(merge.source, (None, request.after))
         after = after if passed_for == request else request.after

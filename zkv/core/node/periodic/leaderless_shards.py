@@ -27,7 +27,7 @@ class LeaderlessShards:
     def check(
         self, hosted: Iterable[LocalReplica[ShardStateMachine]], shard_map: ShardMap | None, now_ms: int
     ) -> list[str]:
-        """Returns log lines."""
+        """Look at the replicas if a check is due, and return the log lines."""
         if now_ms < self._check_at_ms:
             return []
         self._check_at_ms = now_ms + _CHECK_MS

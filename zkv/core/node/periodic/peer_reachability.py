@@ -28,7 +28,10 @@ class PeerReachability:
     def tick(
         self, addresses: Callable[[], Mapping[NodeId, tuple[str, int]]], coordinator_protocol: int
     ) -> list[Message]:
-        """Send the probes that are due, and return the report for the coordinator. `addresses`: see `Node`."""
+        """Send the probes that are due, and return the report for the coordinator.
+
+        `addresses` returns the address and incarnation of each other node.
+        """
         now_ms = self._host.now_ms
         if now_ms < self._due_ms:
             return []

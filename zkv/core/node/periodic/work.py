@@ -25,7 +25,7 @@ _MAP_REQUEST_MS: Final = 500  # between two requests for a map snapshot
 
 
 class PeriodicWork:
-    """Runs every 5 ms while messages arrive, and when a deadline of the node has come."""
+    """Runs a node's periodic work: every 5 ms while messages arrive, and when a deadline of the node has come."""
 
     def __init__(
         self,
@@ -35,7 +35,7 @@ class PeriodicWork:
         links: LinkMonitor,
         addresses: Callable[[], Mapping[NodeId, tuple[str, int]]],
     ) -> None:
-        """`addresses`: see `Node`."""
+        """`addresses` returns the address and incarnation of each other node."""
         self.orphan_learners = OrphanLearners(host)
         self._host = host
         self._registration = registration

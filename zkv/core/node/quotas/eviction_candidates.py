@@ -53,9 +53,10 @@ def _scan(engine: KvReader, ranges: list[tuple[bytes, bytes]]) -> Iterator[tuple
 
 
 class Candidates:
-    """`found`: the candidates of the last sample; the first is at the end. `needs_ttl`: only rows with a TTL are.
+    """Samples the rows of one shard, and keeps those that should be evicted first.
 
-    `barren_bytes`: of the samples without a candidate since the last one that had any.
+    `found` has the candidates of the last sample, with the next one to evict at the end. With `needs_ttl`, only rows
+    with a TTL are candidates. `barren_bytes` counts the bytes that were sampled since the last candidate was found.
     """
 
     def __init__(self, machine: ShardStateMachine, layout: Layout, *, needs_ttl: bool) -> None:
@@ -107,5 +108,6 @@ class Candidates:
             version = int.from_bytes(stored[:VERSION_BYTES], "big")
             if flags & HAS_EXPIRY:
                 add(Candidate(expiry_of(stored), key, version, size))
-            elif not self.needs_ttl and key not in self._machine.expirations.old.by_key:  # that can be a lock
+            # A row with a TTL in an old record can be a lock.
+            elif not self.needs_ttl and key not in self._machine.expirations.old.by_key:
                 add(Candidate(_AFTER_ALL_TTLS + version, key, version, size))

@@ -1,8 +1,8 @@
 """Evicts rows of one led shard until its share of the table's excess is deleted (rule 53).
 
 The dependents of a row, such as the pages of a Redis collection, follow in later entries, and only if that row is gone.
-So no value is half evicted. They count in that row, so deleting them only frees the disk. Those in other shards, and
-those that a failed leader leaves, are ordinary garbage for the gateways.
+So no value is half evicted. The quota counts dependents as part of their row, so deleting them only frees the disk.
+Dependents in other shards, and those that a failed leader leaves, are garbage that the gateways collect.
 """
 
 from collections.abc import Callable
@@ -30,7 +30,11 @@ Propose = Callable[[EvictRows], int]  # returns the index of the entry, or WAITS
 
 
 class Evictor:
-    """`debt`: the bytes to evict. `evicted`: those of all proposed entries. `can_evict` False: no row was found."""
+    """Proposes the entries that evict rows of one led shard.
+
+    `debt` is the number of bytes still to evict, and `evicted` the bytes of all entries proposed so far. `can_evict` is
+    False after a search of the whole shard has found no row to evict.
+    """
 
     def __init__(
         self, machine: ShardStateMachine, size: ShardSize, layout: Layout, propose: Propose, *, needs_ttl: bool
@@ -118,7 +122,10 @@ class Evictor:
         return is_proposed
 
     def _has_dependents(self, prefix: bytes) -> bool:
-        """Whether this shard has some, and would have the owner row that a rename writes for them."""
+        """Whether this shard has dependents with this prefix, and also owns the key `prefix` itself.
+
+        A rename writes its owner row at that key. A shard that cannot see that row must not delete the dependents.
+        """
         own = self._machine.descriptor
         is_own = bool(prefix) and own.start <= prefix and not b"" < own.end <= prefix
         return is_own and bool(self._dependents(prefix, 1)[0])
@@ -138,7 +145,7 @@ class Evictor:
         return self._add_entry(versions, 0, needs_ttl=False)
 
     def _has_other_owner(self, key: bytes, prefix: bytes) -> bool:
-        """See Layout.dependents."""
+        """Whether a rename has given these dependents to another row, or may be doing so (`Layout.dependents`)."""
         owner = self._machine.rows.stored({}, prefix)
         return (owner is not None and value_of(owner) != key) or self._machine.transactions.is_locked(prefix)
 

@@ -33,9 +33,9 @@ _RENEWED_BYTES_MAX: Final = 4_096  # a renewal writes its row again
 
 
 class FullDisk:
-    """Decides for all shards of one node.
+    """Decides which writes the shards of one node accept while their disks are full.
 
-    `debts`: what each shard has written since it was full, less the data that it has deleted.
+    `debts` has the bytes that each shard has written since it was full, less the data that it has deleted.
     """
 
     def __init__(self, follower: MapFollower) -> None:
@@ -43,7 +43,10 @@ class FullDisk:
         self._follower = follower
 
     def accepts(self, machine: ShardStateMachine, group: WritingGroup) -> bool:
-        """Whether a full shard may write the group. Half of the limit is kept for the batches of deletions."""
+        """Whether a shard with full disks may write the request group.
+
+        Half of the allowed debt is kept for batches that delete rows.
+        """
         shard, shard_map = machine.descriptor.shard, self._follower.map
         if shard not in self.debts and needs_no_space(group):
             return True

@@ -38,14 +38,14 @@ class _Growth(NamedTuple):
 
 
 def batches_of(group: WritingGroup) -> Sequence[Sequence[AtomicOperation]]:
-    """The operations of the group that take effect together: each atomic batch, or each single operation."""
+    """The operations of the request group that take effect together: each atomic batch, or each single operation."""
     if isinstance(group, AtomicGroup):
         return [batch.operations for batch in group.batches]
     return [(operation,) for operation in group.operations]
 
 
 class FullTable:
-    """Decides for one table at one node.
+    """Decides at one node which writes a table accepts while it is above its quota.
 
     A batch that moves data, such as a pop that keeps a copy, can add a few bytes. Without it, a full list would stay
     full. Such batches use up a credit, which deletions restore.
@@ -56,10 +56,10 @@ class FullTable:
         self._credit = _CREDIT_BYTES
 
     def accepts(self, machine: ShardStateMachine, group: WritingGroup, bookkeeping: int, bookkeeping_max: int) -> bool:
-        """Whether each batch of the group may be written. Rows are read without the turn.
+        """Whether every batch of the request group may be written. The changes of this turn are not considered.
 
-        `bookkeeping`: of the table at this node. Batches that free data can bring it to twice `bookkeeping_max`, so
-        that other writers cannot prevent the claim of a job.
+        `bookkeeping` is the bytes of the table's bookkeeping rows at this node. Batches that free data can bring it to
+        twice `bookkeeping_max`, so that other writers cannot prevent the claim of a job.
         """
         credit = self._credit
         for operations in batches_of(group):
@@ -110,8 +110,8 @@ class FullTable:
 def _is_outdated(machine: ShardStateMachine, operations: Sequence[AtomicOperation]) -> bool:
     """Whether a row was replaced or deleted since the version that a condition requires.
 
-    Then the batch writes nothing, and its caller must learn why. A worker finds out in this way that another one has
-    taken the job, and the repetition of a write through another gateway that the first attempt has taken effect.
+    Then the batch writes nothing, and its caller must learn why. In this way, a worker learns that another worker has
+    taken its job. A write that is repeated through another gateway learns that its first attempt has taken effect.
     """
     written: set[bytes] = set()
     for one in operations:

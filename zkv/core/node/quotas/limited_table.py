@@ -29,7 +29,9 @@ class LedShard(NamedTuple):
 
 
 class LimitedTable:
-    """`shards`: the led ones. `is_guarded`: writes need `refusal`.
+    """Decides for one table with a quota how much each led shard evicts, and which writes are refused.
+
+    `shards` has the shards of the table that this node leads.
 
     `has_old_nodes`: other nodes count dependents in the shards that have them, so no row may count those again.
     """
@@ -51,12 +53,12 @@ class LimitedTable:
 
     @property
     def is_full(self) -> bool:
-        """Whether it is above the quota, and evicts nothing."""
+        """Whether the table is above its quota, and cannot get below it by eviction."""
         return self.excess > 0 and not (self.quota.evicts and self._use is not None and self._use.evictable)
 
     @property
     def is_guarded(self) -> bool:
-        """See the class."""
+        """Whether each write must be checked by `refusal`: the table is full, or its writes wait for evictions."""
         return self.is_full or self._written is not None
 
     @property
@@ -66,7 +68,10 @@ class LimitedTable:
         return sum([abs(self._size(led) - before.get(shard, 0)) for shard, led in self._counted().items()])
 
     def report(self) -> list[ShardUse]:
-        """The counted shards. Rows whose eviction is proposed do not count, or they would be owed twice."""
+        """Return the sizes of the counted shards.
+
+        Rows whose eviction is proposed are left out, or would be owed twice.
+        """
         self._reported = {shard: (led, self._size(led), _evicted(led)) for shard, led in self._counted().items()}
         return [
             ShardUse(shard, led.range_version, size, led.evictor is None or led.evictor.can_evict)
@@ -74,9 +79,9 @@ class LimitedTable:
         ]
 
     def on_reply(self, use: TableUse) -> None:
-        """The sums after the last report. Each shard owes a part of the excess, by its size.
+        """Take the table's sums from the coordinator, and let each shard evict a part of the excess, by its size.
 
-        Only the largest one rounds its part up to whole values. Otherwise each would evict a value for one byte.
+        Only the largest shard rounds its part up to whole values. Otherwise each would evict a value for one byte.
         """
         self._use, owes = use, False
         for shard, (led, size, evicted) in self._reported.items():
@@ -90,14 +95,14 @@ class LimitedTable:
             self._written = self._evicted_bytes() // 2
 
     def stop_evicting(self) -> None:
-        """The sums are too old. A refusal stays."""
+        """Stop evicting and slowing writes, because the sums are too old. A full table still refuses writes."""
         self._written = None
         for led in self.shards.values():
             if led.evictor is not None:
                 led.evictor.owe(0)
 
     def shards_changed(self) -> None:
-        """The count of evicted bytes has begun again."""
+        """Stop slowing writes: the led shards have changed, so their counts of evicted bytes have begun again."""
         self._written = None
 
     def refusal(self, machine: ShardStateMachine, group: WritingGroup, size: int) -> Refusal | None:

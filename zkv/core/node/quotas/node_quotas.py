@@ -1,7 +1,7 @@
 """The quotas at one node: it reports the sizes of its led shards, and refuses or evicts by the reply (rule 53).
 
-A node stores the quotas for a recovery of the map, and acts only on replies. Without them, the last refusal stays and
-eviction stops.
+A node stores the quotas for a recovery of the map, but acts only on the coordinator's replies. Without replies, a full
+table keeps refusing writes, and eviction stops.
 """
 
 from collections import deque
@@ -40,7 +40,11 @@ Hosted = LocalReplica[ShardStateMachine]
 
 
 class NodeQuotas:
-    """`is_active`: the node must call `run` and `meter.add` in each turn."""
+    """Enforces the quotas of all tables at one node.
+
+    `tables` has the tables with a quota of which this node leads a shard. While `is_active`, the node must call `run`
+    and `meter.add` in each turn.
+    """
 
     def __init__(
         self,
@@ -125,7 +129,10 @@ class NodeQuotas:
         return reports
 
     def _adopt(self, quotas: Quotas) -> None:
-        """The next report confirms the version, also if it is not new."""
+        """Use these quotas from now on, and report at once.
+
+        The report confirms their version, even if it is not new.
+        """
         self._quotas, self._limits = quotas, {one.name: one for one in quotas.tables if one.max_bytes}
         for table in self.tables.values():
             table.stop_evicting()
@@ -189,7 +196,7 @@ class NodeQuotas:
         self._service.guarded_tables = {number: table for number, table in self.tables.items() if table.is_guarded}
 
     def _work(self, now_ms: int) -> None:
-        """One shard works until it must wait, so few scans are open at a time."""
+        """Count or evict for a few steps. One shard works until it must wait, so that few scans are open at a time."""
         steps = waiting = 0
         while steps < _STEPS and waiting < len(self._led):
             hosted, led = self._led[0]

@@ -44,8 +44,8 @@ def piece_bytes(stored: bytes) -> int:
 def row_bytes(layout: Layout, key: bytes, stored: bytes | None) -> int:
     """The bytes of a row in a quota: its partition key, header and value.
 
-    Pieces and dependents count in the row that names them. They outlast it for a while, and other rows would be evicted
-    or refused for them. For the same reason, markers do not count.
+    Pieces and dependents count in the row that names them. They are deleted some time after that row. If they counted
+    by themselves, other rows would be evicted or refused meanwhile. For the same reason, markers do not count.
     """
     if stored is None or stored[FLAGS_AT] & LARGE_PIECE:
         return 0
@@ -75,9 +75,10 @@ def stored_weight(layout: Layout, key: bytes, stored: bytes | None) -> Weight:
 
 
 class ShardSize:
-    """The size of one range of a replica. `size` is complete if `is_counted`.
+    """The exact bytes of one replica, for one version of its range. `size` is complete once `is_counted`.
 
-    `elsewhere`: the part of it for dependents that other shards can have. `bookkeeping`: the sum of these weights.
+    `elsewhere` is the part of `size` for dependents that may be stored in other shards. `bookkeeping` is the weight of
+    the rows that are bookkeeping and not data.
     """
 
     def __init__(self, machine: ShardStateMachine, layout: Layout) -> None:
@@ -101,18 +102,25 @@ class ShardSize:
 
     @property
     def unsettled(self) -> int:
-        """The dependents that count here only since a short time. The shard of an old name may still report them."""
+        """The bytes of dependents that this shard has begun to count only recently.
+
+        They are left out of reports for now: after a rename, the shard of the old name may still report them.
+        """
         return max(self.elsewhere - min(self._settled, self._settling), 0) + self._arrived + self._arrived_before
 
     def settle(self) -> None:
-        """All leaders have had the time for a report since the last call."""
+        """Begin the next period of `unsettled`.
+
+        Call it when all leaders have had time to report since the last call.
+        """
         self._settled, self._settling = self._settling, self.elsewhere
         self._arrived_before, self._arrived = self._arrived, 0
 
     def add_rename(self, key: bytes, before: bytes, after: bytes, changes: WriteBatch) -> None:
-        """A row is replaced. If it is an owner row, a row of this shard can have got dependents from another shard.
+        """Count dependents as unsettled if this change of an owner row gives them to a row of this shard.
 
-        These are not `elsewhere`. See Layout.dependents.
+        That happens in a rename from another shard. Dependents that are stored `elsewhere` are unsettled already. See
+        `Layout.dependents` for owner rows.
         """
         layout = self._layout
         if not layout.is_owner(key) or self._has_key(value_of(before)) or not self._has_key(value_of(after)):
@@ -151,7 +159,10 @@ class ChangeMeter:
         self._ranges = ranges
 
     def add(self, changes: WriteBatch) -> None:
-        """Call it before the engine gets the changes."""
+        """Update the sizes by the changes of a turn.
+
+        Call it before the engine gets them, because it reads the old rows.
+        """
         starts, ranges, get = self._starts, self._ranges, self._engine.get
         for key, stored in changes.items() if starts else ():
             place = bisect(starts, key) - 1

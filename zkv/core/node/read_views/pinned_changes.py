@@ -24,8 +24,9 @@ _NO_TIME_LEFT: Final = with_expiry(pack_row(0, b""), 0)
 def knows_changes(machine: ShardStateMachine, group: PinChanges) -> bool:
     """Whether the history has each difference between the rows at the last point and now.
 
-    It lacks the TTLs in old records. After a recovery from one copy, the point may have writes that the shard has lost.
-    It also lacks the time that has passed for a row with a TTL, which only two readings of one clock show.
+    The history lacks the TTLs in old records. After a recovery from one copy, the point may have writes that the shard
+    has lost. The history also lacks the time that has passed for a row with a TTL, which only two readings of one clock
+    show.
     """
     if isinstance(group, PinChangesAndClock) and not group.has_clock and machine.expirations.has_ttls:
         return False
@@ -42,7 +43,10 @@ def knows_changes(machine: ShardStateMachine, group: PinChanges) -> bool:
 
 
 class PinnedChanges(PinnedShard):
-    """Its pages have the kept changes, and then the prepared writes. So no work grows with the unchanged rows."""
+    """A pinned shard that returns only what has changed: the kept changes, and then the prepared writes.
+
+    Its work therefore does not grow with the unchanged rows.
+    """
 
     def __init__(self, machine: ShardStateMachine, rows: KvReader, last: EntryId, since: Since) -> None:
         self._since = since

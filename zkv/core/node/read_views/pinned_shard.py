@@ -54,7 +54,10 @@ class PinnedShard:
         self._page: tuple[tuple[tuple[bytes, bytes], ...], bool] = ((), True)
 
     def open(self, committed: Iterable[TransactionId]) -> None:
-        """Begin to read the rows, with the prepared writes of these transactions and of those partly applied."""
+        """Begin to read the rows.
+
+        They include the prepared writes of `committed`, and of transactions partly applied.
+        """
         held = [
             part.held for one in dict.fromkeys([*committed, *self._applying]) for part in self.prepared.get(one, ())
         ]

@@ -1,10 +1,10 @@
 """Pauses the writes of shards for read views, and serves the pinned rows (rule 35).
 
-During a pause, the leader appends no entry for client writes, resolved transactions or expired rows. So a view can be
-valid while many clients write. Its validity does not depend on that: the leader compares the log before and after.
+During a pause, the leader appends no entry for client writes, resolved transactions or expired rows. So a read view can
+be valid while many clients write. Its validity does not depend on that: the leader compares the log before and after.
 
-The pauses of several views can overlap. When they have lasted for PAUSE_MS together, the shard refuses further ones for
-a while, so that its writes continue.
+The pauses of several read views can overlap. When they have lasted for PAUSE_MS together, the shard refuses further
+ones for a while, so that its writes continue.
 """
 
 from collections.abc import Callable
@@ -41,7 +41,7 @@ from zkv.core.shard.request_groups import GroupReply
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.ids import NodeId, ShardId, TableId
 
-PAUSE_MS: Final = 250  # writes wait no longer for one view, whatever its client does
+PAUSE_MS: Final = 250  # writes wait no longer for one read view, whatever its client does
 _REFUSED_MS: Final = 2 * PAUSE_MS  # the pauses in progress end within the first half
 PINNED_MAX: Final = 4_096  # shards pinned by all read views of a node; with SQLite, each needs two open files
 _NEXT_TURN_MS: Final = 5
@@ -79,7 +79,12 @@ class _Confirmation(NamedTuple):
 
 
 class ReadViews:
-    """The pauses and pinned shards of one node. `shard in read_views`: its writes are paused."""
+    """Pauses and pins the shards of one node for read views.
+
+    A client first pauses all its shards. Each is pinned once its log is applied. The client then resumes them, and a
+    pin is valid only if the shard's log has not grown meanwhile. `shard in read_views` tells whether the shard's writes
+    are paused.
+    """
 
     def __init__(
         self,

@@ -14,7 +14,8 @@ _IDLE_CORES: Final = 0.05  # a node below this and without requests reports only
 class CpuTimes(NamedTuple):
     """Counters in seconds, from an arbitrary start. `machine` is equal for processes that share their `cores`.
 
-    `busy_s`: of all processes on these cores. `used_s`, `waited_s`: this process has run, and has waited for a core.
+    `busy_s` is the time that all processes have run on these cores. `used_s` is the time that this process has run, and
+    `waited_s` the time that it has waited for a core.
     """
 
     machine: int
@@ -40,7 +41,7 @@ class CpuReporter:
         self._sent_ms = 0
 
     def registered(self) -> None:
-        """The coordinator may have no report yet."""
+        """Forget the last report after a registration, because the coordinator may not have it."""
         self._sent = None
 
     def due(self, now_ms: int) -> list[CpuReport]:

@@ -19,7 +19,10 @@ HotKey = tuple[int, str, str]  # requests per second, table, key in hexadecimal
 def hot_keys(
     samples: KeySampler, rates: RequestRates, shard_map: ShardMap | None, may_read: Callable[[str], bool]
 ) -> list[HotKey]:
-    """The hottest first. Keys are data, so only tables that the caller may read count. Long keys are left out."""
+    """Return the most requested keys of the node, the hottest first. Long keys are left out.
+
+    Keys are data, so only tables that the caller may read are included.
+    """
     if shard_map is None:
         return []
     found: list[HotKey] = []

@@ -24,7 +24,7 @@ Hosted = LocalReplica[ShardStateMachine]
 
 
 class _Count:
-    """The counts of the rows before the position of `scan`; None: of all rows."""
+    """The key counts of one shard. They cover the rows before the position of `scan`, or all rows once it is None."""
 
     def __init__(self, hosted: Hosted, machine: ShardStateMachine) -> None:
         self.machine = machine
@@ -65,7 +65,7 @@ class _Count:
 
 
 class KeyCounter:
-    """The counts of one node. While there are `counts`, each turn must call `add`."""
+    """Keeps the exact key counts of one node's shards. While there are `counts`, each turn must call `add`."""
 
     def __init__(self, host: MultiRaft[ShardStateMachine]) -> None:
         self.counts: dict[ShardId, _Count] = {}
@@ -90,7 +90,7 @@ class KeyCounter:
         return Page(group.id, ((machine.descriptor.start, 0, counts),), False, b"")
 
     def add(self, changes: WriteBatch) -> None:
-        """Call it before the engine gets the changes of a turn."""
+        """Update the counts by the changes of a turn. Call it before the engine gets them: it reads the old rows."""
         if self._host.now_ms >= self._check_ms:
             self._keep_current()
         starts, ranges, get = self._starts, self._ranges, self._host.rows.get
@@ -104,7 +104,7 @@ class KeyCounter:
                 count.add(key, stored, 1)
 
     def _keep_current(self) -> None:
-        """The ranges of the counts that remain do not overlap."""
+        """Drop the counts that are unused or outdated, and index the rest by their ranges, which do not overlap."""
         hosted, now_ms = self._host.hosted, self._host.now_ms
         self._check_ms = now_ms + _CHECK_MS
         self.counts = {

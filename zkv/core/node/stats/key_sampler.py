@@ -77,7 +77,7 @@ class KeySampler:
     def of(self, shard: ShardId, delimiter: bytes = b"", cut: tuple[bytes, ...] = ()) -> tuple[int, bytes]:
         """The number of sampled keys (0: too few), and the key that halves them, or b"" if none does.
 
-        With a delimiter, that key is the beginning of a key group, or in one of the groups `cut`.
+        With a delimiter, that key is the beginning of a key group, or lies inside one of the key groups in `cut`.
         """
         keys = sorted(unit_start(key, delimiter, cut) for key in self.keys(shard))
         return (len(keys), median_key(keys)) if len(keys) >= ENOUGH else (0, b"")

@@ -32,7 +32,10 @@ _FACTOR, _SUMMAND, _MASK = 1_103_515_245, 12_345, 0x7FFF_FFFF  # the generator i
 
 
 class RequestSampler:
-    """`counts`: operations by shard; `RequestRates` clears it. `every`: SAMPLE_INTERVAL, but smaller in tests.
+    """Counts the operations of each led shard, and samples their keys and the bytes that they add.
+
+    `counts` has the operations by shard, until `RequestRates` clears it. `every` is SAMPLE_INTERVAL, but smaller in
+    tests.
 
     `grown` is called with a shard, a partition key, and the estimated growth there in bytes.
     """
@@ -47,7 +50,7 @@ class RequestSampler:
         self._left = 1  # operations until the next sampled one
 
     def take(self, group: LeaderGroup, machine: ShardStateMachine) -> None:
-        """Count a group that the shard serves. This is on the hot path: no work for each operation."""
+        """Count a request group that the shard serves. This is on the hot path: no work for each operation."""
         count = group.count
         self.counts[group.shard] = self.counts.get(group.shard, 0) + count
         if type(group) is AtomicGroup and type(group.batches[0].operations[0]) is PutPiece:
@@ -58,7 +61,7 @@ class RequestSampler:
         if isinstance(group, _SampledGroup):
             self._note(group, count, machine)
         else:
-            self._left = 1  # it waits or pauses, so the next group is sampled
+            self._left = 1  # it waits or pauses, so the next request group is sampled
 
     def proposed(self, shard: ShardId, size: int) -> None:
         """Count a log entry of writes with so many bytes."""
@@ -80,7 +83,7 @@ class RequestSampler:
         self._left, self._chance = left, chance
 
     def _weigh_pieces(self, group: AtomicGroup, machine: ShardStateMachine) -> None:
-        """Pieces are few and large, so a sample of them would be far off."""
+        """Report the growth by every piece of a large value. Pieces are few and large, so a sample would be far off."""
         for operation in group.operations:
             if type(operation) is PutPiece:
                 self._grown(machine.descriptor.shard, machine.partition(operation.key), len(operation.value))

@@ -5,7 +5,7 @@ is valid for the time of its start, and busy shards are counted rarely. For led 
 growth since then (`size_delta`). Without that, a shard under full write load would be split too late: counting it is
 slower than filling it.
 
-A count continues by key, so a shard of any size is counted, in turns with the others. A large shard is counted again
+A count continues by key, so a shard of any size is counted, alternating with the others. A large shard is counted again
 when an eighth of it has changed, which includes the deletion of expired rows, or else rarely.
 """
 
@@ -63,7 +63,10 @@ class _Count:
 
 
 class RowCounter:
-    """The rows of each shard at its last count, and the distribution of their bytes."""
+    """Counts the rows of one node's shards, one slice at a time.
+
+    `counted` has the rows of each shard at its last count, and `spreads` the distribution of its bytes over its keys.
+    """
 
     def __init__(self, rows: KvReader) -> None:
         self.counted: dict[ShardId, int] = {}

@@ -71,7 +71,10 @@ class ShardStatsCollector:
         return tuple(found)
 
     def too_fast(self, stats: Iterable[ShardStats]) -> tuple[ShardId, ...]:
-        """The shards whose writes during one copy would fill half of the log that is kept for a learner."""
+        """Return the shards that are written too fast to be copied.
+
+        During one copy of such a shard, its writes would fill half of the log that is kept for a learner.
+        """
         shard_map = self._shard_map()
         copy_rate = (shard_map.tuning.bytes_per_s if shard_map is not None else 0) or ClusterSettings().bytes_per_s
         written = [(one.shard, max(self._write_rates.of(one.shard), 0) * one.bytes / copy_rate) for one in stats]
@@ -86,8 +89,8 @@ class ShardStatsCollector:
 def _rounded(info: ShardDescriptor, at: bytes) -> bytes:
     """The split key at the beginning of a slot, in a hash table. A coordinator of protocol 3 would not round it.
 
-    In a range table, it is without zeros at its end: the pieces of the shorter key would be in the next shard. If that
-    key is the first of the shard, the split key follows its pieces.
+    In a range table, zeros at the end of the key are removed. Otherwise the split could separate the shorter key from
+    the pieces of its large value. If the shorter key is the first of the shard, the split key lies after its pieces.
     """
     if info.partitioner == Partitioner.RANGE and at > info.start:
         stripped = at.rstrip(b"\0")

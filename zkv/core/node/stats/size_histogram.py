@@ -33,7 +33,8 @@ class SizeHistogram:
     def middle(self, delimiter: bytes = b"", cut: tuple[bytes, ...] = ()) -> bytes:
         """The known key that is nearest to the middle of the bytes, `shortened`; b"" if there is none.
 
-        With a delimiter, it is the beginning of a key group, but not of the first one, or in one of the groups `cut`.
+        With a delimiter, the key is the beginning of a key group other than the first, or lies inside one of the key
+        groups in `cut`.
         """
         if self._middle is None or self._middle[0] != (delimiter, cut):  # cached: most shards change rarely
             self._middle = ((delimiter, cut), self._find_middle(delimiter, cut))

@@ -29,7 +29,10 @@ Count = Callable[[LocalReplica[ShardStateMachine], ScanGroup], GroupReply]
 
 @dataclass(slots=True)
 class LockedRead:
-    """A read with its rows. `number`: of the last questions that were asked before the rows were read."""
+    """A read that has its rows, and waits for the outcome of the transactions that lock them (`holders`).
+
+    `number` is the last round of questions before the rows were read. Only answers to later rounds count.
+    """
 
     shard: ShardId
     group: ReadGroup | ScanGroup

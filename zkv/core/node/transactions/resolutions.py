@@ -77,7 +77,7 @@ class _ProposedPart(NamedTuple):
 
 
 class Resolutions:
-    """The ResolveTransactions entries of one node.
+    """Collects what each led shard must resolve, and proposes it as ResolveTransactions entries.
 
     `is_awaited`: whether a shard gets another entry in this turn, or requests wait for its locks.
     """
@@ -122,7 +122,7 @@ class Resolutions:
         pending.until_ms = self._host.now_ms
 
     def released(self, shard: ShardId, notice: ParticipantNotice) -> None:
-        """A participant has no locks any more."""
+        """Note in the commit shard's next entry that a participant has released its locks."""
         self._of(shard).released[notice.transaction, notice.participant] = None
 
     def propose(self) -> None:

@@ -16,7 +16,7 @@ _ITEMS_MAX: Final = 256  # of each kind in one message; the rest follows in the 
 
 
 class StatusSender:
-    """The outgoing messages of one node, and the way to the leader of a key's shard."""
+    """Finds the leader of the shard that a message about a transaction is for, and batches these messages by node."""
 
     def __init__(
         self,
@@ -66,7 +66,10 @@ class StatusSender:
             self._looked_at = shard_map.incarnation, shard_map.version
 
     def is_gone(self, table: TableId) -> bool:
-        """As `is_dropped`, without a version. Ids rise, so a map with a higher one is not older than the table."""
+        """Whether the table was dropped, for a caller that has no map version (`is_dropped`).
+
+        Table ids rise. So a map that has had this id or a higher one is not older than the table.
+        """
         shard_map = self._shard_map()
         if shard_map is None or table in shard_map.tables:
             return False
@@ -78,7 +81,7 @@ class StatusSender:
         _add(self._questions, self._nodes(question.table, question.key, all_voters=again), question)
 
     def reply(self, node: NodeId, reply: OutcomeReply) -> None:
-        """Reply to a question of this node."""
+        """Queue the reply to a question that `node` has asked."""
         _add(self._replies, (node,), reply)
 
     def committed(self, notice: ParticipantNotice, *, again: bool) -> None:
@@ -87,7 +90,7 @@ class StatusSender:
         _add(self._commits, self._nodes(where.table, where.start, all_voters=again), notice)
 
     def released(self, node: NodeId, notice: ParticipantNotice) -> None:
-        """Tell the node that has sent the commit notice."""
+        """Tell the node that has sent a commit notice that the participant has released its locks."""
         _add(self._releases, (node,), notice)
 
     def take_own(self) -> TransactionStatus | None:
@@ -111,7 +114,7 @@ class StatusSender:
         return TransactionStatus(questions, replies, commits, releases)
 
     def _nodes(self, table: TableId, key: bytes, *, all_voters: bool) -> Iterable[NodeId]:
-        """The node of the shard's leader; the nodes of all voters if that one has not replied."""
+        """Return the node of the shard's leader. With `all_voters`, return the nodes of all its voters."""
         if self.led_shard(table, key) is not None:
             return (self.me,)
         shard_map = self._shard_map()

@@ -46,9 +46,11 @@ class _Confirmation(NamedTuple):
 
 
 class TransactionResolver:
-    """All transactions of one node. The node calls `run` once in each turn, before it proposes the writes.
+    """Drives the transactions of all shards that one node leads to their end.
 
-    It clears `transaction_shards` of the service.
+    It keeps no state that matters: the prepared writes and commit records of the shards say what is left to do. Its own
+    fields only schedule repeated messages. The node calls `run` in each turn with timers, before it proposes the
+    writes. `run` also empties the service's `transaction_shards`.
     """
 
     def __init__(self, host: MultiRaft[ShardStateMachine], sender: StatusSender, service: RequestService) -> None:
@@ -140,7 +142,10 @@ class TransactionResolver:
                 yield shard, machine
 
     def _scan(self, now_ms: int) -> None:
-        """Look at all records, and repeat the messages that had no effect. In between, only new commits count."""
+        """Check the records of all shards, and repeat the messages that had no effect.
+
+        Between two scans, only new commit records cause notices.
+        """
         self._active = {shard for shard, hosted in self._host.hosted.items() if _has_transactions(hosted)}
         self._active |= self._new
         self._new.clear()

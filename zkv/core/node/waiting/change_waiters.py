@@ -30,7 +30,10 @@ Place = TypeVar("Place")
 
 
 class Waiter:
-    """One request. `keys` and `ranges`: the engine keys that it waits for. `counter`: the shard's at its arrival."""
+    """One request.
+
+    `keys` and `ranges`: the engine keys that it waits for. `counter` is the shard's version counter at its arrival.
+    """
 
     __slots__ = ("counter", "deadline_ms", "group", "hosted", "keys", "machine", "ranges", "route")
 
@@ -102,7 +105,9 @@ class ChangeWaiters:
                     yield waiter.route, Changed(waiter.group.id, True)
 
     def _has_changed(self, number: int, row: bytes | None, changes: WriteBatch, unchanged: set[int]) -> bool:
-        """A new expiry time is no change, and neither is the deletion of a row that was gone already.
+        """Whether the changed row ends this wait.
+
+        A new expiry time is no change, and neither is the deletion of a row that was gone already.
 
         `unchanged`: the waiters whose conditions hold after this turn.
         """
@@ -118,7 +123,7 @@ class ChangeWaiters:
         return False
 
     def _await_expiry(self, waiter: Waiter, changes: WriteBatch) -> None:
-        """The first of its rows that expires must be deleted on time, because the deletion ends the wait."""
+        """Have the first of the waiter's rows that expires deleted on time, because that deletion ends the wait."""
         if waiter.machine.expirations.in_rows:
             first = first_to_expire(waiter.machine, waiter.group, changes)
             if first.held_key is not None:
@@ -171,7 +176,10 @@ class ChangeWaiters:
 
 
 def first_to_expire(machine: ShardStateMachine, group: WaitForChange, changes: WriteBatch) -> ExpiryFilter:
-    """A expiry_filter that has seen the rows of the conditions; of a range, as many as its check reads."""
+    """Return a filter that has seen the rows of the conditions, and so knows which of them expires first.
+
+    Of a range, it sees as many rows as the check of that range reads.
+    """
     expiry_filter = machine.rows.expiry_filter()
     for condition in group.conditions:
         if isinstance(condition, CheckVersion):

@@ -1,8 +1,8 @@
 """The past changes of one shard. All replicas have the same, because they follow from the log.
 
-Each change is written in the same engine batch as the row. The space of the sessions, which no other replica shares,
-also has the new changes. A split leaves the older ones in place: both shards then read them, each for its own keys.
-Nothing here deletes stored changes. `zkv.core.node.changefeeds.history_cleaner` deletes those that no replica needs.
+Each change is written in the same engine batch as the row. New changes go into the space of the sessions, which no
+other replica shares. A split leaves the older ones in place: both shards then read them, each for its own keys. Nothing
+here deletes stored changes. `zkv.core.node.changefeeds.history_cleaner` deletes those that no replica needs.
 """
 
 from bisect import bisect_left, bisect_right
@@ -34,7 +34,9 @@ Older = tuple[tuple[int, int], ...]  # (space, last version) of changes from bef
 
 
 class ChangeHistory:
-    """The changes that one replica keeps. `keep_ms` 0: none. Only applied entries change it.
+    """The past changes that one replica keeps for changefeeds. Only applied entries change it.
+
+    `keep_ms` is how long they are kept; with 0, none are.
 
     `space` gets the new changes. `older`: spaces with changes from before a split or a merge.
     """
@@ -119,7 +121,10 @@ class ChangeHistory:
             self._store(replace(self._retention, new_bytes=self._new_bytes))
 
     def _end_step(self, version: int) -> None:
-        """Drop the oldest step while the others are large enough."""
+        """End a step: a run of changes that is dropped as a whole.
+
+        Then drop the oldest steps above the limit of bytes.
+        """
         steps = (*self._retention.steps, (version, self._new_bytes))
         self._store(replace(self._retention, steps=steps, new_bytes=0))
         step_bytes = limits.KEPT_CHANGES_BYTES // limits.KEPT_CHANGES_STEPS
@@ -200,7 +205,7 @@ class ChangeHistory:
 def _own(
     stored: Iterator[tuple[bytes, bytes]], parts: tuple[KeptPart, ...], start: bytes, end: bytes
 ) -> Iterator[tuple[bytes, bytes]]:
-    """Without changes of other keys, dropped changes, and second copies of changes from before a split."""
+    """Yield the stored changes without those of other keys, dropped ones, and second copies from before a split."""
     starts, previous, skipped = [part.start for part in parts], b"", 0
     for engine_key, value in stored:
         position = engine_key[SPACE_BYTES:]

@@ -16,8 +16,8 @@ from zkv.core.shard.transactions.records import PreparedWrites
 class ExpiryDeletions:
     """Deletes the expired rows of one replica. `delete` deletes one row by its partition key.
 
-    It deletes no locked row, not even a gone one under a blind put: that put may be committed already, and a changefeed
-    would show a deletion before it.
+    It deletes no locked row, even if the row has expired and the lock is only that of an unconditional put. That put
+    may be committed already, and a changefeed would then show a deletion before it.
     """
 
     def __init__(
@@ -39,7 +39,10 @@ class ExpiryDeletions:
                 self._delete(turn, key)
 
     def expire(self, turn: WriteBatch, entry: Expire, own: ShardDescriptor) -> None:
-        """Apply the entry. The leader gets a notice of each named row that it must name again."""
+        """Apply an Expire entry: advance the clock, and delete the named rows that are due.
+
+        If a named row with a TTL must stay for now, the leader gets a notice, so that it names the row again later.
+        """
         self._expirations.store_in_rows()
         self.advance_clock(turn, entry.clock_ms)
         if self._expirations.old.by_key:
@@ -91,4 +94,4 @@ class ExpiryDeletions:
 
 
 def _no_notice(key: bytes, expires_at: int) -> None:
-    """A follower does not look for expired rows."""
+    """Ignore a notice about an expiry time. Only a leader looks for expired rows."""

@@ -14,7 +14,10 @@ _STALE_MIN = 1_000  # outdated places of the heap that are kept
 
 
 class OldRecords:
-    """`by_key`: the expiry times by partition key. Such a row is an ordinary row until an entry deletes it."""
+    """The expiry times that are stored in metadata records. `by_key` has them by partition key.
+
+    Such a row carries no flag, and stays an ordinary row until an entry deletes it.
+    """
 
     def __init__(self, metadata: ShardMetadata) -> None:
         self._heap: list[tuple[int, bytes]] = []

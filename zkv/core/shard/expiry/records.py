@@ -27,7 +27,9 @@ class AdvanceClock(Message, frozen=True, gc=False):
 
 
 class Expire(Message, frozen=True, gc=False):
-    """Log entry: as AdvanceClock. From the first one on, the shard stores expiry times in its rows.
+    """Log entry: advance the shard clock to `clock_ms`, and delete expired rows.
+
+    From its first such entry on, a shard stores expiry times in its rows.
 
     It deletes the rows with these partition keys whose expiry time is not after `horizon_ms`, unless they are locked.
     The horizon is normally the clock. It also moves some old records into their rows.

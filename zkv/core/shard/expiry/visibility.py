@@ -1,8 +1,9 @@
 """Which rows are gone, and how the others appear in a reply (rule 34).
 
 A row is gone if its stored expiry time is not after the applied shard clock. Reads and conditions treat it as absent,
-although it is deleted only later. A locked row is never gone, because a transaction relies on it. A prepare deletes
-the gone rows that it locks, so that none of them returns. The lock of a blind put counts for neither rule.
+although it is deleted only later. A locked row is never gone, because a transaction relies on it. A prepare deletes the
+gone rows that it locks, so that none of them returns. Neither rule holds for the lock of a blind put: a put without a
+condition, which does not rely on the old row.
 """
 
 from collections.abc import Callable, Mapping
@@ -21,7 +22,9 @@ def is_gone(key: bytes, stored: bytes, clock_ms: int, keeps_row: Callable[[bytes
 
 
 class ExpiryFilter:
-    """Shows the rows of one read as of `clock_ms`. `old`: see OldRecords.
+    """Hides the rows that are gone at `clock_ms` from one read, and notes which shown row expires next.
+
+    `old` has the expiry times that are not stored in their rows (`OldRecords`).
 
     `next_ms` and `next_key`: the first of the shown rows that expires after `clock_ms`.
     `held_key`: a shown row that has expired, and that only a lock keeps.

@@ -34,7 +34,7 @@ class Granted(Values, tag=30, frozen=True, gc=False):
 
 
 class HolderRequest(Message, frozen=True, gc=False):
-    """A group about the lease of a holder. It is never forwarded."""
+    """A request about the lease of a holder. It is never forwarded."""
 
     id: Count
     shard: ShardId
@@ -49,7 +49,7 @@ class HolderRequest(Message, frozen=True, gc=False):
 
 
 class RenewLease(HolderRequest, tag=31, frozen=True, gc=False):
-    """Open or extend the holder's lease. Invalidations go to the connection of the last one."""
+    """Open or extend the holder's lease. Invalidations go to the connection of the last such request."""
 
 
 class Renewed(Message, tag=31, frozen=True, gc=False):
@@ -61,9 +61,9 @@ class Renewed(Message, tag=31, frozen=True, gc=False):
 
 
 class ReleaseGrants(HolderRequest, tag=32, frozen=True, gc=False):
-    """The holder has dropped these keys, and stores no reply for them to a read up to `serial`. It gets no reply.
+    """End the grants of these keys. ALL_KEYS also ends the lease. There is no reply.
 
-    ALL_KEYS also ends the lease.
+    The holder has dropped the keys from its cache, and will not store them from the reply to a read up to `serial`.
     """
 
     serial: Count
@@ -71,7 +71,7 @@ class ReleaseGrants(HolderRequest, tag=32, frozen=True, gc=False):
 
 
 class Invalidate(Message, tag=32, frozen=True, gc=False):
-    """The holder must release these keys, or ALL_KEYS. It replies to no group, so `id` is 0."""
+    """The holder must release these keys, or ALL_KEYS. It answers no request, so `id` is 0."""
 
     id: int
     shard: ShardId

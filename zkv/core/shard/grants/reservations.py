@@ -20,7 +20,7 @@ _SHOWN_BYTES_MAX: Final = 100
 
 
 class ReservationRequest(Message, frozen=True, gc=False):
-    """A group about the reservation of a holder."""
+    """A request about the reservation of a holder."""
 
     id: Count
     shard: ShardId
@@ -48,7 +48,7 @@ class Reserve(ReservationRequest, tag=50, frozen=True, gc=False):
 
 
 class Reserved(Message, tag=50, frozen=True, gc=False):
-    """`is_held`: the keys are reserved, and earlier writes to them are applied.
+    """The reply to Reserve. With `is_held`, the keys are reserved, and earlier writes to them are applied.
 
     `rows`: a linearizable read of some of the `read` keys. None: there is no row.
     """
@@ -61,8 +61,8 @@ class Reserved(Message, tag=50, frozen=True, gc=False):
 class EndReservation(ReservationRequest, tag=51, frozen=True, gc=False):
     """End the holder's reservation now, or with its commit. It gets no reply.
 
-    The commit is the group of the session `client` that begins with the sequence number `first`. It follows in the same
-    frame, and does not wait for this reservation.
+    The commit is the request group of the session `client` that begins with the sequence number `first`. It follows in
+    the same frame, and does not wait for this reservation.
     """
 
     client: Annotated[bytes, Meta(max_length=16)] = b""

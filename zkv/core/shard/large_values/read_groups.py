@@ -1,7 +1,7 @@
 """The reads of clients that know large values. Protocol version 4.
 
 All other reads get TOO_LARGE with the detail IN_PIECES if their reply would have a header. A client then repeats the
-read with a group of this module, so it sends none to a cluster without large values.
+read with a request of this module, so it sends none to a cluster without large values.
 """
 
 from typing import Final, TypeVar, cast
@@ -68,5 +68,5 @@ def asking_for_headers(group: G) -> G:
 
 
 def in_pieces(number: int, retry_ms: int = 0) -> Rejected:
-    """The reply to the group with this id, which must not get a header."""
+    """Return the rejection of the read with this id, which has met a large value and cannot take its header."""
     return Rejected(number, Reason.TOO_LARGE, EFFECT_NONE, IN_PIECES, retry_ms)

@@ -1,6 +1,6 @@
 """The uploads of one shard: which pieces each has, and which row names it (rule 56).
 
-Each upload has one record in the shard metadata. So a put stays blind, and no entry has to read a piece.
+Each upload has one record in the shard metadata. So a put need not read the old row, and no entry has to read a piece.
 """
 
 from typing import Final
@@ -18,9 +18,10 @@ UploadKey = tuple[bytes, int]  # a partition key and the id of an upload
 
 
 class UploadRecord(Message, frozen=True, gc=False):
-    """`lengths`: of each piece; 0: it is missing. `row`: the partition key of the row that names the upload, or b"".
+    """What a shard stores about one upload.
 
-    `is_ended`: its client has finished with it, or a row has named it before.
+    `lengths` has the length of each piece, with 0 for a missing one. `row` is the partition key of the row that names
+    the upload, or b"". `is_ended` is true once its client has finished with it, or a row that named it has changed.
     """
 
     key: bytes
@@ -80,7 +81,7 @@ class UploadTable:
         return record.row if record.lengths == tuple(map(value.length_of, range(value.pieces))) else None
 
     def row_changed(self, key: bytes, value: LargeValue | None) -> None:
-        """The row has got this header. None: it has got a value of its own, or is deleted."""
+        """Note that the row now has the header `value`. With None, the row has an ordinary value or is deleted."""
         before = self.by_row.pop(key, None)
         if before is not None:
             self._store(replace(before, row=b"", is_ended=True))

@@ -109,8 +109,8 @@ class MergeProgress(Message, frozen=True, gc=False):
 class MergeState(Message, frozen=True, gc=False):
     """The merges of one shard.
 
-    `frozen`: the merge of which it is the source. `absorbing`: the merge of which it is the target. `merged`: the
-    numbers of the last MERGED_KEPT merges that it committed as target.
+    `frozen`: the merge of which it is the source. `copying`: the merge of which it is the target. `merged`: the numbers
+    of the last MERGED_KEPT merges that it committed as target.
     """
 
     frozen: Merge | None = None

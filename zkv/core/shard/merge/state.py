@@ -71,7 +71,7 @@ class MergeStateMachine:
         return info
 
     def absorb(self, info: ShardDescriptor, entry: BeginMerge | MergeChunk, changes: WriteBatch) -> None:
-        """Apply an entry of the target: the begin of the merge, or copied rows."""
+        """Apply an entry of the target: the start of the merge, or copied rows."""
         if isinstance(entry, BeginMerge):
             if not target_reject_reason(info, self.state, entry.merge):
                 self.state = structs.replace(self.state, copying=MergeProgress(entry.merge))

@@ -125,7 +125,10 @@ class ChangesAndClockPinned(ChangesPinned, tag=43, frozen=True, gc=False):
 
 
 class WritesResumed(Message, tag=9, frozen=True, gc=False):
-    """`is_valid`: the node has led the shard all the time since the pause, and its log has no new entry."""
+    """The reply to ResumeWrites.
+
+    `is_valid` is true if the node has led the shard all the time since the pause, and its log has no new entry.
+    """
 
     id: int
     is_valid: bool

@@ -38,7 +38,7 @@ from zkv.core.shard.transactions.records import (
     transaction_of,
 )
 
-# The outcome of a group that meets a lock when it is applied. The leader proposes the group again after the lock.
+# The outcome of a write that meets a lock when it is applied. The leader proposes it again when the lock has ended.
 LOCKED: Final = Rejected(0, Reason.UNAVAILABLE, EFFECT_NONE, "a transaction has locked a key of the request")
 _DROPPED_PARTS: Final = 16  # of an aborted transaction, by one entry
 
@@ -48,7 +48,7 @@ class TransactionTable:
 
     - `prepared`: the part of each transaction that is applied next. `size`: the memory of all parts in bytes.
     - `decided`: whether a large transaction is committed, from the first entry that shows it until its last part ends.
-    - `new_commits`: those since the owner of the replica has cleared it.
+    - `commits`: the commit records. `new_commits`: those added since the owner of the replica last cleared this list.
     """
 
     def __init__(self, metadata: ShardMetadata, partition: Callable[[bytes], bytes]) -> None:
@@ -87,7 +87,7 @@ class TransactionTable:
         return self._parts.get(transaction, ())
 
     def part_count(self, transaction: TransactionId) -> int:
-        """See PartGroup. 0: the transaction is not large, or has no locks here."""
+        """Return the `PartGroup.part_count` of a large transaction; 0 if it is not large, or has no locks here."""
         parts = self._parts.get(transaction)
         return parts[0].part_count if parts else 0
 
@@ -114,7 +114,7 @@ class TransactionTable:
         return ended[0].held if ended and is_committed else None
 
     def abort(self, transaction: TransactionId) -> None:
-        """The client will not commit the transaction."""
+        """Drop the prepared writes of a transaction that its client will not commit."""
         if not self.decided.get(transaction):
             self.end_next(transaction, is_committed=False)
 

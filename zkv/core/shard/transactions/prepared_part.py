@@ -9,7 +9,9 @@ _LOCK_BYTES: Final = 200  # the memory of one lock, beside its key and value
 
 
 class PreparedPart:
-    """`record_key`: its key in the shard metadata. `read_keys`: the single keys that it has only read.
+    """The prepared writes of one part of a transaction, indexed so that conflicts with its locks are found fast.
+
+    `record_key` is its key in the shard metadata. `read_keys` has the single keys that it has only read.
 
     `part_count`: see PartGroup; 0: the transaction has one batch for each shard. `size`: the bytes of memory.
     """
@@ -46,25 +48,25 @@ class PreparedPart:
 
     @property
     def has_ranges(self) -> bool:
-        """Whether it locks a range of several keys."""
+        """Whether this part locks a range of several keys."""
         return bool(self._starts)
 
     def is_blind(self, key: bytes) -> bool:
-        """Whether it replaces this row without relying on it."""
+        """Whether this part replaces the row without relying on its old state."""
         if self._blind is None:
             self._blind = {one for one, ttl_ms in self.held.ttls if ttl_ms < 0}
         return key in self._blind
 
     def writes_in(self, start: bytes, end: bytes) -> bool:
-        """Whether it writes one of the partition keys [start, end). An `end` of b"" means no end."""
+        """Whether this part writes one of the partition keys [start, end). An `end` of b"" means no end."""
         return _has_key_in(self._written, start, end)
 
     def reads_in(self, start: bytes, end: bytes) -> bool:
-        """The same for `read_keys`."""
+        """Whether one of `read_keys` is among the partition keys [start, end)."""
         return _has_key_in(self.read_keys, start, end)
 
     def has_range_in(self, first: bytes, last: bytes) -> bool:
-        """Whether a range that it has read contains one of the partition keys from `first` to `last`."""
+        """Whether a range that this part has read contains one of the partition keys from `first` to `last`."""
         place = bisect_right(self._starts, last) - 1
         return place >= 0 and (not self._ends[place] or first < self._ends[place])
 

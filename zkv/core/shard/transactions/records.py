@@ -96,7 +96,7 @@ class PreparedWrites(Message, frozen=True, gc=False):
         return {key: ttl_ms if ttl_ms >= 0 else ~ttl_ms for key, ttl_ms in self.ttls}
 
     def united(self, other: "PreparedWrites") -> "PreparedWrites":
-        """Two parts of a transaction that have met in one shard."""
+        """Return one record for two parts of a transaction that have come into one shard by a merge."""
         reads, writes, ttls = self.reads + other.reads, self.writes + other.writes, self.ttls + other.ttls
         return replace(self, reads=reads, writes=writes, ttls=ttls)
 
@@ -159,12 +159,12 @@ def prepared_key(transaction: TransactionId, first: int, part_count: int) -> byt
 
 
 def part_count_of(key: bytes) -> int:
-    """The `part_count` of `prepared_key`."""
+    """Return the `part_count` that `prepared_key` has put into this key."""
     return int.from_bytes(key[_TRANSACTION_KEY_BYTES + 8 :], "big")
 
 
 def parts_ms(part_count: int) -> int:
-    """The time that a transaction may take for its parts, beside that of a small one."""
+    """Return the additional time that a large transaction may take for its parts."""
     return min(part_count * limits.PART_MS, limits.PARTS_MS_MAX)
 
 

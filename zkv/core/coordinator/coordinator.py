@@ -65,7 +65,7 @@ __all__ = ["GROUP", "Coordinator", "CoordinatorTurn"]
 
 _RAFT = (AppendRequest, AppendReply, VoteRequest, VoteReply, TimeoutNow)
 _SNAPSHOT = (SnapshotOffer, SnapshotChunk, SnapshotCredit, SnapshotInstalled, ResumeCredit, SnapshotDigest)
-_GROUP_CHECK_MS = 200  # interval between two steps of a membership change of the group
+_GROUP_CHECK_MS = 200  # interval between two steps of a membership change of the coordinator group
 _SNAPSHOT_POLL_MS = 20
 
 
@@ -266,7 +266,7 @@ class Coordinator:
             **self._gauges(),
         }
 
-    # The group ------------------------------------------------------------------------------------------------------
+    # The coordinator group ------------------------------------------------------------------------------------------
 
     def _peer_frame_received(self, frame: PeerFrame) -> None:
         """Handle a frame of another coordinator. Drop it if its incarnation (rule 1) or protocol version differs."""

@@ -28,4 +28,4 @@ RecoveryMessage = m.MapAnswer | m.RecoverMap | PolicyAnswer | KnownQuotas
 ClientMessage = m.Hello | m.MapRequest | m.StatsRequest | m.RecoverMap | QuotaRequest | SpreadRequest | AdminMessage
 AccessMessage = Login | UserRequest | PolicyRequest
 AdmittedMessage = ClientMessage | NodeMessage | RecoveryMessage  # `CoordinatorAccess` handles the others
-IncomingMessage = AdmittedMessage | AccessMessage  # without the group's own traffic
+IncomingMessage = AdmittedMessage | AccessMessage  # without the traffic between coordinators

@@ -101,7 +101,7 @@ class PlacementDriver:
         state.map.publishers = publishers
         self.state = state
         self.name = name
-        self.configured_group = given  # from the command line; after the first command, `state` has the wanted group
+        self.configured_group = given  # from the command line; after the first command, `state` has the wanted ones
         self.known_addresses = {info.name: info for info in given}  # latest known addresses of each coordinator
         self.leader = ""  # address of the leader if known; the caller keeps it up to date
         self.default_table = DefaultTable(DEFAULT_TABLE)
@@ -129,11 +129,14 @@ class PlacementDriver:
         self.received: dict[str, int] = {}  # number of received messages by type
         self.search = ClusterSearch(name, given, rng)
         self._gauges = gauges
-        self._statuses, self._plans = SlowReplies(), SlowReplies()
+        self._statuses = SlowReplies()
+        self._plans = SlowReplies()
         self._leading = False
         self._proposed: MapCommand | None = None
         self._has_changes = True  # an event may require a map command, a reply or a command to a node
-        self._beacon_at_ms = self._check_at_ms = self._active_until_ms = 0
+        self._beacon_at_ms = 0
+        self._check_at_ms = 0
+        self._active_until_ms = 0
         self._outbox: list[tuple[bytes, Message]] = []
         self._broadcasts: list[MapDelta | MapVersion | CoordinatorAddresses] = []
         self._last_deltas: list[MapDelta] = []  # the last applied delta

@@ -26,17 +26,21 @@ class OrphanLearners(Generic[M]):
 
         Returns log lines. Replicas in `receiving` get a snapshot, which counts as contact.
         """
-        empty = [one for one in self._host.hosted.values() if one.machine is None and not one.installing]
+        empty = [
+            learner for learner in self._host.hosted.values() if learner.machine is None and not learner.installing
+        ]
         if not empty:
             self._silent_since.clear()
             return []
         receiving_replicas = set(receiving)
         silent_since: dict[ReplicaId, int] = {}
-        for one in empty:
-            has_contact = one.replica.has_leader_contact or one.replica.id in receiving_replicas
-            silent_since[one.replica.id] = now_ms if has_contact else self._silent_since.get(one.replica.id, now_ms)
+        for learner in empty:
+            has_contact = learner.replica.has_leader_contact or learner.replica.id in receiving_replicas
+            silent_since[learner.replica.id] = (
+                now_ms if has_contact else self._silent_since.get(learner.replica.id, now_ms)
+            )
         self._silent_since = silent_since
-        return [self._delete(one) for one in empty if now_ms - silent_since[one.replica.id] >= SILENT_MS]
+        return [self._delete(learner) for learner in empty if now_ms - silent_since[learner.replica.id] >= SILENT_MS]
 
     def _delete(self, hosted: LocalReplica[M]) -> str:
         self._host.lifecycle.forget_empty(hosted)

@@ -20,7 +20,8 @@ class LeaderDrain:
         self._host = host
         self._transferred_ms: dict[ShardId, int] = {}
         self._disk = (False, False)  # full, stalled; as of the last scan
-        self._scan_at_ms = self._recent_until_ms = 0
+        self._scan_at_ms = 0
+        self._recent_until_ms = 0
 
     @property
     def is_recent(self) -> bool:

@@ -495,7 +495,7 @@ class Node:
             "role": "node",
             "map_version": self._map_version,
             "registered": self.registration.registered,
-            "leading": sum(one.replica.role is Role.LEADER for one in self.host.hosted.values()),
+            "leading": sum(hosted.replica.role is Role.LEADER for hosted in self.host.hosted.values()),
             "reads": self.service.reads.served,
             "writes": self.pending.writes_applied,
             "messages": with_released_names(self.counts),

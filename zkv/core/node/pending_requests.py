@@ -49,7 +49,7 @@ def to_leaders(
     groups_max = limits.FRAME_GROUPS_MAX
     for leader, origins in forwards.items():
         for origin, groups in origins.items():
-            for first in range(0, len(groups) or 1, groups_max):  # without groups, the leader only acknowledges it
+            for first in range(0, len(groups) or 1, groups_max):  # without requests, the leader only acknowledges it
                 some = tuple(groups[first : first + groups_max])
                 user = users.get(origin)
                 yield (
@@ -107,8 +107,8 @@ class PendingWrite(NamedTuple):
     def done(self) -> "PendingWrite":
         """A copy without the operations, for a write that is applied and waits only for its reply."""
         group = self.group
-        is_plain = isinstance(group, WriteGroup)
-        empty = structs.replace(group, operations=()) if is_plain else structs.replace(group, batches=())
+        is_write_group = isinstance(group, WriteGroup)
+        empty = structs.replace(group, operations=()) if is_write_group else structs.replace(group, batches=())
         return self._replace(group=empty, size=0)
 
     def is_late(self, now_ms: int) -> bool:
@@ -151,7 +151,7 @@ class ShardRequestQueue:
     def __init__(self) -> None:
         self.new: list[PendingWrite] = []  # accepted in this turn
         self.new_bytes = 0
-        self.proposed: dict[int, tuple[int, list[PendingWrite]]] = {}  # index -> term, groups in order
+        self.proposed: dict[int, tuple[int, list[PendingWrite]]] = {}  # index -> term, writes in order
         self.copies: list[PendingReplication] = []
         self.reads: deque[PendingRead] = deque()
         self.locked: list[PendingWrite] = []  # have met a lock of a transaction, and had no effect
@@ -207,7 +207,7 @@ class ShardRequestQueue:
         """The write was answered before its commit: send no reply when it is applied."""
         known = self.proposed.get(pending.entry.index)
         if known is not None and known[0] == pending.entry.term:
-            writes = [one._replace(route=NO_REPLY) if one is pending.write else one for one in known[1]]
+            writes = [write._replace(route=NO_REPLY) if write is pending.write else write for write in known[1]]
             self.proposed[pending.entry.index] = (known[0], writes)
 
     def expired(self, now_ms: int) -> tuple[list[PendingWrite], list[PendingRead], list[PendingReplication]]:

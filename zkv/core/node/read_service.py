@@ -391,7 +391,7 @@ def read_page(
     user, prefix, limit = machine.user, group.prefix, group.limit
     rows: list[tuple[bytes, int, StoredValue]] = []
     bytes_read, last = 0, b""
-    more, is_plain = False, expiry_filter is None or not expiry_filter.has_old_records
+    more, flags_show_ttls = False, expiry_filter is None or not expiry_filter.has_old_records
     stop = end if group.reverse else machine.rows.expired.slice_end(start, end)
     only_keys, enough, value_end = False, limit, None
     if type(group) is ScanKeys:
@@ -414,7 +414,7 @@ def read_page(
             continue
         if only_keys and len(rows) >= enough and not is_same_redis_slot(rows[-1][0], user_key):
             limit = len(rows) + 1
-        if is_plain and not stored[FLAGS_AT]:  # the usual case, for speed
+        if flags_show_ttls and not stored[FLAGS_AT]:  # the usual case, for speed
             rows.append((user_key, _VERSION(stored)[0], stored[ROW_HEADER_BYTES:value_end]))
         elif (row := stored if expiry_filter is None else expiry_filter.row(last, stored)) is not None:
             value: StoredValue = row[ROW_HEADER_BYTES:value_end]

@@ -1,4 +1,4 @@
-"""How a node reads the head rows of a Redis database for a request that needs no values."""
+"""How a node reads the metadata rows of a Redis database for a request that needs no values."""
 
 from collections.abc import Iterator
 
@@ -21,7 +21,7 @@ def scan_past_pages(engine: KvReader, spaces: SpaceMap, start: bytes, end: bytes
 
 
 def type_and_expiry(value: StoredValue) -> bytes:
-    """The first bytes of a head row."""
+    """The first bytes of a metadata row."""
     return (value.first if isinstance(value, LargeValue) else value)[:REDIS_HEADER_BYTES]
 
 

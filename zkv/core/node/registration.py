@@ -90,18 +90,18 @@ class CoordinatorSession:
             if now_ms < self._send_at_ms:
                 return []
             self._send_at_ms = now_ms - now_ms % limits.REGISTER_MS + limits.REGISTER_MS
-            return [self._register(cluster, [report for one in hosted if (report := report_of(one))])]
+            return [self._register(cluster, [report for replica in hosted if (report := report_of(replica))])]
         if not self._has_changes and now_ms < self._send_at_ms:
             return []
         self._has_changes = False
         acknowledged = self._acknowledged
         changed = [
-            one
-            for one in hosted
-            if one.machine is not None
-            and (one.replica.membership.learners or acknowledged.get(one.replica.id) != _key(one))
+            replica
+            for replica in hosted
+            if replica.machine is not None
+            and (replica.replica.membership.learners or acknowledged.get(replica.replica.id) != _key(replica))
         ]
-        new = [one for one in changed if self._last_sent(one.replica.id) != _key(one)]
+        new = [replica for replica in changed if self._last_sent(replica.replica.id) != _key(replica)]
         if not new and now_ms < self._send_at_ms:
             return []
         self._send_at_ms = now_ms - now_ms % limits.REGISTER_MS + limits.REGISTER_MS
@@ -180,9 +180,9 @@ class CoordinatorSession:
         So the memory of a node without a coordinator does not grow.
         """
         self._number += 1
-        reports = [report for one in changed if (report := report_of(one))]
+        reports = [report for replica in changed if (report := report_of(replica))]
         if new:
-            self._sent[self._number] = {one.replica.id: _key(one) for one in new}
+            self._sent[self._number] = {replica.replica.id: _key(replica) for replica in new}
         if len(self._sent) > _UNACKNOWLEDGED_MAX:
             oldest, following = list(self._sent)[:2]
             self._sent[following] = self._sent.pop(oldest) | self._sent[following]

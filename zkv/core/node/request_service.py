@@ -128,7 +128,8 @@ class RequestService:
         self._conditions = NodeConditions()
         self._shards_with_writes: dict[ShardId, ShardRequestQueue] = {}
         self._evicted_at: dict[ShardId, int] = {}  # index of the last entry that evicts sessions
-        self._sweep_at_ms = self._evict_at_ms = 0
+        self._sweep_at_ms = 0
+        self._evict_at_ms = 0
 
     # Requests -------------------------------------------------------------------------------------------------------
 

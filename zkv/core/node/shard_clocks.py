@@ -147,8 +147,8 @@ class ShardClocks:
         """Whether the shard may get Expire entries (rule 16)."""
         members = hosted.replica.membership
         return machine.expirations.in_rows or all(
-            one.replica == hosted.replica.id or self._protocol_of(one.node) >= EXPIRY_IN_ROWS_SINCE
-            for one in (*members.voters, *members.learners)
+            member.replica == hosted.replica.id or self._protocol_of(member.node) >= EXPIRY_IN_ROWS_SINCE
+            for member in (*members.voters, *members.learners)
         )
 
     def awaited(self, hosted: Hosted, machine: ShardStateMachine, key: bytes, expires_at: int, until_ms: int) -> None:

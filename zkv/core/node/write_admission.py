@@ -85,7 +85,10 @@ def ttl_reject_reason(group: AtomicGroup) -> str:
 
 
 def old_records_reason(group: AtomicGroup, machine: ShardStateMachine) -> str:
-    """Why the group cannot give more rows a TTL now, or "". A member of protocol 3 keeps each expiry time in memory."""
+    """Why the request group cannot give more rows a TTL now, or "".
+
+    A member of protocol 3 keeps each expiry time in memory.
+    """
     by_key = machine.expirations.old.by_key
     if len(by_key) < limits.ENDS_PER_SHARD_MAX or machine.expirations.in_rows:
         return ""
@@ -119,7 +122,7 @@ def locks_reject_reason(
 
 
 def unsupported_reason(group: Group, descriptor: ShardDescriptor, me: NodeId, protocol_of: ProtocolOf) -> str:
-    """Which member of the shard does not know groups of this kind, or "" if all do (rule 16)."""
+    """Which member of the shard does not know requests of this kind, or "" if all do (rule 16)."""
     if not isinstance(group, AtomicGroup | ReadChanges):
         return ""
     for member in (*descriptor.membership.voters, *descriptor.membership.learners):
@@ -130,7 +133,7 @@ def unsupported_reason(group: Group, descriptor: ShardDescriptor, me: NodeId, pr
 
 
 def protocol_needed(group: Group) -> int:
-    """The first protocol that knows a group of transactions, expiry, waiting or changefeeds."""
+    """The first protocol that knows a request group of transactions, expiry, waiting or changefeeds."""
     if type(group) is PartGroup:
         return PARTS_SINCE
     if type(group) is PinChanges:

@@ -69,7 +69,7 @@ def place_table(
 def _spread(
     shards: int, replicas: int, nodes: Sequence[NodeInfo], loads: Mapping[NodeId, ReplicaCounts]
 ) -> list[Owners]:
-    """Place one shard after the other on the nodes with the fewest replicas for their weight, in distinct zones first."""
+    """Place the shards one by one on the nodes with the fewest replicas for their weight, in distinct zones first."""
     held = {node.node: loads.get(node.node, ReplicaCounts()).replicas for node in nodes}
     zones = {node.node: zone_of(RingNode(node.node, node.weight, node.zone)) for node in nodes}
     placed: list[Owners] = []

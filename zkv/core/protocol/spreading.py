@@ -35,4 +35,4 @@ class SpreadAnswer(Message, tag=182, frozen=True, gc=False):
 
 
 class CutGroup(SplitTable, tag=183, frozen=True, gc=False):
-    """Client to coordinator: as SplitTable, also inside a key group. The group then splits as other keys do."""
+    """Client to coordinator: as SplitTable, also inside a key group. That key group then splits as other keys do."""

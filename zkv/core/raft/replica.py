@@ -288,10 +288,7 @@ class Replica:
         return self.leader_state is not None and self.leader_state.has_messages(self._election_timer.now_ms)
 
     def ready(self, *, applies: bool = True) -> Ready:
-        """What the owner must do now, each item once, in the order of the fields.
-
-        Only with `applies` does it include `committed`.
-        """
+        """Return what the owner must do now, each item once. `committed` is filled only with `applies`."""
         out, self._ready = self._ready, Ready()
         if self.leader_state is not None:
             self.leader_state.send(out, self._election_timer.now_ms)
@@ -348,12 +345,9 @@ class Replica:
         timer, log, term, sender = self._election_timer, self.log, request.term, request.sender
         if sender != self.leader or self.role is not Role.FOLLOWER or request.shard != self.shard:
             return None
-        if (
-            self._is_hibernating
-            or request.hibernate
-            or now_ms >= timer.deadline_ms
-            or not timer.allows_shortcut(now_ms)
-        ):
+        if self._is_hibernating or request.hibernate:
+            return None
+        if now_ms >= timer.deadline_ms or not timer.allows_shortcut(now_ms):
             return None
         leader = find(self.membership, sender)
         if leader is None or not self._term_state.allows_shortcut(term) or not log.append_by_shortcut(request):

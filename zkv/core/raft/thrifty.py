@@ -31,11 +31,11 @@ class ThriftyReplication:
 
     __slots__ = (
         "_commit_time",
-        "_preferred",
         "_log",
-        "_peers",
-        "_replaced_ms",
         "_others",
+        "_peers",
+        "_preferred",
+        "_replaced_ms",
         "_send_to_all_until",
         "_since_ms",
         "_timeout_ms",

@@ -283,7 +283,7 @@ def keys_written(group: AtomicGroup) -> bool:
     return any(not isinstance(operation, CheckVersion | CheckRange | ReleaseLocks) for operation in group.operations)
 
 
-def head_bytes(commit_shard: CommitShard | None, participants: tuple[Participant, ...]) -> int:
+def batch_overhead_bytes(commit_shard: CommitShard | None, participants: tuple[Participant, ...]) -> int:
     """Upper bound on the size of an atomic batch in a frame or an entry, beside its operations."""
     size = BATCH_BYTES
     if commit_shard is not None:

@@ -5,7 +5,7 @@ A request group is one message with operations of one client for one shard. It i
 
 from collections.abc import Iterable
 
-from zkv.core.shard.atomic_batch import AtomicGroup, PartGroup, head_bytes
+from zkv.core.shard.atomic_batch import AtomicGroup, PartGroup, batch_overhead_bytes
 from zkv.core.shard.changefeed.messages import CausedChanges, Changes, ReadChanges
 from zkv.core.shard.commands import (
     GROUP_BYTES,
@@ -42,7 +42,7 @@ def entry_bytes(group: WritingGroup) -> int:
     """Upper bound on the size of the request group in a log entry, beside its keys and values."""
     size = GROUP_BYTES + OPERATION_BYTES * group.count
     if isinstance(group, AtomicGroup):
-        size += sum([head_bytes(batch.commit_shard, batch.participants) for batch in group.batches])
+        size += sum([batch_overhead_bytes(batch.commit_shard, batch.participants) for batch in group.batches])
     return size
 
 

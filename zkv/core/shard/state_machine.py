@@ -113,7 +113,8 @@ class ShardStateMachine:
         self.replica = replica
         self.descriptor: ShardDescriptor = descriptor.descriptor
         self.session_space = descriptor.sessions or descriptor.space
-        self._index, self._term = state.index, state.term
+        self._index = state.index
+        self._term = state.term
         self.counter = state.counter
         self.partition = partition
         self.user = user
@@ -245,7 +246,7 @@ class ShardStateMachine:
     def row_slices(self) -> list[tuple[bytes, bytes]]:
         """As `row_ranges`, and also divided where many rows were deleted."""
         slices = self.rows.tombstones.slices(self.descriptor.start, self.descriptor.end)
-        return [one for start, end in slices for one in self.spaces.ranges(start, end)]
+        return [span for start, end in slices for span in self.spaces.ranges(start, end)]
 
     def kept_changes(self, position: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
         """The past changes that changefeeds can read, from `position` on, by engine key, as of this call."""

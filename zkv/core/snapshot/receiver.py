@@ -83,7 +83,9 @@ class SnapshotReceiver:
         self._compared: dict[int, _Compared] = {}  # digests with missing rows, or after a missing chunk
         self._next = 0
         self._checksum = 0
-        self._now_ms = self._progress_ms = self._sent_ms = now_ms
+        self._now_ms = now_ms
+        self._progress_ms = now_ms
+        self._sent_ms = now_ms
 
     def replaced_by(self, offer: SnapshotOffer) -> bool:
         """Return whether this offer replaces the stream: another stream, of no older leader and index."""

@@ -65,8 +65,8 @@ def digest_rows(rows: Sequence[SnapshotRow], end: bytes | None) -> tuple[RowDige
 def chained_digests(checksum: int, digests: Sequence[RowDigest]) -> int:
     """Return the CRC-32 over the digests, continued from `checksum`. In a stream they stand for their rows."""
     for key, size, digest in digests:
-        head = len(key).to_bytes(4, "big") + size.to_bytes(8, "big")
-        checksum = zlib.crc32(digest, zlib.crc32(key, zlib.crc32(head, checksum)))
+        lengths = len(key).to_bytes(4, "big") + size.to_bytes(8, "big")
+        checksum = zlib.crc32(digest, zlib.crc32(key, zlib.crc32(lengths, checksum)))
     return checksum
 
 

@@ -79,7 +79,9 @@ class SnapshotSender:
         self._partial_end: bytes | None = None  # last key of the member's partial snapshot, until its digests are sent
         self._start = b""  # start key of the next digest
         self._pending_chunks: dict[int, _PendingChunk] = {}
-        self._now_ms = self._progress_ms = self._sent_ms = now_ms
+        self._now_ms = now_ms
+        self._progress_ms = now_ms
+        self._sent_ms = now_ms
 
     def start(self) -> SnapshotOffer:
         """Return the first message of the stream."""

@@ -19,7 +19,7 @@ from zkv.core.client.transactions.parts import Commit, Part, find_parts, probe
 from zkv.core.client.transactions.reservation_calls import ReservationCalls
 from zkv.core.client.transactions.transaction import operation_bytes
 from zkv.core.client.transactions.validation import Validation, VersionRead, can_validate
-from zkv.core.shard.atomic_batch import ReleaseLocks, head_bytes
+from zkv.core.shard.atomic_batch import ReleaseLocks, batch_overhead_bytes
 from zkv.core.shard.commands import MAJORITY, Failed
 from zkv.core.shard.transactions.records import CommitShard, Participant
 from zkv.errors import Timeout, ZkvError
@@ -141,7 +141,9 @@ class Commits:
         if len(commit.parts) == 1 and not commit.is_probe:
             size = commit.request.size
         else:
-            size = sum(map(operation_bytes, part.operations)) + head_bytes(part.commit_shard, part.participants)
+            size = sum(map(operation_bytes, part.operations)) + batch_overhead_bytes(
+                part.commit_shard, part.participants
+            )
         kind = atomic_class(part.operations)
         request: AtomicRequest[object] = kind(
             WRITE, part.table, MAJORITY, part.operations, with_reply, size, single=False

@@ -24,7 +24,7 @@ from zkv.core.client.transactions.part_plan import (
 from zkv.core.client.transactions.parts import Commit
 from zkv.core.client.transactions.reservation_calls import ReservationCalls
 from zkv.core.client.write_sessions import SequenceRange
-from zkv.core.shard.atomic_batch import AtomicOperation, ReleaseLocks, head_bytes
+from zkv.core.shard.atomic_batch import AtomicOperation, ReleaseLocks, batch_overhead_bytes
 from zkv.core.shard.commands import MAJORITY, Failed
 from zkv.core.shard.transactions.records import CommitShard
 from zkv.errors import Conflict, Timeout, ZkvError
@@ -257,7 +257,7 @@ class LargeCommits:
         else:
             request.commit_shard = attempt.commit_shard
         size = len(planned.key) if part.is_release else planned.size
-        request.size = size + head_bytes(request.commit_shard, request.participants)
+        request.size = size + batch_overhead_bytes(request.commit_shard, request.participants)
         sub_request = SubRequest(request, operations, request.size)
         sub_request.sequences = SequenceRange(attempt.numbers.session, part.first, len(operations))
         sub_request.first, sub_request.alone = part.first, True

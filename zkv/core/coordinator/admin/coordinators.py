@@ -23,7 +23,7 @@ class CoordinatorRequests(PendingRequests[ChangeCoordinators]):
 
     def __init__(self, state: CoordinatorState) -> None:
         super().__init__(state)
-        self.members = Membership(0, ())  # current membership of the group; the caller keeps it up to date
+        self.members = Membership(0, ())  # current membership of the coordinator group; the caller keeps it up to date
 
     def apply_to(self, changeset: Changeset) -> None:
         """Write the first change that is possible: the coordinator group changes one member at a time."""

@@ -30,8 +30,7 @@ LEADERSHIP_WAIT_MS: Final = 3_000
 class MoveRequests(PendingRequests[MoveReplica | MoveLeadership]):
     """Pending requests about moves.
 
-    `protocols` matters because a coordinator of an older version could not read a
-    requested move in the group's log.
+    `protocols` matters because a coordinator of an older version could not read a requested move in its log.
     """
 
     limit = 100

@@ -113,7 +113,7 @@ def _group_reject_reason(shard_map: ShardMap, table: TableInfo, at: bytes) -> st
     if not delimiter or info is None or group_start(at, delimiter) == at:
         return ""
     nearest = split_key_between_groups(at, info.start, info.end, delimiter)
-    if nearest == at:  # the group is cut
+    if nearest == at:  # the key group is cut
         return ""
     advice = f"split at {key_text(nearest)} instead" if nearest else f"shard {info.shard} has no other group"
     what = f"all keys with the prefix {key_text(group_start(at, delimiter))} stay in one shard"

@@ -1,6 +1,6 @@
 """Checks whether all coordinators and nodes support the options of a new table, or a requested move.
 
-A coordinator of an older version would split the groups of a table with a delimiter, and could not read a requested
+A coordinator of an older version would split the key groups of a table with a delimiter, and could not read a requested
 move.
 """
 

@@ -55,7 +55,7 @@ class MapStateMachine:
         self.replica = replica
         self.descriptor = descriptor.descriptor
         self.space = descriptor.space
-        self.session_space = descriptor.space  # no client has a session with this group
+        self.session_space = descriptor.space  # no client has a session with the coordinator group
         self.applied = EntryId(applied.index, applied.term)
         self.state = state
         self.changed_at = 0  # index of the last applied membership entry since the start of the process

@@ -14,7 +14,7 @@ from zkv.core.protocol.coordinator_group import CoordinatorInfo
 from zkv.core.raft.messages import Member, Membership
 from zkv.ids import NodeId, ReplicaId
 
-_ADDED_FROM: Final = 100  # smaller replica ids are assigned when the group is created
+_ADDED_FROM: Final = 100  # smaller replica ids are assigned when the coordinator group is created
 Wanted = Mapping[NodeId, CoordinatorInfo]
 
 

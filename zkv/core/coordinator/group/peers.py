@@ -30,7 +30,8 @@ class CoordinatorPeers:
         self._incarnation = incarnation
         self._given = given
         self._heard_ms: dict[NodeId, int] = {}
-        self._hello_at_ms = self._now_ms = 0
+        self._hello_at_ms = 0
+        self._now_ms = 0
         self._leader_seen_ms: int = 10**18  # until the first check
         self._last_state: tuple[int, int] = (0, 0)
         self._log_lines: dict[NodeId, str] = {}
@@ -63,7 +64,7 @@ class CoordinatorPeers:
         return True
 
     def refuses(self, hello: CoordinatorHello, protocol_needed: int) -> bool:
-        """Whether the other coordinator cannot work in this group, or cannot read its state. Logs the reason."""
+        """Whether the other coordinator has an incompatible protocol, or cannot read the state. Logs the reason."""
         peer = f"refused coordinator {hello.name}: it"
         if not versions.is_compatible(hello.protocol):
             self._log(hello.name, versions.version_mismatch(peer, hello.protocol, "this coordinator"))

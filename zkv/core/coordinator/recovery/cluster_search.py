@@ -69,7 +69,7 @@ class ClusterSearch:
     """Collects the nodes that register with a coordinator without a map, and decides on its first map command.
 
     `is_over`: no search is needed, because the operator wants a new cluster (`--new-cluster`). `protocols`: versions
-    that the other members of the group have stated. One before MAP_RECOVERY_SINCE could not apply a recovered map.
+    that the other coordinators have stated. One before MAP_RECOVERY_SINCE could not apply a recovered map.
     """
 
     name: str

@@ -189,7 +189,7 @@ def decode_command(payload: bytes) -> MapCommand:
 class CoordinatorState:
     """The shard map, plans, counters and settings after the last applied command.
 
-    Version 0 is the state before the first command, which sets the cluster's id and the group's incarnation. Replicas
+    Version 0 is the state before the first command, which sets the cluster's id and the map's incarnation. Replicas
     that applied the same commands hold the same state.
 
     `operators`, `splits` and `merges` have the plans in progress, by number. `counters` has the next id of each kind.
@@ -202,7 +202,7 @@ class CoordinatorState:
         self.operators: dict[int, ReplacePlan] = {}
         self.settings: dict[TableId, TableSettings] = {}
         self.splits: dict[int, SplitPlan] = {}
-        self.coordinators: dict[NodeId, CoordinatorInfo] = {}  # the wanted members of the group
+        self.coordinators: dict[NodeId, CoordinatorInfo] = {}  # the wanted members of the coordinator group
         self.merges: dict[int, MergePlan] = {}
         self.thresholds = SplitMergeThresholds()
         self.access = AccessPolicy()
@@ -284,7 +284,7 @@ class CoordinatorState:
 
         A snapshot replaces the state this way.
         """
-        if not other.coordinators:  # the group has not applied its first command yet
+        if not other.coordinators:  # the coordinator group has not applied its first command yet
             other.map.coordinators, other.map.publishers = self.map.coordinators, self.map.publishers
         vars(self).update(vars(other))
 

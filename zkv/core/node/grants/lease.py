@@ -16,7 +16,9 @@ class GrantCounts:
     def __init__(self) -> None:
         self.by_holder: dict[bytes, int] = {}
         self.size = 0
-        self.granted = self.invalidations = self.waited_writes = 0
+        self.granted = 0
+        self.invalidations = 0
+        self.waited_writes = 0
 
     def add(self, holder: bytes, key: bytes) -> bool:
         """Count a new grant. Returns False if it would exceed a limit."""
@@ -48,7 +50,9 @@ class Lease:
         self.number = number
         self.holder = holder
         self.route = route
-        self.end_ms = self.sent_ms = self.top_serial = 0
+        self.end_ms = 0
+        self.sent_ms = 0
+        self.top_serial = 0
         self.serials: dict[bytes, int] = {}
         self.invalidated: dict[bytes, int] = {}
         self.is_revoked = False

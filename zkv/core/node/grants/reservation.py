@@ -16,8 +16,12 @@ class ReservationCounts:
 
     def __init__(self) -> None:
         self.size = 0
-        self.given = self.denied = self.expired = 0
-        self.waited_writes = self.waited_ms = self.refused_commits = 0
+        self.given = 0
+        self.denied = 0
+        self.expired = 0
+        self.waited_writes = 0
+        self.waited_ms = 0
+        self.refused_commits = 0
 
 
 class ReserveRequest:
@@ -31,7 +35,8 @@ class ReserveRequest:
         self.age = (group.began_ms, group.holder)  # the lower, the older
         self.overdue_ms = now_ms + limits.RESERVATION_MS
         self.deadline_ms = now_ms + min(group.budget_ms, limits.RESERVATION_WAIT_MS)
-        self.given_ms = self.index = 0
+        self.given_ms = 0
+        self.index = 0
 
 
 class Reservation:
@@ -48,7 +53,8 @@ class Reservation:
         self.claims = Claims()
         self.size = 0
         self.end_ms = now_ms + limits.RESERVATION_MS
-        self.delays_since_ms = self.excludes_since_ms = FOREVER_MS
+        self.delays_since_ms = FOREVER_MS
+        self.excludes_since_ms = FOREVER_MS
         self.commit = (b"", 0)
         self._protected_until_ms = now_ms + _PROTECTED_MS if now_ms >= first.overdue_ms else 0
 

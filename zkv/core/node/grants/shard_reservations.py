@@ -100,7 +100,7 @@ class ShardReservations:
     def expire(self) -> None:
         """End the reservations and requests whose time is over."""
         now_ms = self._host.now_ms
-        for reservation in [one for one in self.held.values() if one.end_ms <= now_ms]:
+        for reservation in [held for held in self.held.values() if held.end_ms <= now_ms]:
             self._counts.expired += 1
             self._end(reservation)
         self._deny_waiting(lambda request: request.deadline_ms <= now_ms)
@@ -114,7 +114,7 @@ class ShardReservations:
         now_ms, ahead = self._host.now_ms, Claims()
         self._end_rests(now_ms)
         waiting, self.waiting = self.waiting, []
-        waiting.sort(key=lambda one: (min(one.overdue_ms, now_ms + 1), one.age))
+        waiting.sort(key=lambda asked: (min(asked.overdue_ms, now_ms + 1), asked.age))
         for request in waiting:
             claims = request.claims
             is_resting = bool(self._rests) and any(rest.holds_off(claims) for rest in self._rests)
@@ -160,7 +160,9 @@ class ShardReservations:
         sends it again instead, it waits like any other write.
         """
         others = self._in_the_way(changed, own)
-        if not others or all(type(one) is ExtendTtl for one in write.group.operations):  # a renewal keeps the version
+        if not others or all(
+            type(operation) is ExtendTtl for operation in write.group.operations
+        ):  # a renewal keeps the version
             return Verdict.PASS
         if own is not None and self._displace(others, own.age):
             return Verdict.PASS
@@ -209,9 +211,9 @@ class ShardReservations:
     def _take(self, request: ReserveRequest) -> bool:
         """Add the keys to the reservation of the request's holder, unless an older holder has one of them."""
         now_ms, own = self._host.now_ms, self.held.get(request.group.holder)
-        others = [one for one in self.held.values() if one is not own and one.claims.excludes(request.claims)]
+        others = [held for held in self.held.values() if held is not own and held.claims.excludes(request.claims)]
         if request.claims.written and now_ms >= request.overdue_ms:  # it has waited for readers as long as any write
-            for other in [one for one in others if not one.claims.written]:
+            for other in [held for held in others if not held.claims.written]:
                 self._end(other)
                 others.remove(other)
         if not self._displace(others, request.age):
@@ -236,12 +238,14 @@ class ShardReservations:
         return True
 
     def _in_the_way(self, changed: ChangedKeys, own: Reservation | None) -> list[Reservation]:
-        return [one for one in self.held.values() if one is not own and one.claims.is_changed_by(changed)]
+        return [held for held in self.held.values() if held is not own and held.claims.is_changed_by(changed)]
 
     def _refuses_once(self, group: WritingGroup) -> bool:
         if group.retry or not isinstance(group, AtomicGroup):
             return False
-        is_commit = group.is_part or any(isinstance(one, CheckVersion | CheckRange) for one in group.operations)
+        is_commit = group.is_part or any(
+            isinstance(operation, CheckVersion | CheckRange) for operation in group.operations
+        )
         name = (group.client, group.first, group.last)
         if not is_commit or name in self._refused:
             return False
@@ -253,11 +257,11 @@ class ShardReservations:
     def _end(self, reservation: Reservation) -> None:
         """End a reservation, and let its keys rest. Its requests without a reply wait for their keys again."""
         del self.held[reservation.holder]
-        unanswered = [one for one in self.settling if one.group.holder == reservation.holder]
+        unanswered = [request for request in self.settling if request.group.holder == reservation.holder]
         if unanswered:
-            self.settling = [one for one in self.settling if one.group.holder != reservation.holder]
+            self.settling = [request for request in self.settling if request.group.holder != reservation.holder]
             self.waiting += unanswered
-        self._counts.size -= reservation.size - sum([one.size for one in unanswered])
+        self._counts.size -= reservation.size - sum([request.size for request in unanswered])
         self._rest(reservation, reservation.delays_since_ms, only_for_readers=False)
         if not reservation.claims.written:  # a user that may only read must not keep transactions from writing
             self._rest(reservation, reservation.excludes_since_ms, only_for_readers=True)

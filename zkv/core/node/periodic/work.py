@@ -42,7 +42,9 @@ class PeriodicWork:
         self._follower = follower
         self._addresses = addresses
         self._peer_reachability = PeerReachability(registration.identity.node, host, links)
-        self._due_ms = self._check_at_ms = self._map_request_at_ms = 0
+        self._due_ms = 0
+        self._check_at_ms = 0
+        self._map_request_at_ms = 0
         self._leader_count = -1
         self._leaderless = LeaderlessShards()
 

@@ -39,7 +39,8 @@ class Evictor:
     def __init__(
         self, machine: ShardStateMachine, size: ShardSize, layout: Layout, propose: Propose, *, needs_ttl: bool
     ) -> None:
-        self.debt = self.evicted = 0
+        self.debt = 0
+        self.evicted = 0
         self.can_evict = True
         self._rounds_up = False
         self._machine = machine
@@ -50,7 +51,10 @@ class Evictor:
         self._entries: list[tuple[int, int]] = []  # the index and the bytes of each one that is not applied
         self._waiting: tuple[EvictRows, int] | None = None  # an entry with its bytes; it counts as proposed
         self._owners: list[tuple[bytes, bytes]] = []  # evicted keys, with the prefixes of their dependents
-        self._found_ms = self._began_ms = self._search_at_ms = self._searched_index = 0
+        self._found_ms = 0
+        self._began_ms = 0
+        self._search_at_ms = 0
+        self._searched_index = 0
 
     @property
     def pending_bytes(self) -> int:
@@ -66,7 +70,7 @@ class Evictor:
 
     def step(self, now_ms: int) -> bool:
         """Read some rows, or propose an entry. Returns False if there is nothing to do now."""
-        self._entries = [one for one in self._entries if one[0] > self._machine.applied.index]
+        self._entries = [entry for entry in self._entries if entry[0] > self._machine.applied.index]
         waiting = self._waiting  # a test of the attribute would narrow it: compiled code then rejects None below
         if waiting is not None:
             self._offer(*waiting)
@@ -102,19 +106,23 @@ class Evictor:
         rows: list[tuple[bytes, int]] = []
         size = key_bytes = 0
         while found and size < self.debt and len(rows) < limits.BATCH_OPERATIONS_MAX and key_bytes < _ENTRY_KEY_BYTES:
-            one = found.pop()
-            stored = self._machine.rows.stored({}, one.key)
-            if stored is None or int.from_bytes(stored[:VERSION_BYTES], "big") != one.version or is_locked(one.key):
+            candidate = found.pop()
+            stored = self._machine.rows.stored({}, candidate.key)
+            if (
+                stored is None
+                or int.from_bytes(stored[:VERSION_BYTES], "big") != candidate.version
+                or is_locked(candidate.key)
+            ):
                 continue
-            if size + one.size > self.debt and not self._rounds_up:
-                found.append(one)
+            if size + candidate.size > self.debt and not self._rounds_up:
+                found.append(candidate)
                 self.debt = size
                 break
-            rows.append((one.key, one.version))
-            prefix = self._prefix(one.key, stored)
-            self._owners += [(one.key, prefix)] if self._has_dependents(prefix) else []
-            size += one.size
-            key_bytes += len(one.key)
+            rows.append((candidate.key, candidate.version))
+            prefix = self._prefix(candidate.key, stored)
+            self._owners += [(candidate.key, prefix)] if self._has_dependents(prefix) else []
+            size += candidate.size
+            key_bytes += len(candidate.key)
         is_proposed = self._add_entry(rows, size, needs_ttl=self._candidates.needs_ttl)
         if is_proposed:
             self.debt -= size

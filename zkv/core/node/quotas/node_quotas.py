@@ -65,10 +65,16 @@ class NodeQuotas:
         self._quotas = self._stored = Quotas()
         self._limits: dict[str, Quota] = {}
         self._led: deque[tuple[Hosted, LedShard]] = deque()  # the one that works next is first
-        self._has_work = self._awaits_reply = False
+        self._has_work = False
+        self._awaits_reply = False
         self._has_old_nodes = True  # until the coordinator says otherwise
-        self._number = self._settle_at_ms = 0
-        self._look_at_ms = self._report_at_ms = self._reported_ms = self._valid_until_ms = self._fast_until_ms = 0
+        self._number = 0
+        self._settle_at_ms = 0
+        self._look_at_ms = 0
+        self._report_at_ms = 0
+        self._reported_ms = 0
+        self._valid_until_ms = 0
+        self._fast_until_ms = 0
 
     def load(self) -> None:
         """Load the stored quotas. The first report shows the coordinator whether they are outdated."""

@@ -83,12 +83,15 @@ class ShardSize:
 
     def __init__(self, machine: ShardStateMachine, layout: Layout) -> None:
         self.ranges = machine.row_ranges()
-        self.size = self.elsewhere = self.bookkeeping = 0
+        self.size = 0
+        self.elsewhere = 0
+        self.bookkeeping = 0
         self._settled = self._settling = 0  # `elsewhere` at the last two calls of `settle`
         self._arrived = self._arrived_before = 0  # see `add_rename`: since the last call of `settle`, and before it
         self._layout = layout
         self._shard_rows = machine.rows
-        self._start, self._end = machine.descriptor.start, machine.descriptor.end
+        self._start = machine.descriptor.start
+        self._end = machine.descriptor.end
         self.is_counted = False
         self._rows = chain.from_iterable([machine.rows.engine.scan(*one) for one in self.ranges])  # all as of now
 

@@ -36,10 +36,14 @@ class PinnedShard:
     def __init__(self, machine: ShardStateMachine, rows: KvReader, last: EntryId) -> None:
         self.last = last
         self.counter = machine.counter
-        self.prepared = {one: [*machine.transactions.parts_of(one)] for one in machine.transactions.prepared}
+        self.prepared = {
+            transaction: [*machine.transactions.parts_of(transaction)] for transaction in machine.transactions.prepared
+        }
         self.commits = tuple(machine.transactions.commits)
         self.has_old_records = bool(machine.expirations.old.by_key)
-        self._applying = [one for one, is_committed in machine.transactions.decided.items() if is_committed]
+        self._applying = [
+            transaction for transaction, is_committed in machine.transactions.decided.items() if is_committed
+        ]
         self._user = machine.user
         self.clock_ms = machine.expirations.clock_ms
         self._expiry_filter: ExpiryFilter | None = None

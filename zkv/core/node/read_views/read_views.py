@@ -142,8 +142,8 @@ class ReadViews:
         for group, route in waiting:
             self._pin(group, route)
         confirmations, self._confirmations = self._confirmations, []
-        for one in confirmations:
-            self._confirm(one)
+        for confirmation in confirmations:
+            self._confirm(confirmation)
 
     def pause(self, hosted: LocalReplica[ShardStateMachine], group: PauseWrites, route: ReplyRoute) -> None:
         """Pause the writes of a shard that this node leads. The reply follows when its log is applied."""
@@ -218,7 +218,7 @@ class ReadViews:
                 pinned, machine.descriptor.table, self._host.now_ms, self._host.now_ms + KEPT_MS
             )
         shard = pin.shard
-        prepared = tuple([(one, parts[0].held.table) for one, parts in shard.prepared.items()])
+        prepared = tuple([(transaction, parts[0].held.table) for transaction, parts in shard.prepared.items()])
         paused = (group.id, self._me, shard.counter, prepared, shard.commits)
         changes = (*paused, not isinstance(shard, PinnedChanges), shard.has_old_records)
         if isinstance(group, PinChangesAndClock):
@@ -249,15 +249,18 @@ class ReadViews:
         else:
             self._finish(pin, group, route, is_valid=replica.holds_lease())
 
-    def _confirm(self, one: _Confirmation) -> None:
-        pin, hosted = self._pins.get((one.group.snapshot, one.group.shard)), self._host.hosted.get(one.group.shard)
-        state = self._host.activate(hosted).read_state(one.ticket) if hosted is not None else ReadState.LOST
+    def _confirm(self, confirmation: _Confirmation) -> None:
+        pin, hosted = (
+            self._pins.get((confirmation.group.snapshot, confirmation.group.shard)),
+            self._host.hosted.get(confirmation.group.shard),
+        )
+        state = self._host.activate(hosted).read_state(confirmation.ticket) if hosted is not None else ReadState.LOST
         if pin is None:
-            self._reply(one.route, WritesResumed(one.group.id, False))
+            self._reply(confirmation.route, WritesResumed(confirmation.group.id, False))
         elif state is ReadState.WAIT:
-            self._confirmations.append(one)
+            self._confirmations.append(confirmation)
         else:
-            self._finish(pin, one.group, one.route, is_valid=state is ReadState.READY)
+            self._finish(pin, confirmation.group, confirmation.route, is_valid=state is ReadState.READY)
 
     def _finish(self, pin: _Pin, group: ResumeWrites, route: ReplyRoute, *, is_valid: bool) -> None:
         if pin.is_valid is None:

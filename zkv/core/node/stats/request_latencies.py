@@ -51,7 +51,7 @@ class RequestLatencies:
             self.slow.append(SlowRequest(self.turn_began_s - received_s, type(group).__name__, group.shard, outcome))
 
     def applied(self, received_s: float, count: int) -> None:
-        """Count the write groups of one entry, which is applied in this turn."""
+        """Count the request groups of one entry, which is applied in this turn."""
         self._writes[received_s] = self._writes.get(received_s, 0) + count
 
     def end_turn(self, now_s: float, reads_served: int) -> None:

@@ -90,12 +90,12 @@ class LockedReads:
         now_ms = self._host.now_ms
         asked: list[tuple[ShardId, TransactionId]] = []
         for read in self.waiting:
-            for one in sorted(read.holders):
-                number, at_ms = self._asked.get(one, (0, 0))
+            for transaction in sorted(read.holders):
+                number, at_ms = self._asked.get(transaction, (0, 0))
                 is_asked = number > read.number and now_ms < at_ms + REPEAT_MS
-                if not is_asked and not self._is_answered(read, one):
-                    self._asked[one] = (self.number, now_ms)
-                    asked.append((read.shard, one))
+                if not is_asked and not self._is_answered(read, transaction):
+                    self._asked[transaction] = (self.number, now_ms)
+                    asked.append((read.shard, transaction))
         return asked
 
     def advance(self) -> None:
@@ -124,7 +124,9 @@ class LockedReads:
             left_ms = max(0, read.deadline_ms - self._host.now_ms)
             self._read_again(hosted, structs.replace(read.group, budget_ms=left_ms), read.route)
             return True
-        if not all(self._is_answered(read, one) for one in read.holders) or not self._is_leader(read, hosted):
+        if not all(self._is_answered(read, transaction) for transaction in read.holders) or not self._is_leader(
+            read, hosted
+        ):
             return False
         self._reply(read.route, read.reply)
         return True

@@ -128,7 +128,7 @@ class Resolutions:
     def propose(self) -> None:
         """Propose what is pending. A commit waits for writes to its shard, which need a flush anyway."""
         now_ms = self._host.now_ms
-        self._parts = [one for one in self._parts if self._is_unapplied(one)]
+        self._parts = [part for part in self._parts if self._is_unapplied(part)]
         for shard, pending in list(self._pending.items()):
             is_early = now_ms < pending.until_ms and not (pending.outcomes and self._is_awaited(shard))
             if is_early or shard in self._clocks.paused:
@@ -140,18 +140,18 @@ class Resolutions:
     def confirm_releases(self) -> None:
         """Report the participants whose entries are applied."""
         proposed, self._proposed = self._proposed, []
-        for one in proposed:
-            hosted = self._host.hosted.get(one.shard)
+        for proposal in proposed:
+            hosted = self._host.hosted.get(proposal.shard)
             if hosted is None or hosted.machine is None or hosted.replica.role is not Role.LEADER:
                 continue
             own = hosted.machine.descriptor
-            is_changed = own.range_version != one.range_version or hosted.machine.merging.state.frozen is not None
-            if hosted.replica.term != one.entry.term or is_changed:
+            is_changed = own.range_version != proposal.range_version or hosted.machine.merging.state.frozen is not None
+            if hosted.replica.term != proposal.entry.term or is_changed:
                 continue  # the commit shard repeats the notice
-            if hosted.replica.applied < one.entry.index:
-                self._proposed.append(one)
+            if hosted.replica.applied < proposal.entry.index:
+                self._proposed.append(proposal)
                 continue
-            for notice, sender in one.notices:
+            for notice, sender in proposal.notices:
                 if notice.transaction in hosted.machine.transactions.prepared:
                     continue  # further parts follow, and the commit shard repeats the notice
                 participant = _part_in(own, notice.participant)
@@ -163,13 +163,17 @@ class Resolutions:
             pending.take([])
             return
         table = hosted.machine.transactions
-        large = [one for one in pending.outcomes if table.part_count(one)]
+        large = [transaction for transaction in pending.outcomes if table.part_count(transaction)]
         part = table.parts_of(large.pop(0))[0] if large and self._has_room(shard) else None
         resolve, notices = pending.take(large)
         if resolve == _NOTHING:
             return
-        committed = [one for one, is_committed in resolve.outcomes if table.decided.get(one, is_committed)]
-        sets_ttls = any(held.sets_ttls for one in committed for held in table.parts_of(one))
+        committed = [
+            transaction
+            for transaction, is_committed in resolve.outcomes
+            if table.decided.get(transaction, is_committed)
+        ]
+        sets_ttls = any(held.sets_ttls for transaction in committed for held in table.parts_of(transaction))
         if sets_ttls and not self._clocks.before_ttls(hosted, hosted.machine):
             return  # the notice will be repeated
         entry = self._host.activate(hosted).propose(EntryKind.RESOLVE, encode(resolve))
@@ -181,8 +185,8 @@ class Resolutions:
 
     def _has_room(self, shard: ShardId) -> bool:
         """Whether the shard may propose a further part."""
-        of_shard = sum([one.shard == shard for one in self._parts])
-        return of_shard < _PARTS_OF_SHARD_MAX and sum([one.size for one in self._parts]) < _PART_BYTES_MAX
+        of_shard = sum([part.shard == shard for part in self._parts])
+        return of_shard < _PARTS_OF_SHARD_MAX and sum([part.size for part in self._parts]) < _PART_BYTES_MAX
 
     def _is_unapplied(self, part: _ProposedPart) -> bool:
         hosted = self._host.hosted.get(part.shard)

@@ -151,8 +151,8 @@ class TransactionResolver:
         self._new.clear()
         self._sender.note_tables()
         led = [(shard, machine.transactions) for shard, machine in self._led()]
-        known = {_RecordKey(shard, one, True) for shard, table in led for one in table.commits}
-        known |= {_RecordKey(shard, one, False) for shard, table in led for one in table.prepared}
+        known = {_RecordKey(shard, transaction, True) for shard, table in led for transaction in table.commits}
+        known |= {_RecordKey(shard, transaction, False) for shard, table in led for transaction in table.prepared}
         self._due = {key: due_ms for key, due_ms in self._due.items() if key in known}
         self._parts = {key: count for key, count in self._parts.items() if key in known}
         self._sent &= known
@@ -234,15 +234,15 @@ class TransactionResolver:
 
     def _reply_confirmed(self) -> None:
         confirmations, self._confirmations = self._confirmations, []
-        for one in confirmations:
-            hosted = self._sender.led_shard(one.question.table, one.question.key)
-            if hosted is None or hosted.shard != one.shard:
+        for confirmation in confirmations:
+            hosted = self._sender.led_shard(confirmation.question.table, confirmation.question.key)
+            if hosted is None or hosted.shard != confirmation.shard:
                 continue
-            state = self._host.activate(hosted).read_state(one.ticket)
+            state = self._host.activate(hosted).read_state(confirmation.ticket)
             if state is ReadState.READY:
-                self._reply(one.question, one.sender, hosted)
+                self._reply(confirmation.question, confirmation.sender, hosted)
             elif state is ReadState.WAIT:
-                self._confirmations.append(one)
+                self._confirmations.append(confirmation)
 
     def _reply(self, question: OutcomeQuestion, sender: NodeId, hosted: LocalReplica[ShardStateMachine]) -> None:
         assert hosted.machine is not None

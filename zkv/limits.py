@@ -53,9 +53,6 @@ ACCESS_POLICY_BYTES_MAX = 1024 * 1024
 LOG_QUEUE_BYTES_MAX = 4 * 1024 * 1024
 AUDIT_TEXT_BYTES_MAX = 256  # The audit log cuts each name or other text to this size.
 TTL_MS_MAX = 100 * 365 * 86_400_000  # The TTL of a row is at most this long.
-# While a shard has a replica on a node of release 0.2.0, at most this many of its rows have a TTL. Other shards have no
-# such limit.
-ENDS_PER_SHARD_MAX = 100_000
 KEEP_CHANGES_MS_MAX = 30 * 86_400_000  # A changefeed can ask the shards to keep changes for at most this long.
 KEPT_CHANGES_BYTES = 64 * 1024 * 1024  # A shard keeps this much of its changes. Above it, the oldest are dropped.
 KEPT_CHANGES_STEPS = 16  # A shard drops a sixteenth of its kept changes at a time.

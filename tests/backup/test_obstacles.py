@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from zkv import limits
-from zkv.backup.format import ArchivedRow, ArchivedTable, LargePart
-from zkv.backup.obstacles import TableSize, require_disk_space, require_large_values
+from zkv.backup.format import ArchivedTable
+from zkv.backup.obstacles import TableSize, require_disk_space
 from zkv.core.shardmap.messages import Partitioner
 from zkv.errors import NotPossible
 from zkv.monitoring.process_status import NodeStatus, ReplicaStatus
@@ -44,15 +44,6 @@ def test_majority_of_the_compressed_rows_must_fit(free: tuple[int | None, ...], 
     tables = {ArchivedTable("dropped", Partitioner.HASH, 0, b"", 1, ()): TableSize(rows=1_000, saved=100)}
     with nullcontext() if fits else pytest.raises(NotPossible, match="too full"):
         require_disk_space(MAP, statuses, tables, ["dropped"])
-
-
-def test_large_values_need_upgraded_nodes() -> None:
-    statuses, size = {"new": NodeStatus(version="0.3.0"), "old": NodeStatus()}, TableSize()
-    require_large_values(statuses, {"films": size})
-    size.add(LargePart(0, ArchivedRow(b"key", b"part", 1, 0), 0, 2**21), 4)
-    require_large_values({"new": statuses["new"]}, {"films": size})
-    with pytest.raises(NotPossible, match="upgrade old first"):
-        require_large_values(statuses, {"films": size})
 
 
 def test_space_of_deleted_rows_counts_as_freed() -> None:

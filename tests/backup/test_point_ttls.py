@@ -14,8 +14,7 @@ from zkv.backup.points.segment import MAGIC, Point
 from zkv.core.client import admin
 from zkv.core.client import operations as op
 from zkv.core.client.queues.rows import QueueRows
-from zkv.core.client.transactions import shard_calls
-from zkv.core.protocol import versions
+from zkv.core.protocol import features, versions
 
 
 def stop_all_nodes(backup: Backup, seconds: int) -> None:
@@ -41,7 +40,7 @@ def exact_point(backup: Backup, *keys: bytes) -> Point:
 
 def point_of_release_3(backup: Backup) -> Point:
     """Take a point without clocks, and store it in format 1, whose positions have five fields."""
-    with patch.object(shard_calls, "POINT_CLOCKS_SINCE", versions.PROTOCOL_VERSION + 1):
+    with patch.object(features, "POINT_CLOCKS", features.Feature(versions.PROTOCOL_VERSION + 1, "")):
         point = backup.point()
     tables = [(table, [shard[:5] for shard in shards]) for table, shards in point.tables]
     data = msgspec.msgpack.encode((point.name, point.cluster, point.base_ms, point.keep_ms, tables))

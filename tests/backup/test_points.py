@@ -14,8 +14,8 @@ from zkv.core.client import operations as op
 from zkv.core.client.changefeeds.changefeed import Changefeed
 from zkv.core.client.large_values.uploads import Upload
 from zkv.core.client.steps import Steps
-from zkv.core.client.transactions import shard_calls
 from zkv.core.client.transactions.snapshot_requests import PointRequest
+from zkv.core.protocol import features
 from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.errors import InvalidRequest
 from zkv.lab.sim.environment.world import MS
@@ -66,7 +66,7 @@ def test_merge_does_not_shift_the_expiry_times_in_the_changes_of_the_target(
 
     Only a writer of release 0.3.0 reads expiry times from the changes across a merge.
     """
-    monkeypatch.setattr(shard_calls, "POINT_CLOCKS_SINCE", PROTOCOL_VERSION + 1)
+    monkeypatch.setattr(features, "POINT_CLOCKS", features.Feature(PROTOCOL_VERSION + 1, ""))
     backup.point()
     backup.do(put("a", ttl_s=100), admin.split_table(TABLE, "b"))
     backup.pass_s(8)

@@ -144,6 +144,6 @@ def test_field_ttls_are_refused_before_any_write_while_older_gateways_can_exist(
     records = [Record(9, b"first", b"v"), Record(9, b"h", Items(HashValue, [[(b"f", b"v", LATER_MS)]]))]
     path = saved(tmp_path / "dump.rdb", records)
     code, report = imported(path)
-    assert (code != 0, report["copied"], "--spread on" in report["unsupported"][0]) == (True, 0, True)
+    assert (code != 0, report["copied"], "zkv upgrade finish" in report["unsupported"][0]) == (True, 0, True)
     assert imported(path, "--skip-unsupported")[1]["copied"] == 1
     assert imported(path, "--skip-unsupported", "--verify")[0] == 0

@@ -12,7 +12,7 @@ FAULTS = (
         (
             Edit(
                 "zkv/core/coordinator/admin/drops.py",
-                "        if any(0 < protocol < CLOSED_SHARDS_SINCE for protocol in protocols):",
+                "        if any(0 < protocol < features.CLOSED_SHARDS.since for protocol in protocols):",
                 "        if True:",
             ),
         ),

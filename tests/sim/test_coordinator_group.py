@@ -114,17 +114,16 @@ def test_coordinator_with_lost_disk_never_votes() -> None:
     group.wait_until(lambda: lost.map_version == group.map.version)
 
 
-@pytest.mark.usefixtures("protocol_4")
 def test_older_coordinator_cannot_join_an_upgraded_group() -> None:
-    """It could not read the version floor (rule 37)."""
+    """It could not read the recorded protocol of the cluster."""
     group = GroupCluster()
     core, info = group.leader.core, CoordinatorInfo(NodeId("older"), "older:1", "older:2")
     group.cluster.network.connect("older", lambda arrival: None)
     group.client.send_admin(add_coordinator(info.name, info.address, info.publish), 20_000, group.results.append)
     group.wait_until(lambda: info.name in core.state.coordinators)
-    for protocol, learners in ((3, []), (4, [info.name])):
+    for protocol, learners in ((4, []), (5, [info.name])):
         core.receive(b"x", CoordinatorHello(info.name, 7, protocol, info, ReplicaId(0), (info,)))
-        is_logged = any("refused coordinator older: it speaks protocol 3" in line for line in core.events())
+        is_logged = any("refused coordinator older: it speaks protocol 4" in line for line in core.events())
         group.run_for(500)
         assert [member.node for member in core.hosted.replica.membership.learners] == learners
         assert is_logged == (not learners)

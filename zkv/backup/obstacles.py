@@ -20,14 +20,12 @@ class TableSize:
 
     rows: int = 0
     saved: int = 0
-    has_large_values: bool = False
 
     def add(self, piece: Content, saved: int) -> None:
         """Count a piece, for which so many bytes of the backup were read."""
         self.saved += saved
         if isinstance(piece, LargePart):
             self.rows += len(piece.row.value)
-            self.has_large_values = True
         else:
             self.rows += sum([len(row.key) + len(row.value) + ROW_HEADER_BYTES for row in piece.rows])
 
@@ -58,14 +56,6 @@ def require_majorities(shard_map: MapSnapshot, dropped: Collection[str]) -> None
         if len(awaited) >= majority(len(voters)):
             what = f"the table {name} cannot be dropped: a majority of its replicas is on nodes that are down"
             raise Unavailable(what, advice=f"start or remove {', '.join(awaited)}")
-
-
-def require_large_values(statuses: Mapping[str, NodeStatus], sizes: Mapping[str, TableSize]) -> None:
-    """Nodes of release 0.2.0, which state no version, store no large values."""
-    old = sorted([node for node, status in statuses.items() if status.version is None])
-    if old and (large := [name for name, size in sizes.items() if size.has_large_values]):
-        what = f"the table {large[0]} has large values, which nodes of release 0.2.0 cannot store"
-        raise NotPossible(what, advice=f"upgrade {', '.join(old)} first")
 
 
 def require_disk_space(

@@ -113,7 +113,6 @@ class Restore:
         nodes = [node.node for node in shard_map.nodes if node.accepts_replicas and answers.get(node.node) is not None]
         statuses: dict[str, NodeStatus] = {node: msgspec.convert(answers[node], NodeStatus) for node in nodes}
         obstacles.require_majorities(shard_map, self._dropped)
-        obstacles.require_large_values(statuses, sizes)
         tables = {table: sizes[table.name] for table in self._checked.tables.values()}
         obstacles.require_disk_space(shard_map, statuses, tables, self._dropped)
 

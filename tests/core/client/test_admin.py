@@ -124,13 +124,6 @@ def test_drop_with_outdated_map_drops_the_present_table(cluster: FakeCluster) ->
     assert list(cluster.tables) == ["default"]
 
 
-def test_older_coordinator_gets_drop_by_name(cluster: FakeCluster) -> None:
-    cluster.result(admin.create_table("new", 5 << 20))
-    cluster.router.endpoints.by_address[COORDINATOR].protocol = 3
-    assert cluster.result(admin.drop_table("new")) is None
-    assert (cluster.count(m.DropTable), cluster.count(m.DropTableById)) == (1, 0)
-
-
 def test_coordinator_error_keeps_its_type(cluster: FakeCluster) -> None:
     cluster.result(admin.create_table("new", 5 << 20))
     twice = cluster.result(admin.create_table("new", 6 << 10))  # the lowest 10 bits are options

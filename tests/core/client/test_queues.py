@@ -222,14 +222,6 @@ def test_block_does_not_acknowledge_a_job_whose_transaction_was_cancelled(site: 
     assert site.do(queue.claim(0)).record.attempts == 2
 
 
-def test_limit_on_rows_with_a_ttl_does_not_limit_delayed_jobs(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "ENDS_PER_SHARD_MAX", 3)
-    queue, done = site.queue(table="small"), list[int]()
-    site.put(queue, range(20), delay_s=0.2)
-    site.do(work(queue, done, timeout_s=1))
-    assert sorted(done) == list(range(20))
-
-
 def test_put_that_fails_before_the_job_is_sent_has_no_effect(site: Site) -> None:
     queue = site.queue()
     site.do(queue.counts())

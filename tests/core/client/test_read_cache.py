@@ -231,9 +231,9 @@ def test_shard_that_gives_no_lease_gets_plain_reads() -> None:
     assert type(scene.miss(op.get_entry(b"k"))) is GetWithTtl
 
 
-def test_node_of_protocol_3_gets_plain_reads() -> None:
+def test_node_of_unknown_version_gets_plain_reads() -> None:
     scene = Scene()
-    scene.router.endpoints.by_address[scene.address].protocol = 3
+    scene.router.endpoints.by_address[scene.address].protocol = 0
     assert type(scene.miss(op.get(b"k"))) is ReadGroup
     assert scene.router.last_messages() == []
 

@@ -17,7 +17,7 @@ from zkv.core.coordinator.state.state import CoordinatorState, MapCommand, decod
 from zkv.core.message import Message
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.drops import ClosedShard, ClosedShards
-from zkv.core.protocol.versions import PROTOCOL_VERSION, VERSION_FLOOR_SINCE
+from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.core.raft.messages import Member, Membership
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.merge.entries import MergeState, merged_descriptor, source_reject_reason
@@ -245,10 +245,7 @@ class FakeCluster:
         name = NodeId(node.name)
         messages: list[IncomingMessage] = [m.NodeHeartbeat(name, node.incarnation, node.number, changed)]
         for shard, replica in node.deleted:
-            if node.protocol < VERSION_FLOOR_SINCE:
-                messages.append(m.ReplicaDeleted(name, shard, replica))
-            else:
-                messages.append(m.VersionedDeletion(name, shard, replica, node.highest_version))
+            messages.append(m.VersionedDeletion(name, shard, replica, node.highest_version))
         node.deleted.clear()
         closed = tuple([self.closed_shard(report.info.shard) for report in reports if self._leads_closed(report)])
         return [*messages, ClosedShards(closed)] if closed else messages

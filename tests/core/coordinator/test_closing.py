@@ -7,7 +7,7 @@ import pytest
 
 from tests.core.coordinator.fake_cluster import RANGE, FakeCluster, Group, create, serving_cluster, status_of
 from tests.core.coordinator.lost_map import lose_map
-from zkv.core.coordinator.admin.table_options import stated_protocols
+from zkv.core.coordinator.admin.stated_protocols import stated_protocols
 from zkv.core.coordinator.state.state import encode_command
 from zkv.core.message import Message
 from zkv.core.protocol import messages as m

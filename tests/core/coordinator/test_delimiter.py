@@ -7,7 +7,7 @@ import pytest
 
 from tests.core.coordinator.fake_cluster import HASH, RANGE, FakeCluster, create, serving_cluster, status_of
 from zkv import limits
-from zkv.core.coordinator.admin.table_options import stated_protocols
+from zkv.core.coordinator.admin.stated_protocols import stated_protocols
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.coordinator_group import CoordinatorHello, CoordinatorInfo
 from zkv.core.protocol.versions import PROTOCOL_VERSION
@@ -123,21 +123,9 @@ def test_unsuitable_table_with_delimiter_is_refused(request_: m.CreateTable, rea
     assert not cluster.shards_of("t")
 
 
-def test_delimiter_is_refused_for_older_process() -> None:
-    cluster = serving_cluster()
-    cluster.coordinator.requests.tables.protocols = lambda: {"node n1": 3, "coordinator c2": 2}
-    cluster.ask(create(2, "shop", nonce=NONCE, partitioner=RANGE))
-    reply = cluster.answer_to(2)
-    assert isinstance(reply, m.AdminError)
-    assert (reply.error, reply.effect) == ("NotPossible", EFFECT_NONE)
-    assert reply.what == "a delimiter needs protocol 3 everywhere: upgrade coordinator c2 first"
-    cluster.ask(create(3, "plain", partitioner=RANGE))
-    cluster.run_until(lambda: cluster.serves("plain"))
-
-
 def test_delimiter_does_not_wait_for_a_process_that_is_down() -> None:
     cluster = serving_cluster()
-    cluster.coordinator.requests.tables.protocols = lambda: {"node n1": 3, "node n2": 0, "coordinator c2": 0}
+    cluster.coordinator.requests.set_protocols(lambda: {"node n1": 4, "node n2": 0, "coordinator c2": 0})
     cluster.ask(create(2, "shop", nonce=NONCE, partitioner=RANGE))
     cluster.run_until(lambda: cluster.answer_to(2) is not None)
     assert isinstance(cluster.answer_to(2), m.AdminOk)

@@ -152,10 +152,8 @@ def test_recovery_of_the_map_skips_versions_that_no_node_can_report() -> None:
         cluster.nodes["n1"].highest_version = 0  # as if the nodes of the table had left the cluster
 
 
-@pytest.mark.parametrize(("protocol", "begins_at"), [(4, 1 + COUNTER_STEP), (3, 1)])
-@pytest.mark.usefixtures("protocol_4")
-def test_shard_that_is_lost_during_its_creation_skips_its_versions(protocol: int, begins_at: int) -> None:
-    """Two replicas serve before the third exists. An older node cannot skip versions."""
+def test_shard_that_is_lost_during_its_creation_skips_its_versions() -> None:
+    """Two replicas serve before the third exists."""
     cluster = serving_cluster()
     cluster.on_order = lambda node, order: not (node.name == "n3" and isinstance(order, m.CreateReplica))
     cluster.ask(create(1, "t", shards=1))
@@ -163,12 +161,11 @@ def test_shard_that_is_lost_during_its_creation_skips_its_versions(protocol: int
     (lost,) = cluster.shards_of("t")
     assert (lost.state, lost.range_version) == (ShardState.CREATING, 1)
     cluster.on_order = lambda node, order: True
-    cluster.nodes["n2"].protocol = protocol
     for name in ("n2", "n3"):
         cluster.wipe(name)
     cluster.run_until(lambda: isinstance(cluster.answer_to(1), m.AdminOk))
     (new,) = cluster.shards_of("t")
-    assert (new.shard != lost.shard, cluster.groups[new.shard].info.range_version) == (True, begins_at)
+    assert (new.shard != lost.shard, cluster.groups[new.shard].info.range_version) == (True, 1 + COUNTER_STEP)
 
 
 def test_creation_that_is_retried_during_a_drop_continues_the_versions() -> None:
@@ -183,34 +180,19 @@ def test_creation_that_is_retried_during_a_drop_continues_the_versions() -> None
     assert {info.range_version for info in cluster.shards_of("t")} == {701}
 
 
-@pytest.mark.usefixtures("protocol_4")
-def test_older_node_gets_no_shard_that_skips_versions() -> None:
-    cluster = FakeCluster("n1")
-    for name in ("n2", "n3"):
-        cluster.join(name, protocol=3)
-    cluster.run_until(lambda: cluster.serves("default"))
-    for _ in range(3):
-        assert first_version(cluster) == 1
-        drop(cluster)
-    for name in ("n2", "n3"):
-        cluster.nodes[name].protocol = 4
-        cluster.restart(name)
-    cluster.run(500)
-    assert UNKNOWN_VERSIONS < first_version(cluster) < 2 * UNKNOWN_VERSIONS
-
-
-def test_older_coordinator_gets_no_version_floor() -> None:
+def test_version_floor_waits_for_the_version_of_each_coordinator() -> None:
     cluster = FakeCluster("n1", "n2", "n3")
-    protocols = {"coordinator c2": 3}
+    protocols = {"coordinator c2": 0}
     cluster.coordinator.requests.set_protocols(lambda: protocols)
     cluster.run_until(lambda: cluster.serves("default"))
     first_version(cluster)
-    drop(cluster)
     assert {encode_command(command)[:3] for command in cluster.commands} == {b"\xdc\0\x12"}, "18 fields, as in 0.2.0"
     protocols["coordinator c2"] = 4
     cluster.run(500)
+    drop(cluster)
     protocols["coordinator c2"] = 0  # it is down, and a new leader does not know its version
-    assert first_version(cluster) > UNKNOWN_VERSIONS
+    assert cluster.state.version_floor is not None
+    assert first_version(cluster) > 1
 
 
 def test_drop_by_id_spares_another_table() -> None:

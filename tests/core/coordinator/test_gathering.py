@@ -203,15 +203,16 @@ def test_explain_gives_the_reason() -> None:
     assert reason in "\n".join(explain.shard(cluster.map.shards[0].shard))
 
 
-def test_leaders_stay_spread_and_the_setting_is_refused_beside_a_coordinator_of_protocol_3() -> None:
-    cluster, protocols = Machines(), {"coordinator old": 3}
+def test_leaders_stay_spread_and_the_setting_is_refused_beside_a_coordinator_of_unknown_version() -> None:
+    cluster, protocols = Machines(), {"coordinator old": 0}
     cluster.state.version_floor = None
     cluster.coordinator.requests.set_protocols(lambda: protocols)
     cluster.load(BUSY, 5_000)
     cluster.ask(SetGathering(1, is_on=False))
+    cluster.run_until(lambda: cluster.answer_to(1) is not None)
     refusal = cluster.answer_to(1)
     assert isinstance(refusal, m.AdminError)
-    assert "upgrade coordinator old first" in refusal.what
+    assert "the version of coordinator old is unknown" in refusal.what
     assert (len(cluster.leaders()), cluster.state.gathers) == (3, True)
     protocols["coordinator old"] = 4
     cluster.load(BUSY, 5_000)

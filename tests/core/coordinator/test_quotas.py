@@ -109,11 +109,11 @@ def test_what_cannot_have_a_quota_is_refused() -> None:
     assert [table_of(SetQuota(1, names, 5, None)) for names in (("a",), ("a", "b"))] == ["a", CLUSTER]
 
 
-def test_the_first_quota_needs_protocol_4_everywhere() -> None:
+def test_the_first_quota_needs_the_version_of_each_process() -> None:
     cluster = with_table()
-    cluster.coordinator.requests.set_protocols(lambda: {"node n1": 3})
+    cluster.coordinator.requests.set_protocols(lambda: {"node n1": 0})
     refusal = set_quota(cluster, "shop", 5)
-    assert (refusal.error, "upgrade node n1" in refusal.what) == ("NotPossible", True)
+    assert (refusal.error, "node n1 is unknown" in refusal.what) == ("NotPossible", True)
     assert not cluster.state.quotas.version
 
 

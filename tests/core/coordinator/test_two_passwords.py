@@ -1,4 +1,4 @@
-"""Two passwords during a change: logins and tokens of both, their end, and processes of protocol 3."""
+"""Two passwords during a change: logins and tokens of both, and their end."""
 
 import asyncio
 from typing import Any
@@ -17,11 +17,8 @@ from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.access_messages import (
     AddPassword,
-    PolicyAnswer,
-    PolicyRequest,
     PutUser,
     RetirePassword,
-    WholePolicyRequest,
 )
 from zkv.gateway.access import logins as gateway
 
@@ -45,11 +42,6 @@ def rules_of(cluster: FakeCluster) -> AccessRules:
     rules = AccessRules(CoordinatorState.load(cluster.rows).access)
     rules.wall_s = lambda: 0.0
     return rules
-
-
-def verifiers_on_wire(answer: object) -> list[Any]:
-    """The verifier of each user. Protocol 3 reads only arrays of four values."""
-    return [user[2] for user in msgspec.msgpack.decode(msgspec.msgpack.encode(answer))[2][2]]
 
 
 @pytest.mark.parametrize(
@@ -115,22 +107,12 @@ def test_third_password_another_salt_and_an_unknown_user_are_refused(cluster: Fa
     ]
 
 
-def test_second_password_waits_for_the_upgrade_of_all_nodes(cluster: FakeCluster) -> None:
-    cluster.coordinator.requests.set_protocols(lambda: {"node a": 4, "node d": 3})
+def test_second_password_waits_for_the_versions_of_all_nodes(cluster: FakeCluster) -> None:
+    cluster.coordinator.requests.set_protocols(lambda: {"node a": 4, "node d": 0})
     _, refused = change(cluster, ANN, ADD)
     assert isinstance(refused, m.AdminError)
-    assert refused.what == "a second password needs protocol 4 everywhere: upgrade node d first"
+    assert refused.what.startswith("a second password needs protocol 4 everywhere, and the version of node d is")
     assert rules_of(cluster).verifiers("ann") == (OLD,)
-
-
-@pytest.mark.usefixtures("protocol_4")
-def test_readers_of_protocol_3_get_the_old_password_in_their_encoding(cluster: FakeCluster) -> None:
-    change(cluster, ANN, ADD)
-    cluster.join("d", protocol=3)
-    cluster.run_until(lambda: bool(cluster.orders_to("d", PolicyAnswer)))
-    older, whole = change(cluster, PolicyRequest(3), WholePolicyRequest(4))
-    assert verifiers_on_wire(older) == verifiers_on_wire(cluster.orders_to("d", PolicyAnswer)[-1]) == [list(OLD)]
-    assert verifiers_on_wire(whole) == [{"old": list(OLD), "new": list(NEW)}]
 
 
 def test_copy_without_secrets_suffices_to_add_a_password_and_a_backup_restores_both(cluster: FakeCluster) -> None:

@@ -134,11 +134,11 @@ def test_new_feed_includes_writes_that_were_sent_after_its_request(feed: Feed) -
     assert feed.changes(start.position).changes == ((b"a", 1, b"1"),)
 
 
-def test_changefeed_waits_until_every_member_is_upgraded(feed: Feed) -> None:
+def test_changefeed_waits_until_the_version_of_every_member_is_known(feed: Feed) -> None:
     info, request = feed.trio.info, feed.request(b"")
-    reason = unsupported_reason(request, info, NodeId("n1"), lambda node: 2 if node == "n3" else 3)
-    assert reason.startswith("n3 has not stated protocol 3")
-    assert unsupported_reason(request, info, NodeId("n1"), lambda _: 3) == ""
+    reason = unsupported_reason(request, info, NodeId("n1"), lambda node: 0 if node == "n3" else 4)
+    assert reason.startswith("n3 has not stated protocol 4")
+    assert unsupported_reason(request, info, NodeId("n1"), lambda _: 4) == ""
 
 
 def test_longest_retention_that_is_still_needed_applies(feed: Feed) -> None:

@@ -78,12 +78,6 @@ def test_heartbeats_have_the_version_until_one_is_acknowledged() -> None:
     assert {type(heartbeat) for heartbeat in sent} == {m.NodeHeartbeat}
 
 
-@pytest.mark.usefixtures("protocol_4")
-def test_older_coordinator_gets_no_version() -> None:
-    trio = Trio()
-    assert type(drop(trio, trio.leader(), protocol=3)) is m.ReplicaDeleted
-
-
 def test_new_shard_begins_at_its_range_version() -> None:
     trio, shard = Trio(), ShardId(5)
     voters = tuple(Member(ReplicaId(number), NodeId(name), 1) for number, name in enumerate(NAMES, 51))

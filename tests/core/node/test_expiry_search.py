@@ -12,11 +12,12 @@ from tests.core.node.shard_clocks import batch, transfer_to
 from tests.core.node.three_nodes import RIGHT, SHARD, Trio
 from tests.core.snapshot.transfers import credit, offer
 from zkv import limits
+from zkv.core.node import shard_clocks
 from zkv.core.node.expiry.due_rows import DueRows
 from zkv.core.node.expiry.expiry_heap import ExpiryHeap
 from zkv.core.node.stats.row_counter import RowCounter
 from zkv.core.shard.atomic_batch import CheckRange, CheckVersion, ExtendTtl, PutWithTtl
-from zkv.core.shard.commands import Page, Put, Reason, Rejected, ScanGroup, Written
+from zkv.core.shard.commands import Page, Put, ScanGroup, Written
 from zkv.core.shard.key_layout import Row
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shard.waiting.messages import Changed, WaitForChange
@@ -41,16 +42,6 @@ def stored_keys(trio: Trio) -> set[bytes]:
 def small_limits(monkeypatch: pytest.MonkeyPatch) -> None:
     for name, value in {"EXPIRY_HEAP_KEYS": 20, "EXPIRY_SCAN_ROWS": 3, "EXPIRE_KEYS_MAX": 2}.items():
         monkeypatch.setattr(limits, name, value)
-
-
-def mixed() -> tuple[Trio, str, str]:
-    """A cluster, its leader, and a follower that states protocol 3."""
-    trio = Trio()
-    leader = trio.leader()
-    old = trio.others(leader)[0]
-    trio.machines[old].protocol = 3
-    trio.pass_ms(300)
-    return trio, leader, old
 
 
 def test_heap_keeps_the_earliest_keys_and_counts_long_ones_more() -> None:
@@ -101,43 +92,22 @@ def test_wait_ends_on_time_and_not_at_a_renewal(condition: CheckVersion | CheckR
     assert len(stored_keys(trio)) > 100, "the scan has not reached the row"
 
 
-@pytest.mark.usefixtures("protocol_4")
-def test_old_records_stay_until_all_members_are_upgraded(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "ENDS_PER_SHARD_MAX", 2)
-    trio, leader, old = mixed()
+def test_stored_old_records_expire_and_move_into_the_rows(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(shard_clocks, "OLDEST_PROTOCOL", 99)  # the log gets the entries of release 0.2.0
+    trio = Trio()
+    leader = trio.leader()
+    old = trio.others(leader)[0]
     trio.answer(leader, batch(1, PutWithTtl(b"k", b"v", 3_000), PutWithTtl(b"short", b"", 200)))
-    (refusal,) = trio.answer(leader, batch(3, PutWithTtl(b"l", b"", 3_000)))
-    assert isinstance(refusal, Rejected)
-    assert refusal.reason is Reason.OVERLOADED
     trio.pass_ms(400)
     assert (stored_keys(trio), machine_of(trio, old).expirations.in_rows) == ({b"k"}, False)
-    trio.machines[old].protocol = 4
+    monkeypatch.undo()
     trio.run(lambda: not machine_of(trio, old).expirations.old.by_key, ms_max=1_500)
     (written,) = trio.answer(leader, batch(4, *[PutWithTtl(b"l%d" % number, b"", 100) for number in range(3)]))
     assert isinstance(written, Written)
     assert rows(trio.answer(leader, read(b"k"))[0]) == (Row(1, b"v"),)
     trio.run(lambda: not stored_keys(trio), ms_max=3_000)
-
-
-@pytest.mark.usefixtures("protocol_4")
-def test_snapshot_with_expiry_times_waits_for_the_upgrade() -> None:
-    trio = Trio()
-    leader = trio.leader()
-    trio.answer(leader, batch(1, PutWithTtl(b"first", b"v", 60_000)))
-    behind = trio.others(leader)[0]
-    for name in trio.others(behind):
-        trio.cut(behind, name)
-    trio.answer(leader, batch(2, PutWithTtl(b"k", b"v", 60_000)))
-    trio.pass_ms(200)
-    for name in trio.others(behind):
-        replica = trio.machines[name].node.host.hosted[SHARD].replica
-        replica.compact(replica.applied)
-    trio.machines[behind].protocol = 3
-    trio.heal()
-    trio.pass_ms(2_000)
-    assert machine_of(trio, behind).read((b"k",)) == [None]
-    trio.machines[behind].protocol = 4
-    trio.run(lambda: machine_of(trio, behind).read((b"k",)) != [None])
 
 
 def test_merged_row_does_not_expire_early() -> None:
@@ -162,19 +132,6 @@ def has_copied(trio: Trio, name: str) -> bool:
     """Whether the rows of the source are in the log of the target, and not applied yet."""
     replica = trio.machines[name].node.host.hosted[SHARD].replica
     return machine_of(trio, name, RIGHT).merging.state.frozen is not None and replica.last.index > replica.applied
-
-
-@pytest.mark.usefixtures("protocol_4")
-def test_merge_of_expiry_times_waits_for_the_upgrade_of_the_target() -> None:
-    trio = Trio()
-    trio.split(b"m")
-    leader = trio.leader()
-    trio.answer(leader, structs.replace(batch(1, PutWithTtl(b"x", b"", 60_000)), range_version=2, shard=RIGHT))
-    trio.machines[trio.others(leader)[0]].protocol = 3
-    trio.pass_ms(300)
-    begin_merge(trio, leader)
-    trio.run(lambda: info_of(trio, leader, SHARD).range_version == 3)
-    assert (info_of(trio, leader, SHARD).end, machine_of(trio, leader).expirations.in_rows) == (b"m", False)
 
 
 def test_scans_pass_deleted_rows_in_slices(monkeypatch: pytest.MonkeyPatch) -> None:

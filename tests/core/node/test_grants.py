@@ -438,14 +438,6 @@ def test_no_lease_without_lease_reads() -> None:
     assert (holder.renew().lease, holder.get(b"k")) == (0, [])
 
 
-@pytest.mark.usefixtures("protocol_4")
-def test_no_lease_with_a_member_of_protocol_3() -> None:
-    trio = Trio()
-    trio.machines[trio.others(trio.leader())[0]].protocol = 3
-    trio.pass_ms(200)
-    assert Holder(trio).renew().lease == 0
-
-
 def test_a_follower_gives_no_lease_and_a_forwarded_read_no_grant(holder: Holder) -> None:
     follower = holder.trio.others(holder.node)[0]
     assert holder.trio.answer(follower, holder.renewal())[0].reason is Reason.NOT_LEADER

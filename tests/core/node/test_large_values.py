@@ -232,7 +232,7 @@ def test_old_reads_get_too_large_and_old_members_prevent_pieces() -> None:
         assert type(results(write(first, operation))[0]) is int
     scan = ScanGroup(9, SHARD, 1, 500, False, b"", b"", b"", 10, False)
     assert {reply.reason for reply in trio.answer(leader, read(b"a", b"k"), scan)} == {Reason.TOO_LARGE}
-    trio.machines[leader].node.service._protocol_of = lambda node: 3
+    trio.machines[leader].node.service._protocol_of = lambda node: 0
     assert "protocol 4" in write(4, PutPiece(b"k", 8, 0, b"ab")).detail
 
 
@@ -252,10 +252,6 @@ def test_header_needs_exactly_its_pieces_and_no_other_row(operations: list[Atomi
     shard = uploaded()
     assert apply(shard, *operations)[-1] == NO_PIECES
     assert not shard.machine.uploads.by_row
-
-
-def test_shard_with_pieces_is_not_copied_to_an_old_node() -> None:
-    assert (Shard().machine.has_expiry_in_rows(), uploaded().machine.has_expiry_in_rows()) == (False, True)
 
 
 def test_piece_never_changes_and_is_no_row_of_a_range() -> None:

@@ -46,7 +46,7 @@ def test_coordinator_one_version_apart_is_accepted(ahead: int, stopped: bool) ->
     )
 
 
-@pytest.mark.parametrize(("stated", "proposed"), [(1, False), (2, True), (3, True)])
+@pytest.mark.parametrize(("stated", "proposed"), [(3, False), (4, True)])
 def test_split_waits_until_all_nodes_report_support(stated: int, proposed: bool) -> None:
     trio = Trio()
     leader = trio.machines[trio.leader()]
@@ -66,7 +66,7 @@ def test_split_waits_until_all_nodes_report_support(stated: int, proposed: bool)
     assert turn.events[-1] == "shard 1: split, new shard 2" + ("" if proposed else refusal)
 
 
-@pytest.mark.parametrize(("stated", "proposed"), [(1, False), (2, True)])
+@pytest.mark.parametrize(("stated", "proposed"), [(3, False), (4, True)])
 def test_merge_waits_until_all_nodes_report_support(stated: int, *, proposed: bool) -> None:
     """Also the nodes with a replica of the source only: an older version cannot handle the freeze entry."""
     logged, events = asked_to_merge({"n9": stated})

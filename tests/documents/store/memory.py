@@ -73,7 +73,7 @@ class MemoryStore:
         self.keys: list[bytes] = []  # sorted
         self.ttls: dict[bytes, int] = {}  # the times to live; none of them passes
         self.has_table = False
-        self.is_upgraded = True  # False: an upgraded cluster before `zkv tune --spread on`
+        self.is_upgraded = True  # False: an upgraded cluster before `zkv upgrade finish`
         self.version = 0
         self.requests = 0
         self.writes: list[tuple[object, ...]] = []  # the operations of each atomic batch

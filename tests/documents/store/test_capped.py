@@ -150,5 +150,5 @@ def test_change_streams_get_the_removals() -> None:
 def test_gateways_of_the_last_release_never_meet_a_capped_collection() -> None:
     shop = Shop()
     shop.memory.is_upgraded = False
-    with pytest.raises(DocumentError, match="--spread on"):
+    with pytest.raises(DocumentError, match="zkv upgrade finish"):
         shop.run(shop.client.create_collection(USERS, {"capped": True, "size": 100}))

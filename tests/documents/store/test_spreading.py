@@ -156,7 +156,7 @@ def test_a_restored_collection_has_its_root_at_all_versions(shop: Shop) -> None:
 
 def test_nothing_is_spread_while_a_gateway_of_the_last_release_can_run(shop: Shop) -> None:
     shop.memory.is_upgraded = False
-    with pytest.raises(DocumentError, match="zkv tune --spread on"):
+    with pytest.raises(DocumentError, match="zkv upgrade finish"):
         shop.run(shop.client.shard_collection(USERS, {"mail": 1}))
     assert not shop.memory.cuts
     assert not shop.run(shop.client.collection_stats(USERS))["sharded"]

@@ -175,8 +175,8 @@ def test_no_field_gets_a_ttl_while_older_gateways_can_exist(redis, rows, loop):
     assert redis("HSETEX", "h", "KEEPTTL", "FIELDS", 1, "a", 1) == 1
     stored = rows.rows[HEAD]
     for command in ("HEXPIRE h 5 FIELDS 1 a", "HGETEX h EX 5 FIELDS 1 a", "HSETEX h EX 5 FIELDS 1 a 2"):
-        assert "zkv tune --spread on" in redis(*command.split())
-    assert b"--spread on" in loop.run_until_complete(
+        assert "zkv upgrade finish" in redis(*command.split())
+    assert b"zkv upgrade finish" in loop.run_until_complete(
         redis.session.handle([b"RESTORE", b"h", b"0", payload, b"REPLACE"])
     )
     assert rows.rows[HEAD] == stored

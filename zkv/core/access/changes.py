@@ -48,11 +48,6 @@ def without_secrets(policy: AccessPolicy) -> AccessPolicy:
     return replace(policy, secret=b"", users=tuple(map(_without_keys, policy.users)))
 
 
-def with_single_passwords(policy: AccessPolicy) -> AccessPolicy:
-    """Return the policy for a reader of protocol 3. During a change, it knows only the old password."""
-    return replace(policy, users=tuple([replace(user, verifier=user.verifiers[0]) for user in policy.users]))
-
-
 def excess(policy: AccessPolicy) -> str:
     """Return why the policy is too large, or ""."""
     size, most = len(msgspec.msgpack.encode(policy)), limits.ACCESS_POLICY_BYTES_MAX

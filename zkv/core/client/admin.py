@@ -111,7 +111,7 @@ def set_quota(
 
 
 def quotas() -> AdminRequest[QuotaAnswer]:
-    """Read all quotas. A coordinator of release 0.2.0 has none."""
+    """Read all quotas."""
     return AdminRequest(QuotaRequest(0))
 
 

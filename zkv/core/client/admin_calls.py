@@ -8,43 +8,25 @@ from zkv import errors
 from zkv.core.access.rules import AccessRules
 from zkv.core.client.admin import Statistics
 from zkv.core.client.attempts import NEVER
-from zkv.core.client.endpoints import Endpoint
 from zkv.core.client.request import AdminCommand, AdminRequest
 from zkv.core.client.retry_policy import DEADLINE_MARGIN_MS, NO_CLUSTER_ADVICE, pause_ms
 from zkv.core.client.state import ClientState
+from zkv.core.protocol import features, versions
 from zkv.core.protocol import messages as m
-from zkv.core.protocol import versions
 from zkv.core.protocol.access_messages import (
-    AddPassword,
     PolicyAnswer,
     PolicyRequest,
-    RetirePassword,
     WholePolicyRequest,
 )
-from zkv.core.protocol.backups import RecordBackup
 from zkv.core.protocol.coordinator_group import NotLeader
 from zkv.core.protocol.drops import ForceDrop
-from zkv.core.protocol.gathering import SetGathering
-from zkv.core.protocol.quotas import QuotaAnswer, QuotaRequest, SetQuota
-from zkv.core.protocol.spreading import AllowSpreading, CutGroup, SpreadAnswer, SpreadRequest
+from zkv.core.protocol.quotas import QuotaAnswer, QuotaRequest
+from zkv.core.protocol.spreading import SpreadAnswer, SpreadRequest
 from zkv.core.shard.commands import EFFECT_DONE, EFFECT_NONE
 from zkv.errors import Effect, NoSuchTable, Timeout, Unavailable, ZkvError
 from zkv.ids import TableId
 
-_NEEDS: Final[dict[type, tuple[str, int]]] = {  # the protocol that the coordinator must have for a command
-    SetQuota: ("quotas", versions.QUOTAS_SINCE),
-    RecordBackup: ("times of backups", versions.BACKUP_TIMES_SINCE),
-    AddPassword: ("two passwords", versions.TWO_PASSWORDS_SINCE),
-    RetirePassword: ("two passwords", versions.TWO_PASSWORDS_SINCE),
-    SetGathering: ("gathered leaders", versions.GATHERING_SINCE),
-    ForceDrop: ("forced drops", versions.CLOSED_SHARDS_SINCE),
-    AllowSpreading: ("cut key groups", versions.SPREADING_SINCE),
-    CutGroup: ("cut key groups", versions.SPREADING_SINCE),
-}
-_EMPTY_ANSWERS: Final[dict[type, object]] = {  # what a coordinator of protocol 3 would answer
-    QuotaRequest: QuotaAnswer(0, ()),
-    SpreadRequest: SpreadAnswer(0, is_on=False),
-}
+_NEEDS: Final[dict[type, features.Feature]] = {ForceDrop: features.FORCED_DROPS}  # commands that 0.3.0 lacks
 ATTEMPT_MS: Final = 1_000  # a command without a reply for this long is sent again, perhaps to another coordinator
 STATS_MS: Final = 1_000  # a process that has not sent its statistics by then has none in the result
 CONNECT_MS: Final = 500  # how long a request for statistics waits for missing connections
@@ -289,23 +271,18 @@ class AdminCalls:
             call.maybe_applied = call.maybe_applied or not call.finds_table
             self._endpoints.suspect(call.coordinator, now_ms)
             coordinator = self._endpoints.coordinator() or coordinator
-        if isinstance(command, (m.DropTable, PolicyRequest, *_NEEDS, *_EMPTY_ANSWERS)) and not coordinator.protocol:
+        if isinstance(command, (m.DropTable, PolicyRequest, *_NEEDS)) and not coordinator.protocol:
             self._outbox.add_message(coordinator.address, m.Hello(0, versions.PROTOCOL_VERSION, 0))
             call.next_ms = now_ms + pause_ms(1, 0, self._rng)  # its Welcome is on the way, or was lost
             return
-        if type(command) in _EMPTY_ANSWERS and coordinator.protocol < versions.QUOTAS_SINCE:
-            self._results.complete(call.request.token, _EMPTY_ANSWERS[type(command)])
-            self._forget(call)
-            return
-        if (needs := _NEEDS.get(type(command))) is not None and coordinator.protocol < needs[1]:
-            what = f"{needs[0]} need protocol {needs[1]} everywhere: upgrade the coordinators first"
+        if (needs := _NEEDS.get(type(command))) is not None and coordinator.protocol < needs.since:
+            what = features.older_coordinator(needs)
             self._end(call, errors.NotPossible(what, effect="unknown" if call.maybe_applied else "none"))
             return
         if isinstance(command, PolicyRequest):
-            kind = WholePolicyRequest if coordinator.protocol >= versions.TWO_PASSWORDS_SINCE else PolicyRequest
-            command = kind(0, self._rules.version)
+            command = WholePolicyRequest(0, self._rules.version)
         elif isinstance(command, m.DropTable):
-            command = self._drop_command(call, command, coordinator, now_ms)
+            command = self._drop_command(call, command, now_ms)
         number = self._new_id()
         self._in_flight[number] = call
         self._outbox.add_message(coordinator.address, msgspec.structs.replace(command, id=number))
@@ -313,12 +290,12 @@ class AdminCalls:
         call.tries += 1
         call.next_ms = now_ms + ATTEMPT_MS
 
-    def _drop_command(self, call: _Call, command: m.DropTable, coordinator: Endpoint, now_ms: int) -> m.DropTable:
-        """The next attempt of a drop. It names the table by its id, unless the coordinator is too old for that."""
+    def _drop_command(self, call: _Call, command: m.DropTable, now_ms: int) -> m.DropTable:
+        """Return the next attempt of a drop. The first attempt asks for the id of the table, and later ones name it."""
         if isinstance(command, m.DropTableById):  # the caller has named the id
             call.table = command.table_id
         is_first_step = not call.table and not call.maybe_applied
-        if coordinator.protocol < versions.DROP_BY_ID_SINCE or not (call.table or is_first_step):
+        if not (call.table or is_first_step):
             if call.finds_table:
                 self._continue_drop(call, TableId(0), now_ms)
             return command
@@ -381,4 +358,4 @@ class AdminCalls:
 
 
 def _changes(command: AdminCommand | None) -> bool:
-    return command is not None and type(command) not in _EMPTY_ANSWERS
+    return command is not None and not isinstance(command, QuotaRequest | SpreadRequest)

@@ -84,7 +84,7 @@ def increment(
     """Add `by` to the decimal integer under `key` (0 if there is no row), exactly once, and return the sum.
 
     `ttl_s`: if this call creates the row, it expires after this time; later increments keep its TTL. That is a rate
-    limiter in one call. While a node of the shard runs release 0.2.0, a call with `ttl_s` raises Unavailable.
+    limiter in one call.
 
     Raises ConditionFailed if the value is no integer, or if the sum does not fit into 64 bits.
     """

@@ -23,7 +23,6 @@ from zkv.core.client.request import (
     Convert,
     KeyRequest,
     LongBatch,
-    Protocol4Request,
     ReplyInfo,
     SeparateBatches,
 )
@@ -137,7 +136,7 @@ def put(
         if isinstance(value, LargeValue):
             time_ms = 0 if ttl_s is None else ttl_ms(ttl_s)
             header = PutLarge(key, value, time_ms, _condition(if_version, if_absent=if_absent))
-            return Protocol4Request(WRITE, table, copies_of(w), (header,), _version, item_bytes(header))
+            return AtomicRequest(WRITE, table, copies_of(w), (header,), _version, item_bytes(header))
         value = value_bytes(value)
     size = len(key) + len(value) + OPERATION_BYTES
     if if_version is None and not if_absent:
@@ -156,7 +155,7 @@ def put_keeping_ttl(key: Bytes, value: bytes, *, table: str, if_version: int) ->
     if len(value) > limits.VALUE_BYTES_MAX:
         raise TooLarge(f"the value has {len(value)} bytes; the maximum that keeps a TTL is {limits.VALUE_BYTES_MAX}")
     operation = PutKeepingTtl(key_bytes(key), value, _expected(if_version, least=1))
-    return Protocol4Request(WRITE, table, MAJORITY, (operation,), _version, item_bytes(operation))
+    return AtomicRequest(WRITE, table, MAJORITY, (operation,), _version, item_bytes(operation))
 
 
 def expire(
@@ -208,7 +207,7 @@ def increment(
     def convert(raw: object, reply: ReplyInfo) -> object:
         return by if type(raw) is int else _sum(raw, reply)
 
-    return Protocol4Request(WRITE, table, copies_of(w), (IncrementWithTtl(key, by, ttl_ms(ttl_s)),), convert, size)
+    return AtomicRequest(WRITE, table, copies_of(w), (IncrementWithTtl(key, by, ttl_ms(ttl_s)),), convert, size)
 
 
 def append(prefix: Bytes, value: Value, *, table: str = "default") -> KeyRequest[bytes]:

@@ -38,7 +38,7 @@ def table_quotas() -> Steps[dict[str, TableQuota]]:
 
 
 def never_evicted(put: KeyRequest[int]) -> KeyRequest[int]:
-    """Protect the row of a put with a TTL from eviction. Nodes of protocol 3 accept the batch too."""
+    """Protect the row of a put with a TTL from eviction."""
     write = cast(PutWithTtl | PutLarge, operation_of(put))
     mark = ExtendTtl(write.key, write.ttl_ms)
     return type(put)(WRITE, put.table, put.level, (write, mark), put.convert, put.size + item_bytes(mark))

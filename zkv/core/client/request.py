@@ -1,6 +1,6 @@
 """Requests as the router processes them. The constructors are in `operations` and `admin`."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from enum import IntEnum
 from typing import Any, ClassVar, Final, Generic, NamedTuple, TypeVar
 
@@ -10,12 +10,12 @@ from zkv.core.protocol.access_messages import PolicyChange, PolicyRequest
 from zkv.core.protocol.backups import RecordBackup
 from zkv.core.protocol.coordinator_group import ChangeCoordinators
 from zkv.core.protocol.drops import ForceDrop
+from zkv.core.protocol.features import OLDEST_PROTOCOL
 from zkv.core.protocol.gathering import SetGathering
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import QuotaRequest, SetQuota
 from zkv.core.protocol.spreading import AllowSpreading, SpreadRequest
-from zkv.core.protocol.versions import INCREMENT_TTL_SINCE, LARGE_VALUES_SINCE, PARTS_SINCE, TRANSACTIONS_SINCE
-from zkv.core.shard.atomic_batch import OF_PROTOCOL_4, AtomicOperation, ReleaseLocks
+from zkv.core.shard.atomic_batch import AtomicOperation, ReleaseLocks
 from zkv.core.shard.transactions.records import CommitShard, Participant
 from zkv.errors import InvalidRequest
 from zkv.ids import ShardId, TableId
@@ -203,7 +203,7 @@ class AtomicRequest(KeyRequest[T_co]):
 
     __slots__ = ("commit_shard", "is_unchanged", "participants")
     is_atomic: ClassVar[bool] = True
-    protocol: ClassVar[int] = TRANSACTIONS_SINCE
+    protocol: ClassVar[int] = OLDEST_PROTOCOL
 
     def __init__(
         self,
@@ -246,31 +246,11 @@ class SeparateBatches(AtomicRequest[T_co]):
     is_separate: ClassVar[bool] = True
 
 
-class Protocol4Request(AtomicRequest[T_co]):
-    """An atomic batch with an operation of OF_PROTOCOL_4."""
-
-    __slots__ = ()
-    protocol: ClassVar[int] = INCREMENT_TTL_SINCE
-
-
 class PartRequest(AtomicRequest[T_co]):
     """A part of a large transaction, or the release of its locks. `part_count`: see PartGroup."""
 
     __slots__ = ("part_count",)
-    protocol: ClassVar[int] = PARTS_SINCE
     part_count: int
-
-
-class Protocol4Batches(SeparateBatches[T_co]):
-    """Separate writes, some of them with an operation of OF_PROTOCOL_4."""
-
-    __slots__ = ()
-    protocol: ClassVar[int] = LARGE_VALUES_SINCE
-
-
-def atomic_class(operations: Iterable[AtomicOperation]) -> type[AtomicRequest[Any]]:
-    """The class of the request for an atomic batch: it waits for a node that knows all of the operations."""
-    return AtomicRequest if OF_PROTOCOL_4.isdisjoint(map(type, operations)) else Protocol4Request
 
 
 class Holding:

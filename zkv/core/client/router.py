@@ -30,8 +30,8 @@ from zkv.core.client.transactions.reservation import ReleaseCall, ReserveCall
 from zkv.core.client.transactions.reservation_calls import ReservationCalls
 from zkv.core.client.users.login import UserSession
 from zkv.core.message import Message
+from zkv.core.protocol import features, versions
 from zkv.core.protocol import messages as m
-from zkv.core.protocol import versions
 from zkv.core.protocol.access_messages import LoginReply, PolicyAnswer
 from zkv.core.protocol.client_access import NO_LOGIN
 from zkv.core.protocol.connection_string import Credentials
@@ -342,9 +342,7 @@ class Router:
             self._timeouts.wait_for_node(parts, "no node of the shard can be reached", now_ms)
         if self._batcher.outdated:
             parts, self._batcher.outdated = self._batcher.outdated, []
-            for part in parts:
-                needed = max(part.request.protocol, versions.TRANSACTIONS_SINCE)
-                self._timeouts.wait_for_node([part], versions.not_stated("the node", needed), now_ms)
+            self._timeouts.wait_for_node(parts, features.not_stated("the node"), now_ms)
         return self._take_outbox()
 
     # Internal -------------------------------------------------------------------------------------------------------

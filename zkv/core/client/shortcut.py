@@ -24,7 +24,6 @@ from zkv.core.client.request import (
     WRITE,
     AtomicRequest,
     KeyRequest,
-    Protocol4Request,
     ReplyInfo,
     Request,
 )
@@ -33,8 +32,8 @@ from zkv.core.client.routes import Route, Routes, RouteSource, TableRoutes
 from zkv.core.client.write_sessions import ClientSession, ClientSessions
 from zkv.core.message import Message
 from zkv.core.protocol.access_messages import UserRequest
+from zkv.core.protocol.features import OLDEST_PROTOCOL
 from zkv.core.protocol.frames import ReplyFrame, RequestFrame
-from zkv.core.protocol.versions import TRANSACTIONS_SINCE
 from zkv.core.shard.atomic_batch import AtomicBatch, AtomicGroup, CheckVersion, ExtendTtl, IncrementWithTtl, PutWithTtl
 from zkv.core.shard.commands import MAJORITY, Delete, GetWithTtl, Put, ReadGroup, Rejected, Values, WriteGroup, Written
 from zkv.core.shard.descriptor import ShardDescriptor
@@ -220,7 +219,7 @@ class Shortcut:
         if request.kind == READ:
             if is_plain and request.level & CACHED:
                 return self._read_for_cache(request, info, route, budget_ms)
-            if is_plain and request.level == WITH_TTL and route.protocol >= TRANSACTIONS_SINCE:
+            if is_plain and request.level == WITH_TTL and route.protocol >= OLDEST_PROTOCOL:
                 return GetWithTtl(number, info.shard, info.range_version, budget_ms, False, items)
             return None
         if request.level != MAJORITY or request.size > limits.VALUE_BYTES_MAX:
@@ -282,5 +281,5 @@ def _is_in_one_shard(request: KeyRequest[Any], table: TableRoutes) -> bool:
 
 def _is_with_ttl(request: KeyRequest[Any]) -> bool:
     """Whether the request is an atomic batch only because its one operation has a TTL."""
-    is_batch = type(request) is AtomicRequest or type(request) is Protocol4Request
+    is_batch = type(request) is AtomicRequest
     return is_batch and len(request.items) == 1 and type(request.items[0]) in _WITH_TTL

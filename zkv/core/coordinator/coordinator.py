@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 
 from zkv import limits
-from zkv.core.coordinator.admin.table_options import stated_protocols
+from zkv.core.coordinator.admin.stated_protocols import stated_protocols
 from zkv.core.coordinator.group.bootstrap import GroupBootstrap, bootstrap_reply
 from zkv.core.coordinator.group.leadership import LeadershipChange, LeadershipTracker, known_leader
 from zkv.core.coordinator.group.map_state_machine import MapStateMachine, migrate_rows
@@ -116,9 +116,7 @@ class Coordinator:
             rows=rows, rng=rng, timing=_without_hibernation(timing), make_machine=self._make_machine, apply=self._apply
         )
         self.links = LinkMonitor()
-        self.snapshot_streams: SnapshotStreams[MapStateMachine] = SnapshotStreams(
-            self.host, _unknown_size, self.links.protocol_of
-        )
+        self.snapshot_streams: SnapshotStreams[MapStateMachine] = SnapshotStreams(self.host, _unknown_size)
         self.orphan_learners: OrphanLearners[MapStateMachine] = OrphanLearners(self.host)
         self.leadership = LeadershipTracker()
         self.peers = CoordinatorPeers(me, incarnation, given)
@@ -133,7 +131,6 @@ class Coordinator:
             gauges=self.figures,
         )
         self.driver.search.is_over = new_cluster
-        self.driver.search.protocols = lambda: {name: hello.protocol for name, hello in self.peers.known.items()}
         self.driver.requests.set_protocols(
             lambda: stated_protocols(self.state, self.driver.liveness.connections, self.peers.known, me)
         )

@@ -103,6 +103,7 @@ def coordinator_stats(
         "cluster": shard_map.cluster,
         "incarnation": shard_map.incarnation,
         "map_version": shard_map.version,
+        "cluster_protocol": state.protocol,
         "tables": len(shard_map.tables),
         "tables_made": state.counters.table - 1,
         "nodes": [_node(info, shard_map, liveness, reporters) for _, info in sorted(shard_map.nodes.items())],

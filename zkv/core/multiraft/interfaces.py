@@ -40,10 +40,6 @@ class StateMachine(Protocol):
         """The state of its merges, for a snapshot."""
         ...
 
-    def has_expiry_in_rows(self) -> bool:
-        """Whether its rows may have expiry times or large values, which a node of protocol 3 would misread."""
-        ...
-
     def kept_changes(self) -> Iterator[tuple[bytes, bytes]]:
         """The past changes that changefeeds can read, by engine key, as of this call."""
         ...

@@ -8,7 +8,6 @@ from zkv import limits
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.multiraft.replica_lifecycle import FIRST
 from zkv.core.multiraft.turn_state import M
-from zkv.core.protocol.versions import EXPIRY_IN_ROWS_SINCE, RESUME_SINCE
 from zkv.core.raft.membership import find
 from zkv.core.raft.messages import Member
 from zkv.core.raft.ready import EntryId
@@ -45,17 +44,14 @@ class SnapshotStreams(Generic[M]):
     exactly the applied entries. All outgoing streams share the rate limit `pace`.
     """
 
-    def __init__(
-        self, host: MultiRaft[M], size_of: Callable[[ShardId], int], protocol_of: Callable[[NodeId], int]
-    ) -> None:
-        """`size_of`: the bytes of a shard; -1: unknown. `protocol_of`: the version that a node reported; 0: none."""
+    def __init__(self, host: MultiRaft[M], size_of: Callable[[ShardId], int]) -> None:
+        """`size_of`: the bytes of a shard; -1: unknown."""
         self.pace = RateLimiter(turn_bytes=limits.SNAPSHOT_TURN_BYTES)
         self._engine_backlogged = False  # received chunks get no credit until the backlog is flushed
         self._lacks_space: bool = False  # offers and chunks are dropped; their sender repeats them (rule 6)
         self.worked = False  # chunks were sent or received since the process last reset this
         self._host = host
         self._size_of = size_of
-        self._protocol_of = protocol_of
         self._catching_up: dict[_Pair, tuple[LocalReplica[M], int]] = {}  # after a snapshot; the log is kept until then
         self._requested: dict[_Pair, tuple[LocalReplica[M], Member]] = {}
         self._outgoing: dict[int, tuple[LocalReplica[M], Member, SnapshotSender]] = {}
@@ -128,16 +124,11 @@ class SnapshotStreams(Generic[M]):
                 continue
             if streams[member.node, member.incarnation] >= _STREAMS_MAX:
                 self._requested[names] = (hosted, member)
-            elif _may_apply_split(hosted, member, now_ms) or self._is_too_old(hosted, member):
+            elif _may_apply_split(hosted, member, now_ms):
                 self._host.activate(hosted).snapshot_failed(member.replica)  # the leader requests it again
             else:
                 self._start(hosted, member, now_ms)
                 streams[member.node, member.incarnation] += 1
-
-    def _is_too_old(self, hosted: LocalReplica[M], member: Member) -> bool:
-        """Whether the member's node would misread the rows. It gets them after its upgrade (rule 16)."""
-        is_old = 0 < self._protocol_of(member.node) < EXPIRY_IN_ROWS_SINCE
-        return is_old and hosted.machine is not None and hosted.machine.has_expiry_in_rows()
 
     def _tick_outgoing(self, now_ms: int) -> None:
         for stream_id, (hosted, member, stream) in list(self._outgoing.items()):
@@ -191,8 +182,6 @@ class SnapshotStreams(Generic[M]):
                 if known is None:
                     return
                 hosted, member, stream = known
-                if self._is_too_old(hosted, member):  # its version may have been unknown at the start
-                    stream.close()
                 for chunk in stream.receive(message):
                     self._bulk(member, chunk)
                 self._finish_outgoing(message.stream, hosted, member, stream)
@@ -288,7 +277,7 @@ class SnapshotStreams(Generic[M]):
         self._answer(incoming, incoming.credit())
 
     def _space_for(self, offer: SnapshotOffer, ended: SnapshotReceiver | None) -> tuple[int, bytes | None]:
-        """The space to fill, and the last key of an earlier stream, if the sender supports a resume.
+        """The space to fill, and the last key of an earlier stream, from which the sender resumes.
 
         `ended`: that stream, if it ended in this turn. Its last rows may not be in the engine yet. Only rows are
         kept: the sessions and merge data after them are small and are sent again.
@@ -300,7 +289,7 @@ class SnapshotStreams(Generic[M]):
         reached = None
         if space is not None:
             reached = ended.last_key if ended is not None else last_stored_key(self._host.rows, space)
-        if space is not None and reached is not None and self._protocol_of(_sender_node(offer)) >= RESUME_SINCE:
+        if space is not None and reached is not None:
             self._host.lifecycle.drop_resent_state(space)
             return space, reached
         self._host.lifecycle.drop_partial_snapshot(offer.target)
@@ -413,12 +402,6 @@ class SnapshotStreams(Generic[M]):
         if isinstance(message, SnapshotOffer) and self._merging[message.stream] != MergeState():
             message = MergeSnapshotOffer(message, self._merging[message.stream])
         self._host.effects.bulk.setdefault((member.node, member.incarnation), []).append(message)
-
-
-def _sender_node(offer: SnapshotOffer) -> NodeId:
-    """The node that sent the offer."""
-    members = offer.info.membership
-    return next((one.node for one in (*members.voters, *members.learners) if one.replica == offer.sender), NodeId(""))
 
 
 def _may_apply_split(hosted: LocalReplica[M], member: Member, now_ms: int) -> bool:

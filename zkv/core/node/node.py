@@ -142,10 +142,10 @@ class Node:
             splits=self._split_proposer,
             protocol_of=self.links.protocol_of,
         )
-        self.quotas = NodeQuotas(self.host, rows, self.follower, self.service, self.links.protocol_of)
+        self.quotas = NodeQuotas(self.host, rows, self.follower, self.service)
         sender = StatusSender(self.host, identity.node, lambda: self.follower.map, self._leader_cache)
         self.transactions = TransactionResolver(self.host, sender, self.service)
-        self.snapshot_streams = SnapshotStreams(self.host, self.row_counter.bytes_of, self.links.protocol_of)
+        self.snapshot_streams = SnapshotStreams(self.host, self.row_counter.bytes_of)
         self.sizes = ShardStatsCollector(self.host, self.row_counter, self.request_sampler, lambda: self.follower.map)
         cpu = CpuReporter(identity.node, self.requests_served, self._can_lead)
         self.registration = CoordinatorSession(identity, self.sizes, DeletedVersions(rows), cpu)
@@ -447,7 +447,7 @@ class Node:
 
     def _replicas_changed(self, effects: Effects) -> None:
         """The turn has created, deleted or changed replicas, or has found one that lacks entries."""
-        notify_rolled_back(self.host, effects, self.links.protocol_of)
+        notify_rolled_back(self.host, effects)
         self.row_counter.follow(self.host)
         self.host.split_shards.clear()
         self.registration.replicas_changed(self.host.lifecycle.take_destroyed())
@@ -526,7 +526,7 @@ class Node:
             self._on_refused(versions.version_mismatch("it", message.protocol, "this node"))
             return
         self.cluster = message.cluster
-        self.registration.on_registered(message.protocol)
+        self.registration.on_registered()
         if isinstance(message, m.Registered):
             self.follower.on_snapshot(message.map)
         else:

@@ -20,7 +20,6 @@ from zkv.core.protocol.messages import (
     HeartbeatAck,
     NodeHeartbeat,
     Register,
-    ReplicaDeleted,
     ShardReport,
     ShardStatsReport,
     StatsWithFastWrites,
@@ -79,7 +78,6 @@ class CoordinatorSession:
         self._deleted: dict[ReplicaId, ShardId] = {}
         self._shard_stats = shard_stats
         self._stats_at_ms = 0
-        self.coordinator_protocol = 0  # the coordinator's version
 
     def tick(self, now_ms: int, cluster: int, hosted: Iterable[LocalReplica[ShardStateMachine]]) -> list[Message]:
         """The messages that the coordinator must get now."""
@@ -105,7 +103,7 @@ class CoordinatorSession:
         if not new and now_ms < self._send_at_ms:
             return []
         self._send_at_ms = now_ms - now_ms % limits.REGISTER_MS + limits.REGISTER_MS
-        cpu = self.cpu.due(now_ms) if self.coordinator_protocol >= versions.GATHERING_SINCE else []
+        cpu = self.cpu.due(now_ms)
         return [*cpu, self._heartbeat(changed, new), *self._deletion_reports(), *self._stats_report(now_ms)]
 
     @property
@@ -136,9 +134,8 @@ class CoordinatorSession:
         for number in [number for number in self._sent if number <= message.number]:
             self._acknowledged |= self._sent.pop(number)
 
-    def on_registered(self, protocol: int) -> None:
-        """The coordinator has accepted this node and its reports. `protocol`: the coordinator's version."""
-        self.coordinator_protocol = protocol
+    def on_registered(self) -> None:
+        """The coordinator has accepted this node and its reports."""
         self.cpu.registered()
         self.registered = self.was_accepted = True
         self._first_number = self._number + 1
@@ -187,21 +184,17 @@ class CoordinatorSession:
             oldest, following = list(self._sent)[:2]
             self._sent[following] = self._sent.pop(oldest) | self._sent[following]
         fields = (self.identity.node, self.identity.incarnation, self._number, tuple(reports))
-        if self._first_number is not None and self.deleted_versions.highest and self._reports_versions:
+        if self._first_number is not None and self.deleted_versions.highest:
             return VersionedHeartbeat(*fields, self.deleted_versions.highest)
         return NodeHeartbeat(*fields)
 
-    @property
-    def _reports_versions(self) -> bool:
-        return self.coordinator_protocol >= versions.VERSION_FLOOR_SINCE
-
     def _stats_report(self, now_ms: int) -> list[Message]:
-        if now_ms < self._stats_at_ms or self.coordinator_protocol < versions.SPLITS_SINCE:
+        if now_ms < self._stats_at_ms:
             return []
         self._stats_at_ms = now_ms + _STATS_MS
         shard_stats = self._shard_stats()
         too_fast = self._shard_stats.too_fast(shard_stats)
-        if too_fast and self.coordinator_protocol >= versions.FAST_WRITES_SINCE:
+        if too_fast:
             return [StatsWithFastWrites(self.identity.node, shard_stats, too_fast)]
         return [ShardStatsReport(self.identity.node, shard_stats)] if shard_stats else []
 
@@ -210,9 +203,7 @@ class CoordinatorSession:
             return []
         deleted, self._deleted = self._deleted, {}
         node, highest = self.identity.node, self.deleted_versions.highest
-        if self._reports_versions:
-            return [VersionedDeletion(node, shard, replica, highest) for replica, shard in deleted.items()]
-        return [ReplicaDeleted(node, shard, replica) for replica, shard in deleted.items()]
+        return [VersionedDeletion(node, shard, replica, highest) for replica, shard in deleted.items()]
 
     def _last_sent(self, replica: ReplicaId) -> _Key | None:
         for number in reversed(self._sent):

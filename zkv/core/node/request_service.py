@@ -27,12 +27,12 @@ from zkv.core.node.write_admission import (
     group_bytes,
     level_reject_reason,
     locks_reject_reason,
-    old_records_reason,
     protocol_needed,
     ttl_reject_reason,
     unsupported_reason,
 )
-from zkv.core.protocol.versions import RESERVATIONS_SINCE, TRANSACTIONS_SINCE
+from zkv.core.protocol import features
+from zkv.core.protocol.features import OLDEST_PROTOCOL
 from zkv.core.raft.messages import EntryKind
 from zkv.core.raft.ready import EntryId
 from zkv.core.raft.replica import Role
@@ -110,7 +110,7 @@ class RequestService:
         self.forwards: dict[NodeId, dict[bytes, list[Group]]] = {}
         self.read_views = ReadViews(host, me, pending.answer)
         self.clocks = ShardClocks(host, pending.answer, self.read_views, protocol_of)
-        self.grants = GrantService(host, pending, self.clocks, protocol_of, self._resume)
+        self.grants = GrantService(host, pending, self.clocks, self._resume)
         self.reads = ReadService(host, pending, self.clocks, self.grants)
         self.transaction_shards: set[ShardId] = set()  # shards with new parts of transactions
         self.guarded_tables: dict[TableId, LimitedTable] = {}  # whose quota refuses or slows writes
@@ -203,7 +203,7 @@ class RequestService:
             self.reads.accept(hosted, group, route)
         elif reason := locks_reject_reason(group, machine, self._host.hosted.values(), self._awaits_split):
             self.refuse(group, route, Reason.OVERLOADED, reason, retry_ms=50)
-        elif reason := ttl_reject_reason(group) or old_records_reason(group, machine):
+        elif reason := ttl_reject_reason(group):
             self.refuse(group, route, Reason.BAD_REQUEST if group.is_part else Reason.OVERLOADED, reason)
         else:
             self.clocks.accepted(group)
@@ -311,7 +311,7 @@ class RequestService:
                 self.grants.reserve(hosted, group, route)
             return
         is_forwarded = forward and bool(leader) and leader != self.me
-        if is_forwarded and self._protocol_of(leader) >= RESERVATIONS_SINCE:
+        if is_forwarded and self._protocol_of(leader) >= features.RESERVATIONS.since:
             self.forwards.setdefault(leader, {}).setdefault(route.origin, []).append(group)
         elif isinstance(group, Reserve):
             denied = Reserved(group.id, False) if is_forwarded else refusals.not_leader(group, leader, self.me, info)
@@ -321,7 +321,7 @@ class RequestService:
         """Only the node that has pinned the rows can serve the request, whichever node leads the shard by now."""
         if group.node == self.me:
             self.read_views.take(group, route)
-        elif not route.node and self._protocol_of(group.node) >= TRANSACTIONS_SINCE:
+        elif not route.node and self._protocol_of(group.node) >= OLDEST_PROTOCOL:
             self.forwards.setdefault(group.node, {}).setdefault(route.origin, []).append(group)
         else:
             self.refuse(

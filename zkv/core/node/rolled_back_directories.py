@@ -5,23 +5,16 @@ It notices only writes from before the node's last acknowledgement to this leade
 the shard's requests. Otherwise the node catches up, and until then its vote can elect a leader that lacks them.
 """
 
-from collections.abc import Callable
-
 from zkv.core.multiraft.multiraft import Effects, LostStateError, MultiRaft
 from zkv.core.protocol.frames import ReplicaRolledBack
-from zkv.core.protocol.versions import ROLLED_BACK_SINCE
 from zkv.core.shard.state_machine import ShardStateMachine
-from zkv.ids import NodeId
 
 
-def notify_rolled_back(
-    host: MultiRaft[ShardStateMachine], effects: Effects, protocol_of: Callable[[NodeId], int]
-) -> None:
+def notify_rolled_back(host: MultiRaft[ShardStateMachine], effects: Effects) -> None:
     """Tell the nodes of the followers that a local leader has found to lack acknowledged entries."""
     found, host.rolled_back = host.rolled_back, []
     for member, message in found:
-        if protocol_of(member.node) >= ROLLED_BACK_SINCE:
-            effects.messages.setdefault((member.node, member.incarnation), []).append(message)
+        effects.messages.setdefault((member.node, member.incarnation), []).append(message)
 
 
 def check_rolled_back(host: MultiRaft[ShardStateMachine], message: ReplicaRolledBack) -> None:

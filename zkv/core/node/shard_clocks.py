@@ -13,7 +13,7 @@ from zkv.core.node.expiry.due_rows import LOCKED_MS
 from zkv.core.node.expiry.expiry_search import ExpirySearch
 from zkv.core.node.pending_requests import ReplyRoute
 from zkv.core.node.refusals import reject_reason
-from zkv.core.protocol.versions import EXPIRY_IN_ROWS_SINCE
+from zkv.core.protocol.features import OLDEST_PROTOCOL
 from zkv.core.raft.messages import Entry, EntryKind
 from zkv.core.raft.ready import EntryId
 from zkv.core.raft.replica import Role
@@ -144,10 +144,14 @@ class ShardClocks:
         return self.can_store_in_rows(hosted, machine) and self._advance(hosted, machine, must_log=True)
 
     def can_store_in_rows(self, hosted: Hosted, machine: ShardStateMachine) -> bool:
-        """Whether the shard may get Expire entries (rule 16)."""
+        """Whether the shard may get Expire entries (rule 16).
+
+        A shard whose data comes from release 0.2.0, or that never had a TTL, gets its first one only when the version
+        of each member is known. Until then, AdvanceClock entries expire its stored old records.
+        """
         members = hosted.replica.membership
         return machine.expirations.in_rows or all(
-            member.replica == hosted.replica.id or self._protocol_of(member.node) >= EXPIRY_IN_ROWS_SINCE
+            member.replica == hosted.replica.id or self._protocol_of(member.node) >= OLDEST_PROTOCOL
             for member in (*members.voters, *members.learners)
         )
 

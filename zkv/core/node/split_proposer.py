@@ -10,8 +10,8 @@ from typing import Final
 
 from zkv import limits
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
+from zkv.core.protocol.features import OLDEST_PROTOCOL
 from zkv.core.protocol.messages import SplitShard
-from zkv.core.protocol.versions import SPLITS_SINCE
 from zkv.core.raft.messages import EntryKind
 from zkv.core.raft.replica import Role
 from zkv.core.shard.descriptor import ShardDescriptor
@@ -99,6 +99,6 @@ class SplitProposer:
 
     def _unsupported(self, info: ShardDescriptor, own: ReplicaId) -> str:
         for voter in info.membership.voters:
-            if voter.replica != own and self._protocol_of(voter.node) < SPLITS_SINCE:
+            if voter.replica != own and self._protocol_of(voter.node) < OLDEST_PROTOCOL:
                 return f"{voter.node} has not reported support for splits"
         return ""

@@ -4,19 +4,10 @@ from collections.abc import Callable, Iterable
 
 from zkv import limits
 from zkv.core.multiraft.multiraft import LocalReplica
-from zkv.core.protocol.versions import (
-    INCREMENT_TTL_SINCE,
-    KEYS_ONLY_SINCE,
-    LARGE_VALUES_SINCE,
-    PARTS_SINCE,
-    POINT_CLOCKS_SINCE,
-    POINTS_SINCE,
-    TRANSACTIONS_SINCE,
-    not_stated,
-)
+from zkv.core.protocol import features
+from zkv.core.protocol.features import OLDEST_PROTOCOL
 from zkv.core.shard.atomic_apply import atomic_group_bytes, write_bytes
 from zkv.core.shard.atomic_batch import (
-    OF_PROTOCOL_4,
     UPLOAD_STEPS,
     Append,
     AtomicBatch,
@@ -25,17 +16,14 @@ from zkv.core.shard.atomic_batch import (
     CheckVersion,
     EndUpload,
     ExtendTtl,
-    IncrementWithTtl,
     PartGroup,
-    PutWithTtl,
     ReleaseLocks,
 )
 from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import ALL, MAJORITY, Delete, WriteGroup, invalid_write_level
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.key_reads import WithoutValues
-from zkv.core.shard.large_values.read_groups import KnowsHeaders
-from zkv.core.shard.read_views.messages import PinChanges, PinChangesAndClock
+from zkv.core.shard.read_views.messages import PinChangesAndClock
 from zkv.core.shard.request_groups import Group, WritingGroup
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.ids import NodeId, ShardId
@@ -84,23 +72,6 @@ def ttl_reject_reason(group: AtomicGroup) -> str:
     return ""
 
 
-def old_records_reason(group: AtomicGroup, machine: ShardStateMachine) -> str:
-    """Why the request group cannot give more rows a TTL now, or "".
-
-    A member of protocol 3 keeps each expiry time in memory.
-    """
-    by_key = machine.expirations.old.by_key
-    if len(by_key) < limits.ENDS_PER_SHARD_MAX or machine.expirations.in_rows:
-        return ""
-    if any(
-        isinstance(operation, PutWithTtl | ExtendTtl | IncrementWithTtl)
-        and machine.partition(operation.key) not in by_key
-        for operation in group.operations
-    ):
-        return f"the shard has {len(by_key)} rows with a TTL; more are possible when all its nodes are upgraded"
-    return ""
-
-
 def locks_reject_reason(
     group: AtomicGroup,
     machine: ShardStateMachine,
@@ -122,27 +93,17 @@ def locks_reject_reason(
 
 
 def unsupported_reason(group: Group, descriptor: ShardDescriptor, me: NodeId, protocol_of: ProtocolOf) -> str:
-    """Which member of the shard does not know requests of this kind, or "" if all do (rule 16)."""
+    """Return why the request group must wait for a member whose version is unknown, or "" (rule 16)."""
     if not isinstance(group, AtomicGroup | ReadChanges):
         return ""
     for member in (*descriptor.membership.voters, *descriptor.membership.learners):
-        stated = protocol_of(member.node) if member.node != me else INCREMENT_TTL_SINCE
-        if stated < INCREMENT_TTL_SINCE and stated < (needed := protocol_needed(group)):
-            return not_stated(member.node, needed)
+        if member.node != me and protocol_of(member.node) < OLDEST_PROTOCOL:
+            return features.not_stated(member.node)
     return ""
 
 
 def protocol_needed(group: Group) -> int:
-    """The first protocol that knows a request group of transactions, expiry, waiting or changefeeds."""
-    if type(group) is PartGroup:
-        return PARTS_SINCE
-    if type(group) is PinChanges:
-        return POINTS_SINCE
+    """Return the protocol that a node must have stated before it gets this request group from another node."""
     if type(group) is PinChangesAndClock:
-        return POINT_CLOCKS_SINCE
-    if isinstance(group, WithoutValues):
-        return KEYS_ONLY_SINCE
-    if isinstance(group, KnowsHeaders):
-        return LARGE_VALUES_SINCE
-    is_newer = isinstance(group, AtomicGroup) and not OF_PROTOCOL_4.isdisjoint(map(type, group.operations))
-    return INCREMENT_TTL_SINCE if is_newer else TRANSACTIONS_SINCE
+        return features.POINT_CLOCKS.since
+    return features.KEYS_ONLY.since if isinstance(group, WithoutValues) else OLDEST_PROTOCOL

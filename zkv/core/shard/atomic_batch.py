@@ -145,7 +145,6 @@ class AppendLarge(Append, tag=23, frozen=True, gc=False):
 
 
 UPLOAD_STEPS: Final = frozenset({PutPiece, EndUpload})
-OF_PROTOCOL_4: Final = frozenset({IncrementWithTtl, PutKeepingTtl, PutLarge, AppendLarge, *UPLOAD_STEPS})
 
 AtomicOperation = (
     Put

@@ -256,10 +256,6 @@ class ShardStateMachine:
         """The merges of this shard."""
         return self.merging.state
 
-    def has_expiry_in_rows(self) -> bool:
-        """Whether its rows may have expiry times, which a node of protocol 3 would misread (rule 16)."""
-        return self.expirations.in_rows
-
     def owned_ranges(self) -> list[tuple[bytes, bytes]]:
         """All engine ranges that only this replica uses: rows, sessions, and rows copied by a merge."""
         return records.owned_ranges(self._replica_record())
@@ -348,7 +344,7 @@ class ShardStateMachine:
             self.is_closed = True
 
     def _apply_upload(self, step: PutPiece | EndUpload, changes: WriteBatch) -> Result:
-        """Store a piece, or end an upload. From now on, no node of protocol 3 gets the shard's rows (rule 16)."""
+        """Store a piece, or end an upload. From now on, the shard stores expiry times in its rows, as in 0.3.0."""
         self.expirations.store_in_rows()
         self.counter += 1
         return apply_upload(self.rows, changes, self.descriptor, step, self.partition(step.key), self.counter)

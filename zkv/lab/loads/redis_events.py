@@ -47,7 +47,7 @@ class Events(RedisLoad):
     async def _write(self) -> None:
         if not self._is_set:
             [reply] = await self.pipeline([("CONFIG", "SET", "notify-keyspace-events", "Klx")])
-            if isinstance(reply, ErrorReply) and "--spread" in reply.text:
+            if isinstance(reply, ErrorReply) and "zkv upgrade finish" in reply.text:
                 raise Unanswered(reply.text, "none")
             self._is_set = success_of(reply, "CONFIG SET") is not None
         key = self.unique()

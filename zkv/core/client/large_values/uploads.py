@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from zkv import limits
 from zkv.core.client.operations import Bytes, Level, check_value_size, copies_of, failed, key_bytes
-from zkv.core.client.request import WRITE, KeyRequest, NewUploadId, Protocol4Request, ReplyInfo
+from zkv.core.client.request import WRITE, AtomicRequest, KeyRequest, NewUploadId, ReplyInfo
 from zkv.core.client.steps import Steps, Together
 from zkv.core.shard.atomic_batch import (
     ANY_VERSION,
@@ -112,7 +112,7 @@ def end_upload(key: bytes, upload: int, table: str) -> Steps[None]:
 
 
 def _request(table: str, operation: PutPiece | EndUpload, size: int, copies: int) -> KeyRequest[None]:
-    return Protocol4Request(WRITE, table, copies, (operation,), _stored, size + len(operation.key) + OPERATION_BYTES)
+    return AtomicRequest(WRITE, table, copies, (operation,), _stored, size + len(operation.key) + OPERATION_BYTES)
 
 
 def put_operation(key: bytes, value: StoredValue, *, version: int = ANY_VERSION, ttl_ms: int = 0) -> AtomicOperation:

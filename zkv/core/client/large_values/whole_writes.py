@@ -8,11 +8,11 @@ from zkv.core.client.large_values.uploads import Upload, append_operation, put_o
 from zkv.core.client.operations import keys_of
 from zkv.core.client.request import (
     WRITE,
+    AtomicRequest,
     CommitRequest,
     KeyRequest,
-    Protocol4Batches,
-    Protocol4Request,
     Request,
+    SeparateBatches,
 )
 from zkv.core.client.retry_policy import batch_error
 from zkv.core.client.steps import Steps
@@ -75,7 +75,7 @@ def _with_items(request: Write, items: list[tuple[str, AtomicOperation]]) -> Req
         commit = CommitRequest[object](tuple(items), request.convert, size)
         commit.extension_ms, commit.reservation = request.extension_ms, request.reservation
         return commit
-    kind = Protocol4Batches if _is_batch(request) else Protocol4Request
+    kind = SeparateBatches if _is_batch(request) else AtomicRequest
     operations = tuple([operation for _, operation in items])
     return kind(WRITE, request.table, request.level, operations, request.convert, size, single=request.single)
 

@@ -31,15 +31,10 @@ from zkv.core.client.scan import ScanWindow, bounds, rows_asked
 from zkv.core.client.sending.frame_gate import FrameGate
 from zkv.core.client.sending.shard_queue import LARGE_BYTES, ShardQueue, items_of, rows_of
 from zkv.core.client.state import ClientState
+from zkv.core.protocol import features
+from zkv.core.protocol.features import OLDEST_PROTOCOL
 from zkv.core.protocol.messages import Hello
-from zkv.core.protocol.versions import (
-    GRANTS_SINCE,
-    INCREMENT_TTL_SINCE,
-    KEYS_ONLY_SINCE,
-    LARGE_VALUES_SINCE,
-    PROTOCOL_VERSION,
-    TRANSACTIONS_SINCE,
-)
+from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.core.shard.atomic_batch import AtomicBatch, AtomicGroup, AtomicOperation, CheckRange, CheckVersion, PartGroup
 from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import GROUP_BYTES, MAJORITY, GetWithTtl, Operation, ReadGroup, ScanGroup, WriteGroup
@@ -119,7 +114,7 @@ class Batcher:
         endpoint = self._endpoints.by_address[target.address]
         round_trip_ms = endpoint.round_trip_ms
         for parts in groups:
-            if endpoint.protocol < INCREMENT_TTL_SINCE and _needs_protocol(parts[0], endpoint.protocol):
+            if endpoint.protocol < OLDEST_PROTOCOL and _needs_protocol(parts[0]):
                 self.outdated += parts
                 self._ask_protocol(endpoint, now_ms)
                 continue
@@ -199,14 +194,14 @@ class Batcher:
             return ReadPiece(attempt.id, info.shard, info.range_version, budget_ms, stale, (key,), upload, place)
         keys = cast(tuple[bytes, ...], items_of(parts))
         level, protocol = first.request.level, self._endpoints.by_address[attempt.address].protocol
-        if level & CACHED and protocol >= GRANTS_SINCE and self._may_fill_cache(attempt, first):
+        if level & CACHED and protocol >= OLDEST_PROTOCOL and self._may_fill_cache(attempt, first):
             lease = self._holder.open(first.request.table, info, attempt.address, now_ms)
             attempt.cached_read = self._holder.read(lease, info.range_version, attempt.id, budget_ms, keys)
             if attempt.cached_read is not None:
                 return attempt.cached_read
-        if level == ONLY_KEYS and protocol >= KEYS_ONLY_SINCE:
+        if level == ONLY_KEYS and protocol >= features.KEYS_ONLY.since:
             return ReadKeys(attempt.id, info.shard, info.range_version, budget_ms, stale, keys)
-        kind_of_read = GetWithTtl if level & WITH_TTL and protocol >= TRANSACTIONS_SINCE else ReadGroup
+        kind_of_read = GetWithTtl if level & WITH_TTL else ReadGroup
         return kind_of_read(attempt.id, info.shard, info.range_version, budget_ms, stale, keys)
 
     def _may_fill_cache(self, attempt: Attempt, part: SubRequest) -> bool:
@@ -227,25 +222,21 @@ class Batcher:
         low, high = bounds(window, partitioner)
         head = (attempt.id, info.shard, info.range_version, budget_ms, stale)
         rows = (low, high, window.prefix, rows_asked(window, partitioner), window.reverse)
-        if window.only_keys and self._endpoints.by_address[attempt.address].protocol >= KEYS_ONLY_SINCE:
+        if window.only_keys and self._endpoints.by_address[attempt.address].protocol >= features.KEYS_ONLY.since:
             return ScanKeys(*head, *rows, window.enough)
         return (CountKeys if window.is_count else ScanGroup)(*head, *rows)
 
 
-def _needs_protocol(part: SubRequest, stated: int) -> bool:
-    """Whether the part must wait for a node that knows its operations; `stated`: the protocol of this one, or 0.
-
-    An older node returns rows without their remaining time, since its rows have none. So such a read waits only until
-    the node has stated its protocol.
-    """
+def _needs_protocol(part: SubRequest) -> bool:
+    """Whether the part must wait until its node has stated an accepted protocol. Simple reads and writes do not."""
     request = part.request
-    if (
-        part.asks_headers
+    return (
+        request.protocol > 0
+        or part.asks_headers
         or request.kind == PIECE
         or (request.kind == SCAN and cast(ScanWindow, part.items[0]).is_count)
-    ):
-        return stated < LARGE_VALUES_SINCE
-    return stated < request.protocol or (not stated and request.kind == READ and request.level & WITH_TTL > 0)
+        or (request.kind == READ and request.level & WITH_TTL > 0)
+    )
 
 
 def _atomic_batch(part: SubRequest) -> AtomicBatch:

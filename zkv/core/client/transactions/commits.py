@@ -11,7 +11,7 @@ from typing import cast
 
 from zkv import limits
 from zkv.core.client.attempts import NEVER, SubRequest
-from zkv.core.client.request import WRITE, AtomicRequest, CommitRequest, Holding, InnerToken, ReplyInfo, atomic_class
+from zkv.core.client.request import WRITE, AtomicRequest, CommitRequest, Holding, InnerToken, ReplyInfo
 from zkv.core.client.state import ClientState
 from zkv.core.client.transactions.large_commits import RELEASE_MS, LargeCommits, LargePart, with_reply
 from zkv.core.client.transactions.part_plan import needs_parts
@@ -144,8 +144,7 @@ class Commits:
             size = sum(map(operation_bytes, part.operations)) + batch_overhead_bytes(
                 part.commit_shard, part.participants
             )
-        kind = atomic_class(part.operations)
-        request: AtomicRequest[object] = kind(
+        request: AtomicRequest[object] = AtomicRequest(
             WRITE, part.table, MAJORITY, part.operations, with_reply, size, single=False
         )
         request.token, request.deadline_ms, request.submitted_ms = part, commit.request.deadline_ms, now_ms

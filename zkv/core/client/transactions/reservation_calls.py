@@ -13,7 +13,7 @@ from zkv.core.client.retry_policy import ATTEMPT_MS
 from zkv.core.client.state import ClientState
 from zkv.core.client.timeouts import has_leader_moved
 from zkv.core.client.transactions.reservation import ReleaseCall, ReserveCall, RowKey, Rows
-from zkv.core.protocol.versions import RESERVATIONS_SINCE
+from zkv.core.protocol import features
 from zkv.core.shard.commands import GROUP_BYTES, OPERATION_BYTES, Rejected
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.grants.reservations import EndReservation, Reserve, Reserved
@@ -155,7 +155,7 @@ class ReservationCalls:
         shard_map = self._map_cache.map
         assert shard_map is not None
         target = self._endpoints.target(info, shard_map.nodes, now_ms, any_replica=False)
-        if target is None or self._endpoints.by_address[target.address].protocol < RESERVATIONS_SINCE:
+        if target is None or self._endpoints.by_address[target.address].protocol < features.RESERVATIONS.since:
             return None
         return target
 

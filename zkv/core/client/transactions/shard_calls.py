@@ -7,11 +7,12 @@ from zkv.core.client.attempts import NEVER
 from zkv.core.client.endpoints import RequestTarget
 from zkv.core.client.retry_policy import attempt_ms, budget_of
 from zkv.core.client.state import ClientState
-from zkv.core.protocol.versions import POINT_CLOCKS_SINCE, POINTS_SINCE, TRANSACTIONS_SINCE, not_stated
+from zkv.core.protocol import features
+from zkv.core.protocol.features import OLDEST_PROTOCOL
 from zkv.core.shard.commands import GROUP_BYTES, Reason, Rejected
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.large_values.read_groups import IN_PIECES
-from zkv.core.shard.read_views.messages import PauseWrites, PinChanges, PinChangesAndClock, PinnedGroup, SnapshotReply
+from zkv.core.shard.read_views.messages import PauseWrites, PinChangesAndClock, PinnedGroup, SnapshotReply
 from zkv.core.shard.request_groups import GroupReply
 from zkv.errors import AccessDeniedError
 from zkv.ids import NodeId
@@ -111,11 +112,8 @@ class ShardCalls:
         number = self._new_id()
         group = call.make(number, budget_of(call.deadline_ms - now_ms))
         protocol = self._endpoints.by_address[target.address].protocol
-        if isinstance(group, PinChangesAndClock) and protocol < POINT_CLOCKS_SINCE:
+        if isinstance(group, PinChangesAndClock) and protocol < features.POINT_CLOCKS.since:
             group = group.without_clock()
-        if isinstance(group, PinChanges) and protocol < POINTS_SINCE:
-            call.detail, call.next_ms = not_stated(target.address, POINTS_SINCE), now_ms + _UNREACHABLE_MS
-            return
         if call.lost:
             call.detail = f"no reply from {target.address}"
         self._sent[number] = call
@@ -135,8 +133,8 @@ class ShardCalls:
             target = RequestTarget(other.address, other is not known) if other is not None else None
         if target is None:
             return "no node can be reached"
-        if self._endpoints.by_address[target.address].protocol < TRANSACTIONS_SINCE:
-            return f"{target.address} has not stated protocol {TRANSACTIONS_SINCE}, which snapshots need"
+        if self._endpoints.by_address[target.address].protocol < OLDEST_PROTOCOL:
+            return features.not_stated(target.address)
         return target
 
     def _new_id(self) -> int:

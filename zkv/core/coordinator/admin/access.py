@@ -3,8 +3,8 @@
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from zkv.core.access.changes import with_single_passwords, without_secrets
-from zkv.core.access.rules import AccessPolicy, Right
+from zkv.core.access.changes import without_secrets
+from zkv.core.access.rules import Right
 from zkv.core.coordinator.admin.users import UserRequests
 from zkv.core.coordinator.incoming_messages import AccessMessage, AdmittedMessage, ClientMessage
 from zkv.core.coordinator.nodes.liveness import Liveness
@@ -17,7 +17,6 @@ from zkv.core.protocol.access_messages import (
     PolicyAnswer,
     PolicyRequest,
     UserRequest,
-    WholePolicyRequest,
     request_id,
 )
 from zkv.core.protocol.client_access import ClientAccess, command_event
@@ -70,7 +69,7 @@ class CoordinatorAccess:
         if refusals := self.clients.refusals(source, message):
             return Admission(refusals)
         if isinstance(request, PolicyRequest):
-            return Admission([_answer(request, without_secrets(policy))])
+            return Admission([PolicyAnswer(request.id, without_secrets(policy))])
         if isinstance(request, RequestFrame | Login):
             return Admission()  # only nodes serve shards
         return Admission((), request, self.clients.rules.user_of(message.token))
@@ -117,10 +116,4 @@ class CoordinatorAccess:
             return Admission()
         if 0 < policy.version == request.known:
             return Admission([PolicyAnswer(request.id, None)])
-        return Admission([_answer(request, policy if self._users.has_keys else without_secrets(policy))])
-
-
-def _answer(request: PolicyRequest, policy: AccessPolicy) -> PolicyAnswer:
-    """A gateway of protocol 3 would drop a policy with two passwords, and miss all revocations in it."""
-    is_whole = isinstance(request, WholePolicyRequest)
-    return PolicyAnswer(request.id, policy if is_whole else with_single_passwords(policy))
+        return Admission([PolicyAnswer(request.id, policy if self._users.has_keys else without_secrets(policy))])

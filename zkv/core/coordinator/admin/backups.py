@@ -3,12 +3,12 @@
 from collections.abc import Callable, Mapping
 
 from zkv.core.coordinator.admin.pending import AdminReply, PendingRequest, PendingRequests
-from zkv.core.coordinator.admin.table_options import of_coordinators, unsupported_reason
+from zkv.core.coordinator.admin.stated_protocols import all_support, of_coordinators, unsupported_reason
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.state import CoordinatorState
+from zkv.core.protocol import features
 from zkv.core.protocol.backups import RecordBackup
 from zkv.core.protocol.messages import AdminError, AdminOk
-from zkv.core.protocol.versions import BACKUP_TIMES_SINCE
 from zkv.core.shard.commands import EFFECT_NONE
 
 
@@ -36,7 +36,7 @@ class BackupRequests(PendingRequests[RecordBackup]):
         if self._state.backups.get(request.kind) == request.time_s:
             return AdminOk(request.id, self._state.map.version)
         protocols = of_coordinators(self.protocols())
-        if self._state.version_floor is not None or all(one >= BACKUP_TIMES_SINCE for one in protocols.values()):
+        if self._state.version_floor is not None or all_support(protocols, features.BACKUP_TIMES):
             return None
-        reason = unsupported_reason(protocols, now_ms - pending.since_ms, "the time of a backup", BACKUP_TIMES_SINCE)
+        reason = unsupported_reason(protocols, now_ms - pending.since_ms, features.BACKUP_TIMES)
         return AdminError(request.id, "NotPossible", reason, EFFECT_NONE) if reason else None

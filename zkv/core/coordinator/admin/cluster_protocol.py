@@ -7,11 +7,11 @@ process never goes back, because the older release refuses its data directory.
 
 from collections.abc import Callable, Collection, Mapping
 
-from zkv.core.coordinator.admin.table_options import of_coordinators
+from zkv.core.coordinator.admin.stated_protocols import of_coordinators
 from zkv.core.coordinator.nodes.liveness import Liveness
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.state import CoordinatorState
-from zkv.core.protocol.versions import CLUSTER_PROTOCOL_SINCE
+from zkv.core.protocol import features
 from zkv.ids import NodeId
 
 
@@ -37,7 +37,7 @@ class ClusterProtocol:
         return {name: stated or self._state.protocol for name, stated in of_coordinators(self.stated()).items()}
 
     def _wanted(self, nodes: Collection[NodeId]) -> int:
-        if not nodes or any(protocol < CLUSTER_PROTOCOL_SINCE for protocol in self.of_coordinators().values()):
+        if not nodes or any(protocol < features.CLUSTER_PROTOCOL.since for protocol in self.of_coordinators().values()):
             return self._state.protocol
         oldest = min([self._liveness.protocol_of(node, self._state.protocol) for node in nodes])
-        return CLUSTER_PROTOCOL_SINCE if oldest >= CLUSTER_PROTOCOL_SINCE else 0
+        return features.CLUSTER_PROTOCOL.since if oldest >= features.CLUSTER_PROTOCOL.since else 0

@@ -16,9 +16,9 @@ from zkv.core.coordinator.operators.closing import TableClosings
 from zkv.core.coordinator.operators.drop import TableDrops
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.state import DROPPED_SETTINGS_MAX, CoordinatorState
+from zkv.core.protocol import features
 from zkv.core.protocol.drops import ForceDrop
 from zkv.core.protocol.messages import AdminError, AdminOk, DropTable, DropTableById
-from zkv.core.protocol.versions import CLOSED_SHARDS_SINCE
 from zkv.core.shard.commands import EFFECT_DONE, EFFECT_NONE, EFFECT_UNKNOWN
 from zkv.core.shard.descriptor import ShardState
 from zkv.core.shardmap.messages import TableInfo
@@ -78,7 +78,7 @@ class DropRequests(PendingRequests[DropTable | ForceDrop]):
     def _begin(self, changeset: Changeset, table: TableId) -> None:
         """A coordinator of protocol 4 could not read the first step, so then the drop begins with the second."""
         protocols = self._protocol.of_coordinators().values()
-        if any(0 < protocol < CLOSED_SHARDS_SINCE for protocol in protocols):
+        if any(0 < protocol < features.CLOSED_SHARDS.since for protocol in protocols):
             self._begin_deletion(changeset, table)
         elif all(protocols):
             changeset.close_table(table)
@@ -142,7 +142,7 @@ class DropRequests(PendingRequests[DropTable | ForceDrop]):
         """Accept the request, unless it is not known yet with which step the drop must begin."""
         protocols = self._protocol.of_coordinators()
         unknown = sorted(name for name, protocol in protocols.items() if not protocol)
-        if unknown and not any(0 < protocol < CLOSED_SHARDS_SINCE for protocol in protocols.values()):
+        if unknown and not any(0 < protocol < features.CLOSED_SHARDS.since for protocol in protocols.values()):
             what = f"table {table.name} cannot be dropped while the version of {', '.join(unknown)} is unknown"
             effect = EFFECT_UNKNOWN if pending.plan else EFFECT_NONE
             return AdminError(pending.request.id, "Unavailable", f"{what}: start or remove it first", effect)

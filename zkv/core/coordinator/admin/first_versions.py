@@ -8,12 +8,12 @@ version that it is created with, so all its replicas agree on the first version,
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
-from zkv.core.coordinator.admin.table_options import of_coordinators
+from zkv.core.coordinator.admin.stated_protocols import of_coordinators
 from zkv.core.coordinator.nodes.liveness import Liveness
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.state import DROPPED_SETTINGS_MAX, IDS_PER_RECOVERY, CoordinatorState
+from zkv.core.protocol.features import OLDEST_PROTOCOL
 from zkv.core.protocol.messages import NodeHeartbeat, ReplicaDeleted, VersionedDeletion, VersionedHeartbeat
-from zkv.core.protocol.versions import VERSION_FLOOR_SINCE
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.recovery import COUNTER_STEP
 from zkv.core.shardmap.messages import NodeInfo
@@ -48,7 +48,7 @@ class FirstVersions:
         """Whether the state has no version floor yet, and all coordinators could read one."""
         if self._state.version_floor is not None:
             return False
-        return all(protocol >= VERSION_FLOOR_SINCE for protocol in of_coordinators(self.protocols()).values())
+        return all(protocol >= OLDEST_PROTOCOL for protocol in of_coordinators(self.protocols()).values())
 
     def begin(self, changeset: Changeset) -> None:
         """Add the version floor to a state without one, if possible. Versions of earlier drops are unknown.
@@ -67,25 +67,18 @@ class FirstVersions:
             changeset.put_version_floor(max(changeset.version_floor, highest + (0 if is_known else UNKNOWN_VERSIONS)))
 
     def of_new_table(self, changeset: Changeset, name: str, nodes: Sequence[NodeInfo]) -> int | None:
-        """The first version of a table on these nodes. None: wait for a message of each.
-
-        A node of an older protocol would begin at 1, so then all do.
-        """
+        """The first version of a table on these nodes. None: wait for a message of each."""
         if changeset.version_floor is None or not self._may_have_existed(name):
             return 1
-        connections = [self._liveness.connections.get(node.node) for node in nodes]
-        protocols = [connection.protocol for connection in connections if connection is not None]
+        are_connected = all(node.node in self._liveness.connections for node in nodes)
         is_floor_stale = self._was_recovered and not self._has_reported.issuperset([node.node for node in nodes])
-        if len(protocols) < len(nodes) or is_floor_stale:
+        if not are_connected or is_floor_stale:
             return None
-        if min(protocols) < VERSION_FLOOR_SINCE:
-            return 1
         return max(changeset.version_floor, self._reported) + 1
 
     def lost_versions(self) -> int:
-        """How many versions to skip for a shard that is lost during its creation. 0: a node cannot skip any."""
-        oldest = min([connection.protocol for connection in self._liveness.connections.values()], default=0)
-        return COUNTER_STEP if self._state.version_floor is not None and oldest >= VERSION_FLOOR_SINCE else 0
+        """How many versions to skip for a shard that is lost during its creation. 0: the state has no floor yet."""
+        return COUNTER_STEP if self._state.version_floor is not None else 0
 
     @property
     def _was_recovered(self) -> bool:

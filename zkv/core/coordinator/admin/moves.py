@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Final
 
 from zkv.core.coordinator.admin.pending import AdminReply, PendingRequest, PendingRequests
-from zkv.core.coordinator.admin.table_options import of_coordinators, unsupported_reason
+from zkv.core.coordinator.admin.stated_protocols import all_support, of_coordinators, unsupported_reason
 from zkv.core.coordinator.nodes.node_eligibility import NodeEligibility
 from zkv.core.coordinator.schedulers.leaders import LeaderScheduler
 from zkv.core.coordinator.schedulers.replicas import ReplicaScheduler
@@ -18,8 +18,8 @@ from zkv.core.coordinator.schedulers.requested_moves import (
 )
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.state import CoordinatorState
+from zkv.core.protocol import features
 from zkv.core.protocol.messages import AdminError, AdminOk, MoveLeadership, MoveReplica, TransferLeader
-from zkv.core.protocol.versions import MOVES_SINCE
 from zkv.core.shard.commands import EFFECT_NONE, EFFECT_UNKNOWN
 from zkv.ids import NodeId
 
@@ -30,7 +30,7 @@ LEADERSHIP_WAIT_MS: Final = 3_000
 class MoveRequests(PendingRequests[MoveReplica | MoveLeadership]):
     """Pending requests about moves.
 
-    `protocols` matters because a coordinator of an older version could not read a requested move in its log.
+    A move is refused while `protocols` lacks the version of a coordinator, see `features.MOVES`.
     """
 
     limit = 100
@@ -74,7 +74,7 @@ class MoveRequests(PendingRequests[MoveReplica | MoveLeadership]):
                 yield leader.node, TransferLeader(request.shard, target.replica)
 
     def _is_supported(self) -> bool:
-        return all(protocol >= MOVES_SINCE for protocol in of_coordinators(self.protocols()).values())
+        return all_support(of_coordinators(self.protocols()), features.MOVES)
 
     def _result(self, pending: PendingRequest[MoveReplica | MoveLeadership], now_ms: int) -> AdminReply | None:
         request, waited_ms = pending.request, now_ms - pending.since_ms
@@ -113,4 +113,4 @@ class MoveRequests(PendingRequests[MoveReplica | MoveLeadership]):
         reason = move_reject_reason(eligibility, request)
         if reason or self._is_supported():
             return reason
-        return unsupported_reason(of_coordinators(self.protocols()), waited_ms, "a move to a named node")
+        return unsupported_reason(of_coordinators(self.protocols()), waited_ms, features.MOVES)

@@ -6,12 +6,12 @@ from msgspec import structs
 
 from zkv import limits
 from zkv.core.coordinator.admin.pending import AdminReply, PendingRequest, PendingRequests
-from zkv.core.coordinator.admin.table_options import unsupported_reason
+from zkv.core.coordinator.admin.stated_protocols import all_support, unsupported_reason
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.state import CoordinatorState
+from zkv.core.protocol import features
 from zkv.core.protocol.messages import AdminError, AdminOk
 from zkv.core.protocol.quotas import Quota, SetQuota, WhenFull
-from zkv.core.protocol.versions import QUOTAS_SINCE
 from zkv.core.shard.commands import EFFECT_NONE
 from zkv.core.shardmap.table_layouts import is_redis_database, never_evicted
 
@@ -55,7 +55,7 @@ class QuotaRequests(PendingRequests[SetQuota]):
         """Before the first quota, each process must have stated its version. Then one that is down does not matter."""
         if self._state.quotas.version:
             return True
-        return self._state.version_floor is not None and all(one >= QUOTAS_SINCE for one in self.protocols().values())
+        return self._state.version_floor is not None and all_support(self.protocols(), features.QUOTAS)
 
     def _refusal(self, request: SetQuota) -> AdminError | None:
         for name in request.names:
@@ -78,5 +78,5 @@ class QuotaRequests(PendingRequests[SetQuota]):
             return AdminOk(request.id, self._state.map.version)
         if self._is_supported():
             return None
-        reason = unsupported_reason(self.protocols(), now_ms - pending.since_ms, "a quota", QUOTAS_SINCE)
+        reason = unsupported_reason(self.protocols(), now_ms - pending.since_ms, features.QUOTAS)
         return AdminError(request.id, "NotPossible", reason, EFFECT_NONE) if reason else None

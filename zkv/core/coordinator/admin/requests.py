@@ -86,7 +86,7 @@ class AdminRequests:
 
     def set_protocols(self, protocols: Callable[[], Mapping[str, int]]) -> None:
         """`protocols` returns the protocol version of each process, see `stated_protocols`."""
-        self.tables.protocols = self.tables.first_versions.protocols = self.moves.protocols = protocols
+        self.tables.first_versions.protocols = self.moves.protocols = protocols
         self.quotas.protocols = self.gathering.protocols = self.upgrade.protocols = self.backups.protocols = protocols
         self.users.protocols = self.cluster_protocol.stated = protocols
 

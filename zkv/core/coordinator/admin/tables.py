@@ -1,13 +1,12 @@
 """Requests to create tables, and the default table."""
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 from msgspec import structs
 
 from zkv.core.coordinator.admin.first_versions import FirstVersions
 from zkv.core.coordinator.admin.pending import AdminReply, PendingRequest, PendingRequests
-from zkv.core.coordinator.admin.table_options import is_supported, unsupported_reason
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.indexed_map import IndexedMap
 from zkv.core.coordinator.state.state import CoordinatorState, TableSettings
@@ -150,7 +149,6 @@ class TableRequests(PendingRequests[CreateTable]):
     def __init__(self, state: CoordinatorState, first_versions: FirstVersions) -> None:
         super().__init__(state)
         self.first_versions = first_versions
-        self.protocols: Callable[[], Mapping[str, int]] = dict  # by process, see `stated_protocols`
 
     def apply_to(self, changeset: Changeset, up: Sequence[NodeInfo]) -> None:
         """Add the requested tables that do not exist."""
@@ -163,7 +161,7 @@ class TableRequests(PendingRequests[CreateTable]):
 
     def _can_create(self, changeset: Changeset, request: CreateTable) -> bool:
         is_new = not changeset.has_table(request.name)
-        return is_new and is_supported(request, self.protocols()) and self._has_room(changeset, request)
+        return is_new and self._has_room(changeset, request)
 
     def _has_room(self, changeset: Changeset, request: CreateTable) -> bool:
         return changeset.has_room(map_bytes(request, max(self._state.map.accepting_nodes, 1)))
@@ -193,8 +191,6 @@ class TableRequests(PendingRequests[CreateTable]):
             requested_ranges(request)
         except InvalidRequest as error:
             return AdminError(request.id, "InvalidRequest", error.what, EFFECT_NONE)
-        if not is_supported(request, self.protocols()):
-            return AdminError(request.id, "NotPossible", unsupported_reason(self.protocols(), waited_ms), EFFECT_NONE)
         if not self._has_room(Changeset(self._state), request):
             what = "the shard map is full: drop a table or merge shards"
             return AdminError(request.id, "Unavailable", what, EFFECT_NONE)

@@ -8,9 +8,10 @@ import msgspec
 from zkv.core.access.changes import excess, find_user, grants_of, put_grant, put_user, remove_grant, remove_user
 from zkv.core.access.rules import AccessPolicy, Grant, TwoPasswords, User
 from zkv.core.coordinator.admin.pending import AdminReply, PendingRequest, PendingRequests
-from zkv.core.coordinator.admin.table_options import unsupported_reason
+from zkv.core.coordinator.admin.stated_protocols import all_support, unsupported_reason
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.state import CoordinatorState
+from zkv.core.protocol import features
 from zkv.core.protocol.access_messages import (
     AddPassword,
     ChangeGrant,
@@ -20,7 +21,6 @@ from zkv.core.protocol.access_messages import (
     RetirePassword,
 )
 from zkv.core.protocol.messages import AdminError, AdminOk
-from zkv.core.protocol.versions import TWO_PASSWORDS_SINCE
 from zkv.core.raft.ready import Rng
 from zkv.core.shard.commands import EFFECT_NONE, EFFECT_UNKNOWN
 
@@ -74,17 +74,17 @@ class UserRequests(PendingRequests[PolicyChange]):
         if reason:
             return AdminError(request.id, "InvalidRequest", reason, EFFECT_NONE)
         if not self._is_supported(request):
-            reason = unsupported_reason(self.protocols(), waited_ms, "a second password", TWO_PASSWORDS_SINCE)
+            reason = unsupported_reason(self.protocols(), waited_ms, features.TWO_PASSWORDS)
             return AdminError(request.id, "NotPossible", reason, EFFECT_NONE) if reason else None
         if waited_ms >= WAIT_MS:
             return AdminError(request.id, "Timeout", "the change is not committed yet", EFFECT_UNKNOWN)
         return None
 
     def _is_supported(self, request: PolicyChange) -> bool:
-        """A state with a version floor admits no coordinator of protocol 3."""
+        """A second password waits until each process has stated its version, and the state has a version floor."""
         if not isinstance(request, AddPassword):
             return True
-        are_new = all(one >= TWO_PASSWORDS_SINCE for one in self.protocols().values())
+        are_new = all_support(self.protocols(), features.TWO_PASSWORDS)
         return are_new and self._state.version_floor is not None
 
     def _reject_reason(self, policy: AccessPolicy, request: PolicyChange) -> str:

@@ -101,10 +101,6 @@ class MapStateMachine:
         """Return an empty state: the map is never merged."""
         return MergeState()
 
-    def has_expiry_in_rows(self) -> bool:
-        """Return False: the rows of the map have no TTL."""
-        return False
-
     def kept_changes(self) -> Iterator[tuple[bytes, bytes]]:
         """Return no changes: the map has no changefeeds."""
         return iter(())

@@ -2,12 +2,10 @@
 
 from typing import Final
 
-from zkv.core.access.changes import with_single_passwords
 from zkv.core.access.rules import AccessPolicy
 from zkv.core.coordinator.nodes.liveness import Liveness
 from zkv.core.message import Message
 from zkv.core.protocol.access_messages import PolicyAnswer
-from zkv.core.protocol.versions import TWO_PASSWORDS_SINCE
 
 RESEND_MS: Final = 500
 
@@ -35,16 +33,12 @@ class PolicyPublisher:
             return []
         nodes = self._nodes()
         self._confirmed = {source: version for source, version in self._confirmed.items() if source in nodes}
-        return [
-            (source, PolicyAnswer(0, policy if protocol >= TWO_PASSWORDS_SINCE else with_single_passwords(policy)))
-            for source, protocol in nodes.items()
-            if self._confirmed.get(source) != policy.version
-        ]
+        return [(source, PolicyAnswer(0, policy)) for source in nodes if self._confirmed.get(source) != policy.version]
 
     def is_confirmed(self, version: int) -> bool:
         """Whether all connected nodes have adopted this version."""
         return all(self._confirmed.get(source) == version for source in self._nodes())
 
-    def _nodes(self) -> dict[bytes, int]:
-        """Return the protocol version of each connected node, by the routing id of its connection."""
-        return {one.source: one.protocol for one in self._liveness.connections.values()}
+    def _nodes(self) -> list[bytes]:
+        """Return the routing id of each connected node."""
+        return [connection.source for connection in self._liveness.connections.values()]

@@ -202,8 +202,7 @@ class NodeRegistry:
         A large map is left out for a node that may have it: after a change of the leader, all nodes register at once.
         """
         shard_map, protocol = self._state.map, versions.PROTOCOL_VERSION
-        may_have_map = register.cluster and register.protocol >= versions.SHORT_REGISTRATION_SINCE
-        if may_have_map and shard_map.bytes > limits.REGISTRATION_MAP_BYTES_MAX:
+        if register.cluster and shard_map.bytes > limits.REGISTRATION_MAP_BYTES_MAX:
             version = MapVersion(shard_map.incarnation, shard_map.version)
             return [(source, RegisteredAgain(shard_map.cluster, version, protocol))]
         return self._maps.send(source, lambda snapshot: Registered(snapshot.cluster, snapshot, protocol))

@@ -10,8 +10,8 @@ from typing import Final, NamedTuple
 from zkv.core.coordinator.nodes.liveness import Liveness
 from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.message import Message
+from zkv.core.protocol import features
 from zkv.core.protocol.quotas import Quota, ShardUse, TableUse, UpgradedUseReply, UseReply, UseReport
-from zkv.core.protocol.versions import PAGES_IN_HEADS_SINCE, QUOTAS_SINCE
 from zkv.core.shardmap.messages import MapDelta
 from zkv.ids import ShardId, TableId
 
@@ -62,7 +62,7 @@ class TableSizes:
                 self._largest[table] = use.shard
         if self._evicting[0] != quotas.version:
             self._evicting = (quotas.version, {quota.name for quota in quotas.tables if quota.evicts})
-        reply_type = UseReply if self._has_old_nodes() else UpgradedUseReply
+        reply_type = UseReply if self._has_legacy_nodes() else UpgradedUseReply
         return reply_type(report.number, None, tuple(map(self._use, tables)))
 
     def map_changed(self, delta: MapDelta) -> None:
@@ -94,7 +94,7 @@ class TableSizes:
         if quotas.version != self._sent_version:
             self._forget_unlimited()
         self._sent_version, self._send_at_ms = quotas.version, now_ms + RESEND_MS
-        sources = [one.source for one in self._liveness.connections.values() if one.protocol >= QUOTAS_SINCE]
+        sources = [one.source for one in self._liveness.connections.values()]
         self._confirmed = {source: self._confirmed.get(source, 0) for source in sources}
         return [(source, UseReply(0, quotas)) for source in sources if self._confirmed[source] != quotas.version]
 
@@ -119,10 +119,10 @@ class TableSizes:
         }
         return {"quotas": rows}
 
-    def _has_old_nodes(self) -> bool:
+    def _has_legacy_nodes(self) -> bool:
         """Nodes cannot know it: those that share no shard send each other nothing."""
         protocols = [connection.protocol for connection in self._liveness.connections.values()]
-        return min([self._state.protocol, *protocols]) < PAGES_IN_HEADS_SINCE
+        return min([self._state.protocol, *protocols]) < features.PAGES_IN_QUOTAS.since
 
     def _forget_unlimited(self) -> None:
         """Forget the sizes of tables that have lost their limit.

@@ -19,9 +19,9 @@ from msgspec import structs
 from zkv.core.coordinator.nodes.liveness import Liveness
 from zkv.core.coordinator.operators.recovery import is_lost, needs_recovery
 from zkv.core.coordinator.state.state import CoordinatorState
+from zkv.core.protocol import features
 from zkv.core.protocol.drops import AWAITED_MAX, ClosedShard, ClosedShards
 from zkv.core.protocol.messages import CloseShard
-from zkv.core.protocol.versions import CLOSED_SHARDS_SINCE
 from zkv.core.raft.messages import Member
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState, members_of
 from zkv.core.shard.transactions.records import Participant
@@ -100,7 +100,7 @@ class TableClosings:
 
     def can_close(self, info: ShardDescriptor) -> bool:
         """Whether each member of the shard is known to understand the CLOSE entry (rule 16)."""
-        return all(protocol >= CLOSED_SHARDS_SINCE for protocol in self._protocols(info).values())
+        return all(protocol >= features.CLOSED_SHARDS.since for protocol in self._protocols(info).values())
 
     def wait_reason(self, table: TableId) -> str:
         """What one of the `tables` waits for, by shard."""
@@ -111,7 +111,7 @@ class TableClosings:
     def _awaited_of(self, table: TableId) -> Iterator[ShardDescriptor]:
         """A shard with a member of protocol 4 cannot be closed. Its replicas are deleted as that release does it."""
         for info in self._awaited_by_table()[table].values():
-            if not any(0 < protocol < CLOSED_SHARDS_SINCE for protocol in self._protocols(info).values()):
+            if not any(0 < protocol < features.CLOSED_SHARDS.since for protocol in self._protocols(info).values()):
                 yield info
 
     def _awaited_by_table(self) -> dict[TableId, dict[ShardId, ShardDescriptor]]:

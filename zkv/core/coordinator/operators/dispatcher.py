@@ -24,7 +24,6 @@ from zkv.core.protocol.messages import (
     SplitShard,
     TransferLeader,
 )
-from zkv.core.protocol.versions import VERSION_FLOOR_SINCE
 from zkv.core.raft.messages import Member
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState, members_of
 from zkv.ids import NodeId, ReplicaId, ShardId
@@ -108,9 +107,7 @@ class OrderDispatcher:
             is_lost = member.replica in self._lost_replicas
             if not self.is_live(member) or is_lost or self._reports.has(member):
                 continue
-            # An older node would count versions from 1, unlike the other replicas (rule 37).
-            if info.range_version == 1 or self._liveness.connections[member.node].protocol >= VERSION_FLOOR_SINCE:
-                yield member.node, CreateReplica(member.incarnation, member.replica, info)
+            yield member.node, CreateReplica(member.incarnation, member.replica, info)
 
     def _closings(self) -> Iterator[tuple[NodeId, NodeCommand]]:
         return ((member.node, order) for member, order in self.closings.orders() if self.is_live(member))

@@ -5,7 +5,6 @@ from collections.abc import Mapping
 from zkv.core.coordinator.nodes.liveness import NodeConnection
 from zkv.core.message import Message
 from zkv.core.protocol.messages import AdminError, AdminOk, PromoteReplica, RecoverShard
-from zkv.core.protocol.versions import RECOVERY_SINCE
 from zkv.core.raft.messages import Member
 from zkv.core.raft.quorum import majority
 from zkv.core.shard.commands import EFFECT_NONE
@@ -81,8 +80,6 @@ def recovery_messages(
     """Return the command for the node with the surviving copy, if the request is possible, and the reply."""
     order = order_for_recovery(shard_map, request)
     connection = connections.get(request.node)
-    if connection is not None and connection.protocol < RECOVERY_SINCE:
-        order = f"{request.node} runs a version without this command: upgrade it first"
     if isinstance(order, str) or connection is None:
         return [(source, AdminError(request.id, "NotPossible", str(order), EFFECT_NONE))]
     return [(connection.source, order), (source, AdminOk(request.id, shard_map.version))]

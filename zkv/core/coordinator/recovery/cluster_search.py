@@ -1,11 +1,10 @@
 """Decides how a coordinator group without a map begins: it founds a cluster, or recovers the one of its nodes.
 
-The coordinators may have lost its data directories (rule 1). So their leader waits for registrations. If they name one
-cluster and nothing is missing, the leader recovers the map. If only new nodes register, it founds a new cluster. In all
-other cases an operator decides: `zkv recover map`.
+The coordinators may have lost their data directories (rule 1). So their leader waits for registrations. If they name
+one cluster and nothing is missing, the leader recovers the map. If only new nodes register, it founds a new cluster. In
+all other cases an operator decides: `zkv recover map`.
 """
 
-from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Final, TypeVar
 
@@ -25,7 +24,6 @@ from zkv.core.protocol.coordinator_group import CoordinatorInfo
 from zkv.core.protocol.drops import ClosedShards
 from zkv.core.protocol.gathering import CpuReport
 from zkv.core.protocol.quotas import KnownQuotas, Quotas, UseReport
-from zkv.core.protocol.versions import MAP_RECOVERY_SINCE, QUOTAS_SINCE
 from zkv.core.raft.ready import Rng
 from zkv.core.shard.commands import EFFECT_NONE
 from zkv.core.shardmap.messages import ClusterSettings, MapDelta, MapSnapshot, TableInfo
@@ -68,8 +66,7 @@ class _Survivor:
 class ClusterSearch:
     """Collects the nodes that register with a coordinator without a map, and decides on its first map command.
 
-    `is_over`: no search is needed, because the operator wants a new cluster (`--new-cluster`). `protocols`: versions
-    that the other coordinators have stated. One before MAP_RECOVERY_SINCE could not apply a recovered map.
+    `is_over`: no search is needed, because the operator wants a new cluster (`--new-cluster`).
     """
 
     name: str
@@ -78,7 +75,6 @@ class ClusterSearch:
     is_over: bool = True
     expected_nodes: int = 1  # with fewer new nodes, the missing ones may have a cluster
     settings: ClusterSettings = field(default_factory=ClusterSettings)  # of a new cluster
-    protocols: Callable[[], Mapping[NodeId, int]] = dict
     _survivors: dict[tuple[NodeId, int], _Survivor] = field(default_factory=dict)
     _since_ms: int | None = None
     _look_at_ms: int = 0
@@ -162,7 +158,6 @@ class ClusterSearch:
         """Return why the map of this cluster cannot be recovered without an operator."""
         rebuilt = self._rebuild(cluster, now_ms)
         found = [f"nodes of cluster {other:x} have registered, too" for other in self._clusters(now_ms) - {cluster}]
-        found += self._old_coordinators()
         known, own = rebuilt.map.coordinators, {info.address for info in self.group}
         if len(known) > 1 or not own.issuperset(known):
             found.append(f"the cluster had coordinators at {', '.join(known)}: one of them may still have the map")
@@ -191,7 +186,7 @@ class ClusterSearch:
         key = (register.node, register.incarnation)
         survivor = self._survivors.setdefault(key, _Survivor(source, register, now_ms))
         survivor.source, survivor.register, survivor.heard_ms = source, register, now_ms
-        is_needed = register.cluster and survivor.map is None and register.protocol >= MAP_RECOVERY_SINCE
+        is_needed = register.cluster and survivor.map is None
         return [(source, m.MapRequest(0))] if is_needed else []
 
     def _keep(self, source: bytes, message: AdmittedMessage) -> None:
@@ -202,11 +197,7 @@ class ClusterSearch:
         """Return why the map of the cluster cannot be recovered even if an operator wants it. "": it can."""
         if cluster not in self._clusters(now_ms):
             return f"no node of cluster {cluster:x} has registered with coordinator {self.name}"
-        return "; ".join(self._old_coordinators())
-
-    def _old_coordinators(self) -> list[str]:
-        old = sorted(name for name, protocol in self.protocols().items() if protocol < MAP_RECOVERY_SINCE)
-        return [f"coordinator {name} has an older protocol version: upgrade it first" for name in old]
+        return ""
 
     def _present(self, now_ms: int) -> list[_Survivor]:
         """Return the nodes that still register: each does so every limits.REGISTER_MS."""
@@ -241,7 +232,6 @@ class ClusterSearch:
         members = [one for one in self._present(now_ms) if one.register.cluster == cluster]
         what = f"{len(known.tables)} tables and {len(known.shards)} shards from {len(members)} nodes"
         self._lines.append(warning(f"the map of cluster {cluster:x} is recovered: {what}"))
-        knows_quotas = all(protocol >= QUOTAS_SINCE for protocol in self.protocols().values())
         return MapCommand(
             delta,
             Counters(first, first, first, first),
@@ -249,7 +239,7 @@ class ClusterSearch:
             settings=tuple(map(_settings_of, known.tables)),
             coordinators=self.group,
             access=_newest([one.policy for one in members], first),
-            quotas=_newest([one.quotas for one in members], first) if knows_quotas else None,
+            quotas=_newest([one.quotas for one in members], first),
         )
 
     def _tell(self, problems: dict[int, list[str]], present: int) -> None:

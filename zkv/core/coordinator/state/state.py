@@ -16,10 +16,11 @@ from zkv.core.coordinator.state.merge_plan import MergePlan
 from zkv.core.coordinator.state.replace_plan import ReplacePlan
 from zkv.core.coordinator.state.split_plan import SplitPlan
 from zkv.core.message import Message
+from zkv.core.protocol import features
 from zkv.core.protocol.backups import BackupTimes
 from zkv.core.protocol.coordinator_group import CoordinatorInfo
+from zkv.core.protocol.features import OLDEST_PROTOCOL
 from zkv.core.protocol.quotas import Quotas
-from zkv.core.protocol.versions import CLUSTER_PROTOCOL_SINCE, VERSION_FLOOR_SINCE
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.key_layout import KvReader, WriteBatch, prefixed_key
 from zkv.core.shardmap.messages import ClusterSettings, MapDelta, MapSnapshot, NodeInfo, Partitioner, TableInfo
@@ -346,9 +347,7 @@ class CoordinatorState:
     @property
     def protocol_needed(self) -> int:
         """The oldest protocol whose coordinators can read this state and its log."""
-        if self._has_rows_of_protocol_5:
-            return CLUSTER_PROTOCOL_SINCE
-        return VERSION_FLOOR_SINCE if self.version_floor is not None else 0
+        return features.CLUSTER_PROTOCOL.since if self._has_rows_of_protocol_5 else OLDEST_PROTOCOL
 
     def dropped_tables(self) -> set[TableId]:
         """Return the ids of the tables that were dropped, except those dropped long ago."""

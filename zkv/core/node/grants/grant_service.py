@@ -16,14 +16,13 @@ from zkv.core.node.grants.shard_grants import REPEAT_MS, ShardGrants
 from zkv.core.node.pending_requests import PendingWrite, ReplyRoute
 from zkv.core.node.pending_writes import PendingWrites
 from zkv.core.node.shard_clocks import ShardClocks
-from zkv.core.protocol.versions import GRANTS_SINCE
 from zkv.core.raft.election import FOREVER_MS
 from zkv.core.shard.commands import Values
 from zkv.core.shard.grants.messages import CachedRead, Granted, ReleaseGrants, Renewed, RenewLease
 from zkv.core.shard.grants.reservations import EndReservation, Reserve, Reserved
 from zkv.core.shard.key_layout import FLAGS_AT, HAS_EXPIRY, LARGE_HEADER, WriteBatch, expiry_of
 from zkv.core.shard.state_machine import ShardStateMachine
-from zkv.ids import NodeId, ReplicaId, ShardId
+from zkv.ids import ReplicaId, ShardId
 
 _TTL_MS_MIN: Final = 100  # of a granted row
 _NEW_BYTES_MAX: Final = 16 * 1024  # of the writes that a cached read searches for its keys; with more, it gets no grant
@@ -46,7 +45,6 @@ class GrantService:
         host: MultiRaft[ShardStateMachine],
         pending: PendingWrites,
         clocks: ShardClocks,
-        protocol_of: Callable[[NodeId], int],
         resume: Callable[[list[PendingWrite]], None],
     ) -> None:
         self.shards: dict[ShardId, ShardGrants] = {}
@@ -56,7 +54,6 @@ class GrantService:
         self._host = host
         self._pending = pending
         self._clocks = clocks
-        self._protocol_of = protocol_of
         self._resume = resume
         self._counts = GrantCounts()
         self._reservation_counts = ReservationCounts()
@@ -218,9 +215,7 @@ class GrantService:
                 return not grants.leases[holder].is_revoked
             if len(grants.leases) >= limits.HOLDERS_PER_SHARD_MAX:
                 return False
-        members, own = hosted.replica.membership, hosted.replica.id
-        others = [one.node for one in (*members.voters, *members.learners) if one.replica != own]
-        return not [node for node in others if 0 < self._protocol_of(node) < GRANTS_SINCE]
+        return True
 
     def _grants_of(self, hosted: Hosted) -> ShardGrants:
         grants = self.shards.get(hosted.shard)

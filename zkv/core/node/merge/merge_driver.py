@@ -51,7 +51,7 @@ class MergeDriver:
         self._host = host
         self._peers = MergePeers(host, me, shard_map, self.receive)
         self._target = MergeTarget(host, self._peers, protocol_of, clocks)
-        self._source = MergeSource(host, self._peers, pace, self._target.outcome, protocol_of)
+        self._source = MergeSource(host, self._peers, pace, self._target.outcome)
         self._active: set[ShardId] = set()
         self._scan_at_ms = 0
 

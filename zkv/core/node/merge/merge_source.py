@@ -12,7 +12,6 @@ from zkv import limits
 from zkv.core.log_lines import warning
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node.merge.merge_peers import MergePeers
-from zkv.core.protocol.versions import EXPIRY_IN_ROWS_SINCE
 from zkv.core.raft.messages import EntryKind
 from zkv.core.raft.replica import Role
 from zkv.core.shard.descriptor import ShardState
@@ -129,9 +128,7 @@ class MergeSource:
         peers: MergePeers,
         pace: RateLimiter,
         target_outcome: Callable[[MergeOutcomeRequest], bool | None],
-        protocol_of: Callable[[NodeId], int],
     ) -> None:
-        self._protocol_of = protocol_of
         self._host = host
         self._peers = peers
         self._pace = pace
@@ -175,13 +172,6 @@ class MergeSource:
         if hosted is None or hosted.machine is None or hosted.replica.role is not Role.LEADER:
             return False
         machine, replica = hosted.machine, self._host.activate(hosted)
-        if (
-            sender != self._peers.me
-            and self._protocol_of(sender) < EXPIRY_IN_ROWS_SINCE
-            and machine.has_expiry_in_rows()
-        ):
-            self._peers.send(sender, MergeRejected(merge.target, merge.number, f"{sender} is not upgraded yet"))
-            return False
         frozen = machine.merging.state.frozen
         if frozen is not None and frozen.number == merge.number:
             if self._pace.can_send_priority:

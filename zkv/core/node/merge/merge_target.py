@@ -7,8 +7,8 @@ from typing import Final
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node.merge.merge_peers import MergePeers
 from zkv.core.node.shard_clocks import ShardClocks
+from zkv.core.protocol.features import OLDEST_PROTOCOL
 from zkv.core.protocol.messages import MergeShard
-from zkv.core.protocol.versions import MERGES_SINCE
 from zkv.core.raft.messages import Entry, EntryKind
 from zkv.core.raft.replica import Role
 from zkv.core.shard.expiry.merged_rows import has_expiry_times
@@ -180,7 +180,7 @@ class MergeTarget:
         """Why a node with a replica of this merge does not support merges (rule 16), or ""."""
         members = (*hosted.replica.membership.voters, *hosted.replica.membership.learners, *merge.members.voters)
         for node in sorted({member.node for member in members} - {self._peers.me}):
-            if self._protocol_of(node) < MERGES_SINCE:
+            if self._protocol_of(node) < OLDEST_PROTOCOL:
                 return f"{node} has not reported support for merges"
         return ""
 

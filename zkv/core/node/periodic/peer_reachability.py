@@ -6,7 +6,6 @@ from typing import Final
 from zkv.core.message import Message
 from zkv.core.multiraft.link_monitor import SILENT_MS, LinkMonitor
 from zkv.core.multiraft.multiraft import MultiRaft
-from zkv.core.protocol import versions
 from zkv.core.protocol.frames import Forward
 from zkv.core.protocol.messages import UnreachablePeers
 from zkv.core.shard.state_machine import ShardStateMachine
@@ -25,9 +24,7 @@ class PeerReachability:
         self._links = links
         self._due_ms = 0
 
-    def tick(
-        self, addresses: Callable[[], Mapping[NodeId, tuple[str, int]]], coordinator_protocol: int
-    ) -> list[Message]:
+    def tick(self, addresses: Callable[[], Mapping[NodeId, tuple[str, int]]], *, was_registered: bool) -> list[Message]:
         """Send the probes that are due, and return the report for the coordinator.
 
         `addresses` returns the address and incarnation of each other node.
@@ -40,7 +37,7 @@ class PeerReachability:
         lost = [peer for peer in self._links.unacknowledged_peers() if peer in peers]
         for peer in lost:
             self._host.effects.messages.setdefault((peer, peers[peer][1]), []).append(PROBE)
-        if not lost or coordinator_protocol < versions.REACHABILITY_SINCE:
+        if not lost or not was_registered:
             return []
         hears = bool(self._links.received_since(now_ms - SILENT_MS))
         return [UnreachablePeers(self._node, tuple(lost), hears)]

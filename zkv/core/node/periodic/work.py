@@ -79,7 +79,7 @@ class PeriodicWork:
         messages: list[Message] = []
         if not self._host.lifecycle.pending_split_children:  # a replica missing in the report counts as lost
             messages += self._registration.tick(now_ms, cluster, self._host.hosted.values())
-        messages += self._peer_reachability.tick(self._addresses, self._registration.coordinator_protocol)
+        messages += self._peer_reachability.tick(self._addresses, was_registered=self._registration.was_accepted)
         if self._needs_map and now_ms >= self._map_request_at_ms:
             self._map_request_at_ms = now_ms + _MAP_REQUEST_MS
             messages.append(m.MapRequest(0))

@@ -5,7 +5,6 @@ table keeps refusing writes, and eviction stops.
 """
 
 from collections import deque
-from collections.abc import Callable
 from functools import partial
 from typing import Final
 
@@ -17,7 +16,6 @@ from zkv.core.node.quotas.limited_table import LedShard, LimitedTable
 from zkv.core.node.quotas.shard_size import ChangeMeter, ShardSize
 from zkv.core.node.request_service import RequestService
 from zkv.core.protocol.quotas import KnownQuotas, Quota, Quotas, UpgradedUseReply, UseReply, UseReport, WhenFull
-from zkv.core.protocol.versions import QUOTAS_SINCE
 from zkv.core.raft.messages import EntryKind
 from zkv.core.raft.replica import Role
 from zkv.core.shard.eviction import EvictRows, encode
@@ -25,7 +23,7 @@ from zkv.core.shard.key_layout import KvReader, WriteBatch
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shardmap.map_follower import MapFollower
 from zkv.core.shardmap.messages import TableInfo
-from zkv.ids import NodeId, TableId
+from zkv.ids import TableId
 
 REPORT_MS: Final = 1_000
 FAST_REPORT_MS: Final = 25  # while sizes change quickly
@@ -52,7 +50,6 @@ class NodeQuotas:
         rows: KvReader,
         follower: MapFollower,
         service: RequestService,
-        protocol_of: Callable[[NodeId], int],
     ) -> None:
         self.is_active = False
         self.tables: dict[TableId, LimitedTable] = {}
@@ -61,7 +58,6 @@ class NodeQuotas:
         self._rows = rows
         self._service = service
         self._follower = follower
-        self._protocol_of = protocol_of
         self._quotas = self._stored = Quotas()
         self._limits: dict[str, Quota] = {}
         self._led: deque[tuple[Hosted, LedShard]] = deque()  # the one that works next is first
@@ -223,13 +219,6 @@ class NodeQuotas:
         return hosted.replica.is_current and not is_frozen and not self._service.is_paused(hosted.shard)
 
     def _propose(self, hosted: Hosted, entry: EvictRows) -> int:
-        """All members must know the entry (rule 16)."""
-        replica = hosted.replica
-        others = [
-            one for one in (*replica.membership.voters, *replica.membership.learners) if one.replica != replica.id
-        ]
-        if any(0 < self._protocol_of(one.node) < QUOTAS_SINCE for one in others):
-            return 0
         proposed = self._host.activate(hosted).propose(EntryKind.EVICT_ROWS, encode(entry))
         if proposed is None:
             return WAITS if hosted.shard in self._service.grants.shards else 0

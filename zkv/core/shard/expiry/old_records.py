@@ -1,6 +1,6 @@
 """Expiry times as protocol 3 stores them: a metadata record for each row, all of them in memory.
 
-A shard writes such records only while it may have a member of protocol 3. Expire entries then move them into the rows.
+Data directories and log entries of release 0.2.0 contain such records. Expire entries move them into the rows.
 """
 
 from collections.abc import Callable

@@ -34,7 +34,7 @@ def needs_table(index: Index) -> bool:
     return index.library == table.VERSION
 
 
-def for_older_gateways(index: Index) -> Index:
+def for_legacy_gateways(index: Index) -> Index:
     """A new index in a form that gateways of release 0.3.0 can maintain."""
     return index._replace(library="") if needs_table(index) else index
 
@@ -46,7 +46,7 @@ def id_index(options: Mapping[str, Any], number: int, *, is_approximate: bool) -
     own = {"key": {"_id": 1}, "unique": True, "collation": options["collation"]}
     index = Index(number, ID_INDEX, (("_id", False),), own)
     index = index._replace(library=own_library(index))
-    return [for_older_gateways(index) if is_approximate else index]
+    return [for_legacy_gateways(index) if is_approximate else index]
 
 
 def is_readable(index: Index) -> bool:

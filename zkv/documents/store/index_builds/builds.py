@@ -10,15 +10,16 @@ from contextlib import suppress
 from itertools import product
 from typing import Any, Final
 
+from zkv.core.protocol import features
 from zkv.core.shard.atomic_batch import AtomicOperation, PutWithTtl
 from zkv.core.shard.commands import Delete, Put
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import tick
 from zkv.documents.store.catalogue.catalogue import read_rows
 from zkv.documents.store.catalogue.garbage import delete_some
-from zkv.documents.store.catalogue.index_libraries import OtherLibrary, for_older_gateways, is_readable, needs_table
+from zkv.documents.store.catalogue.index_libraries import OtherLibrary, for_legacy_gateways, is_readable, needs_table
 from zkv.documents.store.catalogue.leases import Lease
-from zkv.documents.store.catalogue.older_gateways import has_older_gateway
+from zkv.documents.store.catalogue.legacy_gateways import has_legacy_gateway
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.index_builds.backfill import Backfill, CannotBuild, progress_key
 from zkv.documents.store.indexes.specs import is_related, new_indexes
@@ -57,11 +58,11 @@ def create_indexes(state: StoreState, namespace: Namespace, specs: Sequence[Mapp
             what = f"one command creates at most {limits.SHARDED_INDEXES_MAX} indexes of a sharded collection"
             raise DocumentError(what, Code.CannotCreateIndex)
         if collection.is_sharded and not collection.has_roots and any(index.is_unique for index in added):
-            yield from require_upgraded("a unique index of a sharded collection")
+            yield from require_upgraded(features.SHARDED_UNIQUE_INDEXES)
             yield from state.catalogue.add_roots(collection)  # each write will span buckets
             continue
-        if any(map(needs_table, added)) and (yield from has_older_gateway(state)):
-            added = list(map(for_older_gateways, added))
+        if any(map(needs_table, added)) and (yield from has_legacy_gateway(state)):
+            added = list(map(for_legacy_gateways, added))
         if (yield from begin_build(state, collection, added)):
             break
     return reply | ({"createdCollectionAutomatically": True} if is_new else {})

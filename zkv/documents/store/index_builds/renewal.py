@@ -8,7 +8,7 @@ tries again, or this one after a `collMod`.
 
 from zkv.documents.errors import DocumentError
 from zkv.documents.store.catalogue.index_libraries import failure_of, is_outdated, own_library
-from zkv.documents.store.catalogue.older_gateways import has_older_gateway
+from zkv.documents.store.catalogue.legacy_gateways import has_legacy_gateway
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.index_builds.builds import begin_build
 from zkv.documents.store.layout import limits
@@ -31,7 +31,7 @@ def renew(state: StoreState, collection: Collection) -> Steps[None]:
         old = current.index_numbered(number) if current is not None else None
         if current is None or old is None or old not in outdated(current):
             continue
-        if not (old.is_approximate and (yield from has_older_gateway(state))):
+        if not (old.is_approximate and (yield from has_legacy_gateway(state))):
             yield from _replace(state, current, old)
 
 

@@ -14,11 +14,11 @@ from zkv.core.client.request import (
     READ,
     SCAN,
     WRITE,
+    AtomicRequest,
     CommitRequest,
     KeyRequest,
     ReplyInfo,
     Request,
-    atomic_class,
 )
 from zkv.core.client.scan import ScanPage, ScanWindow
 from zkv.core.client.several_shards import SeveralShards
@@ -87,7 +87,7 @@ def write(operations: Sequence[AtomicOperation]) -> Request[Outcome]:
     keys = [operation.key for operation in cast(Sequence[PutIf], operations)]
     key_group = key_group_of(keys[0]) + SLASH
     if all(key.startswith(key_group) for key in keys):
-        return atomic_class(operations)(WRITE, TABLE, MAJORITY, tuple(operations), _outcome, size, single=False)
+        return AtomicRequest(WRITE, TABLE, MAJORITY, tuple(operations), _outcome, size, single=False)
     return CommitRequest(tuple([(TABLE, operation) for operation in operations]), _outcome, size)
 
 

@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
+from zkv.core.protocol import features
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.index_builds.builds import create_indexes
@@ -58,7 +59,7 @@ def _shard(state: StoreState, collection: Collection, key: ShardKey) -> Steps[No
         what = "Please create an index that starts with the proposed shard key before sharding the collection"
         raise DocumentError(what, Code.InvalidOptions)
     if empty is None or key.pattern != HASHED_ID or any(index.is_unique for index in collection.indexes):
-        yield from require_upgraded("a sharded collection with documents, unique indexes or such a key")
+        yield from require_upgraded(features.SHARD_KEYS)
     keyed = collection._replace(declared_key=dict(key.pattern), is_shard_key_unique=key.is_unique)
     yield from state.catalogue.add_roots(keyed) if empty is None else state.catalogue.add_buckets(keyed, empty)
 

@@ -4,6 +4,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 from zkv.core.access.rules import Right
+from zkv.core.protocol import features
 from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.core.shard.commands import Delete, PutIf
 from zkv.documents.aggregation.pipeline import compile_pipeline
@@ -36,7 +37,7 @@ def create_view(state: StoreState, namespace: Namespace, options: Mapping[str, A
     collation = {"collation": options["collation"]} if options.get("collation") else {}
     view = View(namespace, {VIEW_ON: options[VIEW_ON], "pipeline": options.get("pipeline") or [], **collation})
     yield from _check(state, view)
-    yield from require_upgraded("a view")
+    yield from require_upgraded(features.VIEWS)
     if not (yield from _store(state, view)):
         raise DocumentError(f"Collection {namespace} already exists.", Code.NamespaceExists)
 

@@ -12,6 +12,7 @@ from hashlib import blake2b
 from itertools import islice
 from typing import Any, Final, NamedTuple, Protocol, cast
 
+from zkv.core.protocol import features
 from zkv.core.shard.atomic_batch import AtomicOperation
 from zkv.core.shard.commands import Delete, Put
 from zkv.core.shard.large_values.messages import LargeValue
@@ -51,9 +52,7 @@ _ENTRY_BYTES: Final = 512  # the memory of a key in a working set, besides its v
 _ITEM_BYTES: Final = 48  # and that of an item of a page
 _COPIED_BYTES_MAX: Final = TRANSACTION_BYTES_MAX  # of strings into the writes; no commit would take more
 _SAMPLES_MAX: Final = 5  # so many keys can RANDOMKEY pick from one sample
-NO_FIELD_TTLS: Final = (
-    "a field with a TTL, which older gateways cannot read; after the upgrade, run `zkv tune --spread on`"
-)
+NO_FIELD_TTLS: Final = features.unfinished_upgrade(features.FIELD_TTLS)
 
 
 class LargeWrite(NamedTuple):

@@ -196,7 +196,7 @@ LOADED_STRINGS_BYTES = 16 * 1024 * 1024
 # or an entry of a stream has this limit too.
 MEMBER_BYTES_MAX = 8_000_000
 # A stored script, or the consumer groups of a stream. A command that would make a larger one is refused. In an upgraded
-# cluster before `zkv tune --spread on`, also the first members of all pages of a key together.
+# cluster before `zkv upgrade finish`, also the first members of all pages of a key together.
 VALUE_BYTES_MAX = 1_000_000
 # The name of a consumer group. A longer one is refused.
 GROUP_NAME_BYTES_MAX = 4_096

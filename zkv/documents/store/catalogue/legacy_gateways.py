@@ -9,7 +9,7 @@ from zkv.documents.store.layout.keys import GATEWAY_MARK, GATEWAY_MEMBERS, GATEW
 from zkv.documents.store.layout.requests import Steps
 
 
-def has_older_gateway(state: StoreState) -> Steps[bool]:
+def has_legacy_gateway(state: StoreState) -> Steps[bool]:
     """Read the list of gateways. A transaction assumes that there is none, so that it does not depend on the list."""
     rows = [] if state.is_in_transaction else (yield from rows_with_prefix(GATEWAYS))
     kinds = GATEWAY_MEMBERS, GATEWAY_ROUTERS

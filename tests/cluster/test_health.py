@@ -64,7 +64,8 @@ def test_health_reports_missing_copies_and_leaders_and_waits_for_them(cluster: C
     assert run(cluster, "health")[0] == 1
     wait_until(lambda: "not up: node2" in run(cluster, "health")[1], "the node is marked down")
     lines = run(cluster, "health")[1].splitlines()
-    assert "shard 1 of table default has 2 of 3 copies; not up: node2" in lines
+    (summary,) = [line for line in lines if "copies" in line]
+    assert summary.startswith("too few copies: shards 1 2 ")
     assert run(cluster, "status", "--check")[0] == 1
     cluster.kill("node3")
     wait_until(lambda: "shard 1 of table default has no leader" in run(cluster, "health")[1], "a majority is down")

@@ -1,5 +1,6 @@
 """A cluster of the last release is upgraded process by process, with its gateways, and serves all the while."""
 
+import json
 import subprocess
 import sys
 from contextlib import ExitStack
@@ -13,6 +14,7 @@ import redis
 import zkv
 from tests.cluster.backup_follower import Follower
 from tests.cluster.released_cluster import GATEWAYS, Load, ReleasedCluster, cluster, extract_release
+from tests.cluster.waits import wait_until
 from zkv.cli.main import run
 from zkv.client.transaction import Transaction
 from zkv.testing import Cluster
@@ -55,7 +57,14 @@ def use_features_of_protocol_4(client: zkv.Client, name: str) -> None:
     assert client.get(f"{name}/large") == LARGE
 
 
-def test_cluster_serves_while_it_is_upgraded(cluster: ReleasedCluster) -> None:
+def reminder(cluster: Cluster, capsys: pytest.CaptureFixture[str]) -> str:
+    """What `zkv status` says about the upgrade."""
+    capsys.readouterr()
+    assert run(["status", "--json", "--address", cluster.address]) == 0
+    return json.loads(capsys.readouterr().out)["upgrade"] or ""
+
+
+def test_cluster_serves_while_it_is_upgraded(cluster: ReleasedCluster, capsys: pytest.CaptureFixture[str]) -> None:
     with ExitStack() as stack:
         client = stack.enter_context(cluster.client(timeout_s=30))
         database = stack.enter_context(redis.from_url(cluster.redis_url))
@@ -66,7 +75,11 @@ def test_cluster_serves_while_it_is_upgraded(cluster: ReleasedCluster) -> None:
         stack.callback(transfers.stop)
         running = {name: gateway_load(cluster, name, stack) for name in GATEWAYS}
         loads, versions = [*running.values()], []
-        for name in ("node1", "gateway1", "coordinator", "node2", "node3", "gateway2"):
+        finish = ["upgrade", "finish", "--address", cluster.address]
+        names = ("node1", "gateway1", "coordinator", "node2", "node3", "gateway2")
+        for older, name in zip(range(len(names), 0, -1), names, strict=True):
+            assert run(finish) == 1
+            assert capsys.readouterr().err.count("(0.3.0)") == older, "the refusal names each older process"
             if name in running:
                 running[name].stop()
             cluster.upgrade(name)
@@ -78,6 +91,8 @@ def test_cluster_serves_while_it_is_upgraded(cluster: ReleasedCluster) -> None:
             client.drop_table("scratch")
             for load in (transfers, *loads):
                 load.wait_for_progress()
+            wait_until(lambda left=older - 1: reminder(cluster, capsys).count("(0.3.0)") == left, "it has reported")
+        assert (run(finish), reminder(cluster, capsys)) == (0, "")
         for load in (transfers, *loads):
             load.stop()
             assert load.errors == []

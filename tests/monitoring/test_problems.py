@@ -3,8 +3,10 @@
 from dataclasses import replace
 
 import msgspec
+import pytest
 
 from tests.core.coordinator.fake_cluster import FakeCluster, serving_cluster, status_of
+from zkv.cli.cluster.status import show_nodes
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.monitoring.cluster_state import ClusterState, heartbeat_ages
 from zkv.monitoring.problems import missing_parts, problems
@@ -57,7 +59,27 @@ def test_leader_elected_without_coordinator_is_shown() -> None:
     fake = serving_cluster(*NODES)
     state = without_coordinator(state_of(fake, answers(fake, "n2", "n3", leader="n3", term=99)))
     assert {row["leader"] for row in state.shard_rows()} == {"n3"}
-    assert all("has 2 of 3 copies; not up: n1" in line for line in missing_parts(state))
+
+
+def test_shards_of_a_dead_node_share_one_line(capsys: pytest.CaptureFixture[str]) -> None:
+    fake = serving_cluster(*NODES)
+    state = without_coordinator(state_of(fake, answers(fake, "n2", "n3", leader="n3", term=99)))
+    (line,) = missing_parts(state)
+    assert line.startswith("too few copies: shards 1 2 ")
+    assert line.endswith("; not up: n1")
+    assert [problem for problem in problems(state) if "copies" in problem] == [line]
+    show_nodes(state)
+    assert "under-replicated" not in capsys.readouterr().out
+
+
+def test_each_shard_without_a_majority_keeps_its_line(capsys: pytest.CaptureFixture[str]) -> None:
+    fake = serving_cluster(*NODES)
+    state = without_coordinator(state_of(fake, answers(fake, "n2")))
+    lines = list(missing_parts(state))
+    assert len(lines) == len(fake.map.shards)
+    assert all("has no leader, and 1 of 3 copies; not up: " in line for line in lines)
+    show_nodes(state)
+    assert "under-replicated" in capsys.readouterr().out
 
 
 def test_leader_of_an_old_term_is_not_shown() -> None:

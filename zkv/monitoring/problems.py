@@ -33,19 +33,41 @@ def warnings(state: ClusterState) -> list[str]:
     return [_low_disk(name, status) for name, status in statuses if status.disk_low and not status.disk_full]
 
 
+def shards_of_absent_nodes(state: ClusterState) -> dict[NodeId, list[ShardId]]:
+    """Return, for each node that is not up, its shards that have too few copies but still have a leader."""
+    found: dict[NodeId, list[ShardId]] = {}
+    for shard in map(state.map.shards.__getitem__, state.under_replicated):
+        if state.live.leader(shard) is not None:
+            for node in _absent_nodes(state, shard):
+                found.setdefault(node, []).append(shard.shard)
+    return found
+
+
+def absent_node_lines(state: ClusterState) -> Iterator[str]:
+    """Yield one line for each node of `shards_of_absent_nodes`, which sums up its shards."""
+    for node, shards in sorted(shards_of_absent_nodes(state).items()):
+        yield f"too few copies: {_shards(shards)}; not up: {node}"
+
+
 def missing_parts(state: ClusterState) -> Iterator[str]:
-    """Yield a line for each shard without a leader, and for each with too few or lagging copies."""
+    """Yield a line for each shard without a leader, and for each with too few or lagging copies.
+
+    Shards that only lack the copy on a node that is not up share one line for that node.
+    """
     if not state.map.shards and all(state.live.state(node) != "up" for node in state.map.nodes):
         yield "no node is up"
+    yield from absent_node_lines(state)
     for _, shard in sorted(state.map.shards.items()):
         wanted = state.live.wanted(shard)
         if not wanted:
             continue
         name = f"shard {shard.shard} of table {state.map.tables[shard.table].name}"
+        copies, absent = state.live.copies(shard), _absent_nodes(state, shard)
         if state.live.leader(shard) is None:
-            yield f"{name} has no leader"
-        if (copies := state.live.copies(shard)) < wanted:
-            yield f"{name} has {copies} of {wanted} copies{_absent(state, shard)}"
+            not_up = f"; not up: {', '.join(absent)}" if absent else ""
+            yield f"{name} has no leader" + (f", and {copies} of {wanted} copies{not_up}" if copies < wanted else "")
+        elif copies < wanted and not absent:
+            yield f"{name} has {copies} of {wanted} copies"
         for node, entries in state.live.lagging(shard):
             yield f"{name}: the copy on {node} is {entries:,} log entries behind"
 
@@ -55,8 +77,9 @@ def problems(state: ClusterState) -> Iterator[str]:
     leaderless = [id for id, shard in sorted(state.map.shards.items()) if state.live.leader(shard) is None]
     if leaderless:
         yield f"no leader: {_shards(leaderless)}"
-    if state.under_replicated:
-        yield f"too few copies: {_shards(state.under_replicated)}"
+    yield from absent_node_lines(state)
+    if others := set(state.under_replicated).difference(*shards_of_absent_nodes(state).values()):
+        yield f"too few copies: {_shards(sorted(others))}"
     yield from (
         recovery_advice(state.map, shard)
         for _, shard in sorted(state.map.shards.items())
@@ -134,9 +157,8 @@ def _slowness_text(slow: Slowness) -> str:
     return f"{_SLOW[slow.reason].format(f'{slow.node_ms:.3g} ms')}, on the other nodes {slow.others_ms:.3g} ms"
 
 
-def _absent(state: ClusterState, shard: ShardDescriptor) -> str:
-    nodes = [voter.node for voter in shard.membership.voters if state.live.state(voter.node) != "up"]
-    return f"; not up: {', '.join(nodes)}" if nodes else ""
+def _absent_nodes(state: ClusterState, shard: ShardDescriptor) -> list[NodeId]:
+    return [voter.node for voter in shard.membership.voters if state.live.state(voter.node) != "up"]
 
 
 def _shards(ids: list[ShardId]) -> str:

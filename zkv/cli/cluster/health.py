@@ -32,7 +32,8 @@ def health(
 ) -> None:
     """Check that every shard has a leader and all its copies, no coordinator or gateway is down, and no disk is full.
 
-    Prints a line for each missing part, and a warning for each disk that fills up.
+    Prints a line for each missing part, and a warning for each disk that fills up. The shards that only lack the
+    copy on a failed node share one line.
     Exit code: 0 if nothing is missing, 1 otherwise, 4 without an answer.
 
     Example: zkv health --wait 60

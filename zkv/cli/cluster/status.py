@@ -16,7 +16,8 @@ from zkv.errors import NoSuchTable
 from zkv.monitoring.cluster_state import GATEWAYS_S, ClusterState, Row, short_range, state_of, with_gateways
 from zkv.monitoring.durations import human_duration
 from zkv.monitoring.gateways import TABLE
-from zkv.monitoring.problems import all_missing, problems
+from zkv.monitoring.problems import absent_node_lines, all_missing, problems, shards_of_absent_nodes
+from zkv.monitoring.upgrade import reminder
 
 # Columns that `show_table` drops on a narrow terminal, in this order.
 _NODES_SPARE = ("weight", "disk", "memory", "zone", "writes/s", "reads/s")
@@ -45,7 +46,7 @@ def status(
     if as_json:
         gateways = None if state.gateways is None else state.gateway_rows()
         processes = {"nodes": state.node_rows(), "coordinator_rows": state.coordinator_rows(), "gateways": gateways}
-        print_json(state.totals() | {"problems": found} | processes)
+        print_json(state.totals() | {"problems": found, "upgrade": reminder(state)} | processes)
     else:
         _show_status(state, found)
     if check and all_missing(state):
@@ -55,6 +56,8 @@ def status(
 def _show_status(state: ClusterState, found: list[str]) -> None:
     for problem in found:
         print(f"{'problem':<13}{problem}")
+    if upgrade := reminder(state):
+        print(f"{'upgrade':<13}{upgrade}")
     for name, value in _summary(state):
         print(f"{name:<13}{value}")
     print()
@@ -81,6 +84,8 @@ def nodes(
         print_json({"nodes": state.node_rows()})
         return
     show_nodes(state)
+    for line in absent_node_lines(state):
+        print(line)
     for name, node in sorted(state.map.nodes.items()):
         if reporters := state.unreachable_by(name):
             print(describe_unreachable(name, node.address, reporters))
@@ -125,11 +130,11 @@ def table_named(shard_map: ShardMap, name: str) -> TableInfo:
 
 
 def show_nodes(state: ClusterState) -> None:
-    """Print a table of the nodes, and one of the under-replicated shards if there are any."""
+    """Print a table of the nodes, and one of the under-replicated shards that `problems` does not sum up."""
     show_rows([_node_cells(row) for row in state.node_rows()], as_json=False, spare=_NODES_SPARE)
-    if state.under_replicated:
+    if listed := set(state.under_replicated).difference(*shards_of_absent_nodes(state).values()):
         print()
-        rows = [_shard_cells(row) for row in state.shard_rows() if row["shard"] in state.under_replicated]
+        rows = [_shard_cells(row) for row in state.shard_rows() if row["shard"] in listed]
         columns = ["shard", "table", "leader", "replicas", "live"]
         show_table(columns, [[row[name] for name in columns] for row in rows], title="under-replicated shards")
 

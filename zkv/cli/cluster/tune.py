@@ -54,7 +54,7 @@ def tune(
     gather: Annotated[
         Literal["on", "off"] | None, typer.Option(help="Move leaders to one of the nodes that compete for cores.")
     ] = None,
-    spread: Annotated[Literal["on"] | None, typer.Option(help="State for good that no 0.2.0 gateway is left.")] = None,
+    spread: Annotated[Literal["on"] | None, typer.Option(help="As `zkv upgrade finish`, without its checks.")] = None,
     address: o.AddressOption = o.ADDRESS,
     timeout: o.TimeoutOption = o.TIMEOUT_S,
     as_json: o.JsonOption = False,
@@ -65,8 +65,7 @@ def tune(
     the command shows them. The grace period begins again when another coordinator becomes leader.
 
     Splits by load need two nodes and --balance on. Neighbours merge only below a quarter of --split and of --hot.
-    Leaders gather only with --balance on. With --spread on, a collection or a Redis key can outgrow a shard. It is on
-    in clusters that 0.3.0 or a later release has created.
+    Leaders gather only with --balance on.
 
     Example: zkv tune --balance off --grace 300
     Example: zkv tune --split off --hot 5000

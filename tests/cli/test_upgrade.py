@@ -1,0 +1,114 @@
+"""`zkv upgrade finish` and the reminder of `zkv status`, with the answers of a fake cluster."""
+
+import json
+from collections.abc import Callable
+from contextlib import nullcontext
+from dataclasses import replace
+from types import SimpleNamespace
+
+import pytest
+
+import zkv
+from tests.core.coordinator.fake_cluster import FakeCluster, serving_cluster
+from tests.monitoring.clusters import NODES, answers_of, gateway, state_with
+from zkv.cli import options
+from zkv.cli.cluster import status, upgrade
+from zkv.cli.main import run
+from zkv.core.protocol.features import ENABLED_BY_FINISH
+from zkv.monitoring.cluster_state import ClusterState
+from zkv.monitoring.gateways import Gateway, GatewayReport
+from zkv.monitoring.problems import all_missing
+from zkv.monitoring.upgrade import reminder
+
+
+class Scene:
+    """A cluster of this release whose upgrade is not finished. The commands of `run` talk to it."""
+
+    def __init__(self, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
+        self.fake = serving_cluster(*NODES)
+        self.fake.state.is_upgraded = False
+        self.releases: dict[str, str] = {}
+        self.dead: list[str] = []
+        self.gateways: list[Gateway] | None = []
+        self._capsys = capsys
+        monkeypatch.setattr(options, "connected", lambda *_: nullcontext(self))
+        for module in (status, upgrade):
+            monkeypatch.setattr(module, "load_whole_state", lambda _: self.state())
+
+    def state(self) -> ClusterState:
+        answers = answers_of(self.fake, *self.dead)
+        for name, answer in answers.items():
+            if answer is not None:
+                answer["version"] = self.releases.get(name, zkv.__version__)
+        return replace(state_with(self.fake, answers), gateways=self.gateways)
+
+    def ask(self, request: SimpleNamespace) -> SimpleNamespace:
+        self.fake.ask(request.command)
+        return SimpleNamespace(result=lambda: None)
+
+    def run(self, *words: str) -> tuple[int, str]:
+        code, output = run(list(words)), self._capsys.readouterr()
+        return code, output.out + output.err
+
+
+@pytest.fixture
+def scene(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> Scene:
+    return Scene(monkeypatch, capsys)
+
+
+def test_status_reminds_until_the_upgrade_is_finished(scene: Scene) -> None:
+    code, output = scene.run("status", "--check")
+    assert (code, output.count("zkv upgrade finish"), all_missing(scene.state())) == (0, 1, [])
+    code, output = scene.run("upgrade", "finish")
+    assert (code, "- a view\n" in output, "no way back" in output) == (0, True, True)
+    assert "upgrade" not in scene.run("status")[1]
+    code, output = scene.run("upgrade", "finish")
+    assert (code, "nothing was changed" in output, "no way back" in output) == (0, True, False)
+
+
+def test_json_lists_what_was_enabled(scene: Scene) -> None:
+    assert "zkv upgrade finish" in json.loads(scene.run("status", "--json")[1])["upgrade"]
+    for enabled in ([feature.text for feature in ENABLED_BY_FINISH], []):
+        assert json.loads(scene.run("upgrade", "finish", "--json")[1]) == {"finished": True, "enabled": enabled}
+    assert json.loads(scene.run("status", "--json")[1])["upgrade"] is None
+
+
+def test_older_processes_are_named(scene: Scene) -> None:
+    scene.releases = {"n2": "0.3.0", "c3:7400": "0.3.0"}
+    scene.gateways = [gateway("g1", 120), Gateway(GatewayReport("g2", zkv.__version__, {}))]
+    older = "upgrade node n2 (0.3.0), coordinator c3 (0.3.0), gateway g1 (0.3.0)"
+    code, output = scene.run("upgrade", "finish")
+    assert (code, older in output, "gateways forget" in output, scene.fake.state.is_upgraded) == (1, True, True, False)
+    mixed = f"the releases are mixed: {older} to {zkv.__version__}"
+    assert reminder(scene.state()) == f"{mixed}, then run `zkv upgrade finish`"
+    scene.fake.state.is_upgraded = True
+    assert reminder(scene.state()) == mixed
+
+
+@pytest.mark.parametrize(
+    ("change", "reason"),
+    [
+        (lambda scene: scene.dead.append("n2"), "the release of n2 is unknown"),
+        (lambda scene: scene.dead.extend(["c1", "c2"]), "no leading coordinator"),
+        (lambda scene: setattr(scene, "gateways", None), "the gateways are unknown"),
+    ],
+    ids=["node", "coordinators", "gateways"],
+)
+def test_unknown_release_is_refused(scene: Scene, change: Callable[[Scene], None], reason: str) -> None:
+    scene.fake.state.protocol = 0
+    change(scene)
+    code, output = scene.run("upgrade", "finish")
+    assert (code, reason in output, scene.fake.state.is_upgraded) == (options.UNAVAILABLE, True, False)
+
+
+def test_node_that_failed_after_its_upgrade_is_no_obstacle(scene: Scene) -> None:
+    scene.dead.append("n2")
+    assert (scene.run("upgrade", "finish")[0], scene.fake.state.is_upgraded) == (0, True)
+
+
+def test_new_cluster_has_no_reminder_before_or_after_its_first_table() -> None:
+    empty = FakeCluster()
+    empty.run(500)
+    for fake in (empty, serving_cluster(*NODES)):
+        assert reminder(state_with(fake, answers_of(fake))) is None
+    assert not empty.state.is_upgraded

@@ -1,0 +1,64 @@
+"""How far the upgrade of a cluster has come: the reminder of `zkv status`, and the checks of `zkv upgrade finish`."""
+
+import re
+
+from zkv.errors import NotPossible, Unavailable
+from zkv.monitoring.cluster_state import ClusterState
+from zkv.monitoring.gateways import TABLE
+
+
+def is_outstanding(state: ClusterState) -> bool:
+    """Whether the leading coordinator reports that `is_upgraded` is not set.
+
+    A new cluster sets the switch together with its first table, so before that table nothing is outstanding.
+    """
+    return state.coordinator.tuning.get("spreads") is False and state.coordinator.tables_made > 0
+
+
+def reminder(state: ClusterState) -> str | None:
+    """Return a line about an upgrade that is not complete, or None. Such an upgrade makes no cluster unhealthy."""
+    releases = _releases(state)
+    newest = max(releases.values(), key=_number, default="")
+    if older := _older(releases, newest):
+        finish = ", then run `zkv upgrade finish`" if is_outstanding(state) else ""
+        return f"the releases are mixed: upgrade {older} to {newest}{finish}"
+    return "not finished, so some features are off: run `zkv upgrade finish`" if is_outstanding(state) else None
+
+
+def require_release(state: ClusterState, release: str) -> None:
+    """Raise NotPossible if a known process is older than `release` or than another process.
+
+    Raises Unavailable if the release of a process cannot be found out.
+    """
+    if not state.has_coordinator:
+        raise Unavailable("no leading coordinator has answered", advice="see `zkv coordinators`")
+    releases = _releases(state)
+    newest = max([release, *releases.values()], key=_number)
+    if older := _older(releases, newest):
+        has_failed_gateway = any(not gateway.is_up for gateway in state.gateways or ())
+        forget = "; `zkv gateways forget NAME` removes a gateway that is gone" if has_failed_gateway else ""
+        raise NotPossible(f"not all processes run {newest}", advice=f"upgrade {older} first{forget}")
+    if state.unreachable and not state.coordinator.cluster_protocol:
+        silent = ", ".join(state.unreachable)
+        raise Unavailable(f"the release of {silent} is unknown", advice="start or remove it first")
+    if state.gateways is None:
+        raise Unavailable(f"the gateways are unknown: the table {TABLE} cannot be read", advice="see `zkv status`")
+
+
+def _releases(state: ClusterState) -> dict[str, str]:
+    """Return the release of each node and coordinator that has answered, and of each listed gateway."""
+    found = {f"node {name}": status.version for name, status in sorted(state.statuses.items())}
+    found |= {f"coordinator {member.name}": member.status.version for member in state.members if member.status}
+    found |= {f"gateway {gateway.report.name}": gateway.report.version for gateway in state.gateways or ()}
+    return {name: release for name, release in found.items() if release is not None}
+
+
+def _older(releases: dict[str, str], newest: str) -> str:
+    """Return a list of the processes that are older than `newest`, each with its release."""
+    return ", ".join(f"{name} ({release})" for name, release in releases.items() if _number(release) < _number(newest))
+
+
+def _number(release: str) -> tuple[int, ...]:
+    """Return the major and minor number. Releases that differ only in the third number speak the same protocol."""
+    match = re.match(r"([0-9]{1,9})\.([0-9]{1,9})", release)
+    return tuple(map(int, match.groups())) if match else ()

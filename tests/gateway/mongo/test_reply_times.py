@@ -11,6 +11,7 @@ from zkv.core.client.request import KeyRequest
 from zkv.core.client.scan import VersionedRow
 from zkv.documents.errors import Code
 from zkv.documents.store.layout.keys import GATEWAY_MEMBERS
+from zkv.net import machine
 
 
 def insert(number: int) -> Document:
@@ -32,11 +33,11 @@ def shop(secured: Secured) -> Secured:
     return secured
 
 
-@pytest.mark.parametrize("reader", [0, 1])
+@pytest.mark.parametrize(("reader", "knows_of_others"), [(0, False), (1, True), (1, False)])
 def test_a_write_in_progress_is_not_before_the_time_of_a_reply(
-    shop: Secured, monkeypatch: pytest.MonkeyPatch, reader: int
+    shop: Secured, monkeypatch: pytest.MonkeyPatch, reader: int, knows_of_others: bool
 ) -> None:
-    shop.gateways[1].replica_set.has_others = True
+    shop.gateways[1].replica_set.has_others = knows_of_others
     is_sent, may_commit, ask = asyncio.Event(), asyncio.Event(), shop.ask
 
     async def hold_first_write(request: Any, **options: object) -> Any:
@@ -48,9 +49,9 @@ def test_a_write_in_progress_is_not_before_the_time_of_a_reply(
     monkeypatch.setattr(shop, "ask", hold_first_write)
     slow = shop.loop.create_task(shop.send("admin", frame(insert(1))))
     shop.loop.run_until_complete(is_sent.wait())
-    shop.ok("admin", insert(2), gateway=reader)
+    shop.ok("admin", insert(2) | {"insert": "pets"}, gateway=reader)
     read = shop.ok("admin", {"find": "people"}, gateway=reader)
-    assert [one["_id"] for one in read["cursor"]["firstBatch"]] == [0, 2]
+    assert [one["_id"] for one in read["cursor"]["firstBatch"]] == [0]
     may_commit.set()
     for reply in (read, shop.loop.run_until_complete(slow)):
         assert 1 in watch(shop, startAtOperationTime=reply["operationTime"])
@@ -61,6 +62,33 @@ def test_a_stream_begins_with_the_write_whose_time_it_has(shop: Secured, has_oth
     shop.gateways[0].replica_set.has_others = has_others
     times = [shop.ok("admin", insert(number))["operationTime"] for number in (1, 2)]
     assert [watch(shop, startAtOperationTime=time) for time in times] == [[1, 2], [2]]
+
+
+def test_a_stream_at_the_time_of_a_read_repeats_no_write_of_a_single_gateway(shop: Secured) -> None:
+    shop.ok("admin", insert(1))
+    read = shop.ok("admin", {"find": "people"})
+    shop.ok("admin", insert(2))
+    assert read["operationTime"] <= read["$clusterTime"]["clusterTime"]
+    assert watch(shop, startAtOperationTime=read["operationTime"]) == [2]
+
+
+@pytest.mark.parametrize("random_id", [0, 2**30 + 12_345, 2**31 - 3])
+def test_a_stream_at_the_time_of_a_snapshot_has_the_later_writes(
+    shop: Secured, monkeypatch: pytest.MonkeyPatch, random_id: int
+) -> None:
+    with monkeypatch.context() as patch:
+        patch.setattr(machine, "random_id", lambda: random_id)
+        time = shop.ok("admin", {"find": "people", "readConcern": {"level": "snapshot"}})["cursor"]["atClusterTime"]
+    shop.ok("admin", insert(1))
+    assert 1 in watch(shop, startAtOperationTime=time)
+
+
+def test_a_stream_just_after_the_time_of_a_reply_repeats_no_write_of_another_gateway(shop: Secured) -> None:
+    written = shop.ok("admin", insert(1), gateway=1)
+    read = shop.ok("admin", {"find": "people"}, gateway=1)
+    shop.ok("admin", insert(2) | {"$clusterTime": read["$clusterTime"]})
+    for time in (written["operationTime"], read["operationTime"]):
+        assert watch(shop, startAtOperationTime=Timestamp(time.time, time.inc + 1)) == [2]
 
 
 def test_no_stream_begins_at_the_time_of_a_reply_that_can_show_an_earlier_moment(shop: Secured) -> None:

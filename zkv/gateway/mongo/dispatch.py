@@ -57,21 +57,22 @@ async def reply_to(gateway: Gateway, peer: Peer, request: Request) -> Reply:
         if "writeConcernError" in failure:
             reply["writeConcernError"] = failure["writeConcernError"]
             reply |= {"errorLabels": failure["errorLabels"]} if "errorLabels" in failure else {}
-    reply.update(gateway.times.fields(since))
+    reply.update(gateway.times.fields(request.name, since, gateway.replica_set.has_others))
     return reply
 
 
-def _moment_of(gateway: Gateway, name: str, body: Mapping[str, Any]) -> Moment:
-    """What decides the `operationTime` of a command that begins. Its fields are not checked yet."""
+def _moment_of(gateway: Gateway, name: str, body: Mapping[str, Any]) -> Moment | None:
+    """Return the moment for the `operationTime` of a command, or None if its reply can show an earlier one.
+
+    The fields of the command are not checked yet.
+    """
     if "autocommit" in body:
         shows_earlier = name != "commitTransaction"
     elif "readConcern" in body and isinstance(body["readConcern"], Mapping):
         shows_earlier = wants_snapshot(body)
     else:
         shows_earlier = name == "getMore"
-    if shows_earlier:
-        return gateway.times.unknown()
-    return gateway.times.since_beside_others(name) if gateway.replica_set.has_others else gateway.times.since()
+    return None if shows_earlier else gateway.times.since()
 
 
 async def _run(gateway: Gateway, peer: Peer, request: Request) -> Reply:

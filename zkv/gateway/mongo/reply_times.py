@@ -1,11 +1,11 @@
 """The times that each reply has. A change stream that begins at `operationTime` must not miss a write.
 
-A write gets its stamp before it commits. So the time of a reply is not the gateway's last stamp, but the first one
-since the oldest write began that was in progress at the start of the command. Drivers send the latest time that they
-have seen with each command, and the stamps of its writes are later.
+A write gets its stamp before it commits. So the time of a reply does not follow from the gateway's last stamp, but
+from the first one since the oldest write began that was in progress at the start of the command. Drivers send the
+latest time that they have seen with each command, and the stamps of its writes are later.
 
-A gateway does not know the writes in progress of other gateways. Beside those, a read has a time that says so.
-A reply that can show an earlier moment than that of its command has a time at which no stream begins.
+The reply of a write has that stamp. Any other reply has the time of a read, which `changes/clock.py` of the document
+store explains. A reply that can show an earlier moment than that of its command has a time at which no stream begins.
 """
 
 from collections.abc import Mapping
@@ -15,7 +15,7 @@ from typing import Any, Final
 import bson
 from bson import Int64, Timestamp
 
-from zkv.documents.store.changes.clock import Clock, Moment, reading_time, stamp_of, timestamp_of, uncertain_time
+from zkv.documents.store.changes.clock import NO_TAG, Clock, Moment, reading_time, stamp_of, time_of_read, timestamp_of
 from zkv.gateway.mongo.splicing import RawDocument
 from zkv.net import machine
 
@@ -24,48 +24,49 @@ _WRITES: Final = frozenset(("insert", "update", "delete", "findAndModify", "comm
 
 
 class ReplyTimes:
-    """The times of one gateway."""
+    """Tracks the writes that one gateway has in progress, and derives the times of its replies from them."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._writes: dict[object, Moment] = {}  # the commands in progress, the oldest first
 
     def since(self) -> Moment:
-        """For a command that begins: the moment after which all writes that it may not see get their stamps."""
+        """Return the moment after which all writes get their stamps that a command may miss if it begins now."""
         return next(iter(self._writes.values())) if self._writes else self._clock.now
 
-    def since_beside_others(self, command: str) -> Moment:
-        """As `since`, while other gateways run. The time of a write stays that of its event."""
-        if command in _WRITES:
-            return self.since()
-        moment = Moment()
-        moment.stamp = uncertain_time(int(machine.wall_s() * 1_000))
-        return moment
-
-    def unknown(self) -> Moment:
-        """As `since`, for a command that continues a transaction, a snapshot or a cursor."""
-        moment = Moment()
-        moment.stamp = reading_time(int(machine.wall_s() * 1_000))
-        return moment
-
     def begin_write(self, call: object, command: Mapping[str, Any]) -> None:
-        """A command begins that can write."""
+        """Note that a command begins that can write."""
         self._writes[call] = self._clock.now
         given = command.get("$clusterTime") if self._clock.is_wanted else None
         if isinstance(given, Mapping) and isinstance(seen := given.get("clusterTime"), Timestamp):
             self._clock.follow(stamp_of(seen), int(machine.wall_s() * 1_000))
 
     def end(self, call: object) -> None:
-        """Any command has ended."""
+        """Note that a command of any kind has ended."""
         self._writes.pop(call, None)
 
-    def fields(self, since: Moment) -> Mapping[str, Any]:
-        """The fields of a reply. `since`: the result of that method at the start of the command."""
-        return _fields(int(machine.wall_s()), self._clock.last, since.stamp)
+    def fields(self, command: str, since: Moment | None, has_others: bool) -> Mapping[str, Any]:
+        """Return the times of a reply. `has_others` says whether this gateway knows of other gateways.
+
+        `since` is the result of that method at the start of the command, or None if the command continues a
+        transaction, a snapshot or a cursor.
+        """
+        clock, now_s = self._clock, machine.wall_s()
+        if since is None:
+            return _fields(int(now_s), clock.last, reading_time(int(now_s * 1_000)))
+        if since.stamp and command in _WRITES:
+            return _fields(int(now_s), clock.last, since.stamp)
+        if has_others:  # to the millisecond, so that a stream one increment later leaves out their earlier writes
+            return _fields_of_read(int(now_s * 1_000), clock.last, since.stamp, NO_TAG)
+        return _fields_of_read(int(now_s) * 1_000, clock.last, since.stamp, clock.tag)
 
 
 @lru_cache(maxsize=1)
-def _fields(now_s: int, last: int, first: int) -> Mapping[str, Any]:
-    now = max(Timestamp(now_s, 1), timestamp_of(last))
+def _fields_of_read(now_ms: int, last: int, first: int, tag: int) -> Mapping[str, Any]:
+    return _fields(now_ms // 1_000, last, time_of_read(tag, first, last, now_ms))
+
+
+def _fields(now_s: int, last: int, operation: int) -> Mapping[str, Any]:
+    now = max(Timestamp(now_s, 1), timestamp_of(max(last, operation)))
     cluster_time = RawDocument(bson.encode({"clusterTime": now, "signature": _SIGNATURE}))
-    return {"$clusterTime": cluster_time, "operationTime": timestamp_of(first) if first else now}
+    return {"$clusterTime": cluster_time, "operationTime": timestamp_of(operation)}

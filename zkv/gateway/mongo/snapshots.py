@@ -7,10 +7,11 @@ import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, Final
+from typing import Any
 
 from bson import Timestamp
 
+from zkv.documents.store.changes.clock import time_of_snapshot, timestamp_of
 from zkv.documents.store.document_snapshot import DocumentSnapshot, too_old
 from zkv.documents.store.document_store import DocumentStore
 from zkv.gateway.mongo import limits
@@ -18,9 +19,6 @@ from zkv.gateway.mongo.cursors import Cursors
 from zkv.gateway.mongo.owners import Owner, Shares
 from zkv.gateway.mongo.temporary_files import TemporaryFiles
 from zkv.net import machine
-
-_FIRST_INCREMENT: Final = 2  # the `operationTime` of replies has 1, or far more
-_INCREMENTS: Final = 2**31 - _FIRST_INCREMENT  # one is chosen at random, so that the times of two gateways differ
 
 
 @dataclass(slots=True)
@@ -119,4 +117,5 @@ class Snapshots:
 
 
 def _new_time() -> Timestamp:
-    return Timestamp(int(machine.wall_s()), _FIRST_INCREMENT + machine.random_id() % _INCREMENTS)
+    """The time has a random part, so that the snapshots of two gateways have different ones."""
+    return timestamp_of(time_of_snapshot(int(machine.wall_s() * 1_000), machine.random_id()))

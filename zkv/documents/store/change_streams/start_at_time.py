@@ -25,7 +25,7 @@ from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.change_streams.options import Scope, history_lost
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken
 from zkv.documents.store.change_streams.row_events import Event, RowEvents
-from zkv.documents.store.changes.clock import AHEAD_MS_MAX, is_reading_time, is_uncertain, stamp_before, wall_ms
+from zkv.documents.store.changes.clock import AHEAD_MS_MAX, is_before, is_reading_time, wall_ms
 from zkv.documents.store.changes.descriptions import DROP, RENAME, SHARD
 from zkv.documents.store.changes.feed import RowFeed, moved, present_position
 from zkv.documents.store.changes.succession import watch_row
@@ -94,7 +94,7 @@ def start_at(state: StoreState, scope: Scope, stamp: int) -> Steps[ResumeToken]:
     if not found:
         raise history_lost("no change stream had run on these collections by that time, so their changes are not kept")
     _, prefix, cursor = max(found)
-    search = _Search(state, scope, stamp_before(stamp, _COMMIT_MS_MAX) if is_uncertain(stamp) else stamp)
+    search = _Search(state, scope, stamp)
     feed, end = RowFeed(prefix, cursor), (yield from present_cursor(state, prefix))
     if decode_cursor(end)[0] != decode_cursor(cursor)[0]:
         raise history_lost("the table of the documents was replaced after that time")
@@ -137,8 +137,8 @@ class _Search:
         key_group = key_group_of(change.key) + SLASH
         self._read[key_group] = position_of(change.version + 1)
         for event in self._rows.add(change.key, None if change.stored is None else as_bytes(change.stored)):
-            is_before = 0 < event.stamp < self._stamp and key_group not in self._reached
-            if is_before:
+            is_left_out = event.stamp > 0 and is_before(event.stamp, self._stamp, _COMMIT_MS_MAX)
+            if is_left_out and key_group not in self._reached:
                 self._skip(event, key_group)
             elif event.stamp:
                 self._reached.add(key_group)

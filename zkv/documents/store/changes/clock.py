@@ -1,9 +1,16 @@
-"""The times of writes, which change events have as `clusterTime`.
+"""The times of writes, which change events have as `clusterTime`, and the times of reads.
 
-A stamp is a BSON timestamp as one number: the second, then the millisecond and a counter. The stamps of one process
-rise. A stamp would add a row to a plain insert, so writes of documents get one only while the process believes that
+A stamp is a BSON timestamp as one number. From the highest bits down, it has the second, the millisecond, a counter,
+the tag of the process, and two bits that mark the time of a read. The stamps of one process rise. A tick is the step
+from one value of the counter to the next.
+
+A stamp would add a row to a single insert, so writes of documents get one only while the process believes that
 changes are kept. That belief is a hint. A write without a stamp has the same events, and a stream that needs its time
 refuses to begin.
+
+A write gets its stamp before it commits. A gateway knows only its own writes in progress, so the time of a read is
+exact only for the stamps that have its tag. Tags are random: two gateways have the same one with a chance of 1 in
+32,766. So a gateway that knows of other gateways gives its reads `NO_TAG`, which no stamp has.
 """
 
 from typing import Final
@@ -12,14 +19,20 @@ from bson import Timestamp
 
 from zkv.documents.store.layout import limits
 
-_FIRST_INCREMENT: Final = 2_000_000  # the times of replies and snapshots have lower ones
-_INCREMENTS_PER_MS: Final = 1_000
+NO_TAG: Final = 0
+_TAG_OF_CLIENTS: Final = 1
+_TAGS: Final = 2**15
+_KINDS: Final = 4
+_OF_READ: Final = 2  # not 1: programs add 1 to the increment of a write's time, or subtract 1
+_TICK: Final = _TAGS * _KINDS
+_INCREMENTS_PER_MS: Final = 16 * _TICK  # a process that takes more stamps runs ahead of its clock
+_FIRST_INCREMENT: Final = _INCREMENTS_PER_MS  # the time of a write without a stamp has a lower one
 _OF_READING: Final = 1_000_000
-AHEAD_MS_MAX: Final = 1_000  # of the clock of another gateway
+AHEAD_MS_MAX: Final = 1_000  # how far the clock of another gateway may be ahead
 
 
 class Moment:
-    """`stamp`: the first one that the clock has given since this moment; 0: none so far."""
+    """A point in the order of one process's stamps. `stamp` is the first one given after it, or 0 while none is."""
 
     __slots__ = ("stamp",)
 
@@ -28,29 +41,44 @@ class Moment:
 
 
 class Clock:
-    """The stamps of one process. `last`: the latest one; 0: none. `is_wanted`: the hint that changes are kept."""
+    """Gives the stamps of one process, and says when its streams store checkpoints.
 
-    __slots__ = ("_checkpoints", "is_wanted", "last", "now")
+    - `last`: no further stamp is at or before this time. It is 0 at first.
+    - `now`: the moment that the next stamp ends.
+    - `tag`: marks the stamps of this process.
+    - `is_wanted`: the hint that changes are kept, so that writes of documents need stamps.
+    """
+
+    __slots__ = ("_checkpoints", "is_wanted", "last", "now", "tag")
 
     def __init__(self) -> None:
         self.is_wanted = False
         self.last = 0
         self.now = Moment()
+        self.tag = _TAG_OF_CLIENTS
         self._checkpoints: dict[bytes, int] = {}  # when each was last stored, the oldest first
 
+    def choose_tag(self, random_number: int) -> None:
+        """Give this process a tag of its own. A gateway needs one, because its replies have the times of reads."""
+        self.tag = _TAG_OF_CLIENTS + 1 + random_number % (_TAGS - 2)
+
     def stamp(self, now_ms: int) -> int:
-        """A stamp after all earlier ones."""
-        self.last = self.now.stamp = max(self.last + 1, _first_stamp(now_ms))
+        """Return a stamp that is later than all earlier ones of this process."""
+        tick = max(self.last, _start_of(now_ms)) // _TICK + 1
+        self.last = self.now.stamp = tick * _TICK + self.tag * _KINDS
         self.now = Moment()
         return self.last
 
     def follow(self, seen: int, now_ms: int) -> None:
         """Make further stamps later than a time of another process, unless that is too far ahead of this one's."""
-        ahead = min(max(seen, _first_stamp(wall_ms(seen))), _first_stamp(now_ms + AHEAD_MS_MAX))
+        ahead = min(max(seen, _start_of(wall_ms(seen))), _start_of(now_ms + AHEAD_MS_MAX))
         self.last = max(self.last, ahead)
 
     def begins_checkpoint(self, name: bytes, now_ms: int) -> bool:
-        """A stream runs. The result: whether it is to store its position; the streams of one name take turns."""
+        """Note that a stream runs, and return whether it is to store its position.
+
+        Of all streams with this name, one stores its position in each period of `CHECKPOINT_MS`.
+        """
         self.is_wanted = True
         for earlier, at_ms in list(self._checkpoints.items()):
             if abs(now_ms - at_ms) < limits.CHECKPOINT_MS:
@@ -61,51 +89,63 @@ class Clock:
         return is_due
 
     def has_checkpoint(self, now_ms: int) -> bool:
-        """Whether a stream of this process has begun one lately, which may not be stored yet."""
+        """Return whether a stream of this process has lately begun a checkpoint, which may not be stored yet."""
         return any(abs(now_ms - at_ms) < limits.CHECKPOINT_MS for at_ms in self._checkpoints.values())
 
 
-def _first_stamp(now_ms: int) -> int:
+def _start_of(now_ms: int) -> int:
+    """Return the time at which this millisecond begins. Its first stamp is a tick later."""
     second, ms = divmod(now_ms, 1_000)
     return second << 32 | _FIRST_INCREMENT + ms * _INCREMENTS_PER_MS
 
 
 def timestamp_of(stamp: int) -> Timestamp:
-    """The stamp as clients see it."""
+    """Return the stamp as clients see it."""
     return Timestamp(*divmod(stamp, 2**32))
 
 
 def stamp_of(time: Timestamp) -> int:
-    """The inverse of `timestamp_of`."""
+    """Return the stamp that a client has sent as a timestamp."""
     return time.time << 32 | time.inc
 
 
 def wall_ms(stamp: int) -> int:
-    """The milliseconds since 1970."""
+    """Return the time of a stamp in milliseconds since 1970."""
     second, increment = divmod(stamp, 2**32)
     return second * 1_000 + min(max(increment - _FIRST_INCREMENT, 0) // _INCREMENTS_PER_MS, 999)
 
 
 def reading_time(now_ms: int) -> int:
-    """What an event shows if its write has no stamp."""
+    """Return the time that an event shows if its write has no stamp. No stream can begin at it."""
     return now_ms // 1_000 << 32 | _OF_READING
 
 
-def uncertain_time(now_ms: int) -> int:
-    """The time of a read beside other gateways. It can have missed their writes with earlier stamps."""
-    return _first_stamp(now_ms) + _INCREMENTS_PER_MS - 1
-
-
-def is_uncertain(stamp: int) -> bool:
-    """Whether this is such a time. A write rarely has one too; a stream that begins there repeats events."""
-    return stamp == uncertain_time(wall_ms(stamp))
-
-
-def stamp_before(stamp: int, ms: int) -> int:
-    """The first stamp of the moment so long before this one."""
-    return _first_stamp(max(wall_ms(stamp) - ms, 0))
-
-
 def is_reading_time(stamp: int) -> bool:
-    """Whether this is such a time, or the next one. It does not say where the write was among the others."""
+    """Return whether this is a result of `reading_time`, or one increment later."""
     return stamp % 2**32 - _OF_READING in (0, 1)
+
+
+def time_of_read(tag: int, first: int, last: int, now_ms: int) -> int:
+    """Return the time of a read: after the stamps of its process that it has surely seen, and before the others.
+
+    `first` is the first stamp that the read may have missed, or 0 if there is none yet. `last` is the clock's.
+    """
+    tick = first // _TICK - 1 if first else max(last, _start_of(now_ms)) // _TICK
+    return tick * _TICK + tag * _KINDS + _OF_READ
+
+
+def time_of_snapshot(now_ms: int, random_number: int) -> int:
+    """Return the name of a new snapshot: the time of a read in the last millisecond, with a random tick and tag."""
+    return _start_of(now_ms - 1) + random_number % (_INCREMENTS_PER_MS // _KINDS) * _KINDS + _OF_READ
+
+
+def is_before(stamp: int, time: int, commit_ms_max: int) -> bool:
+    """Return whether a stream that begins at `time` leaves out the write with this stamp.
+
+    A read can have missed another process's write with an earlier stamp, if that write was still in progress. So for
+    the time of a read, such a write must be older by `commit_ms_max`.
+    """
+    is_of_read = time % _KINDS == _OF_READ and time % 2**32 >= _FIRST_INCREMENT
+    if is_of_read and stamp % _TICK // _KINDS != time % _TICK // _KINDS:
+        return wall_ms(stamp) < wall_ms(time) - commit_ms_max
+    return stamp < time

@@ -43,9 +43,13 @@ nav:
       - guides/queues.md
       - guides/changefeeds.md
       - guides/documents.md
+      - guides/document-queries.md
       - guides/redis.md
+      - guides/redis-guarantees.md
+      - guides/redis-features.md
       - guides/redis-scripts.md
       - guides/mongodb.md
+      - guides/mongodb-reads.md
       - guides/change-streams.md
       - guides/http.md
       - guides/testing-programs.md

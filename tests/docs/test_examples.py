@@ -1,4 +1,8 @@
-"""Each example of the manual runs: `pytest tests/docs -k PAGE -m ''`. See `pages` and `runner` for the rules."""
+"""Each example of the manual runs: `pytest tests/docs -k PAGE -m ''`. See `pages` and `runner` for the rules.
+
+The README, the first steps and the guides share one cluster and run in the order of the manual, as a reader runs them.
+Each of these pages must also pass alone. Every other page gets a cluster of its own.
+"""
 
 import functools
 import json
@@ -11,6 +15,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack
 from itertools import takewhile
 from pathlib import Path
+from typing import NamedTuple
 
 import pytest
 from typer.main import get_command
@@ -25,6 +30,7 @@ from zkv.testing import Cluster
 from zkv.testing.ports import ClaimedPorts
 
 _PAGE_S_MAX = 150
+_LANGUAGES = ("python", "sh", "console")
 _GATEWAY_PORTS = {"6379", "27017", "7480", "5001", "5002", "5003"}
 
 
@@ -36,19 +42,36 @@ def running_code(page: Path, *languages: str) -> str:
     return "".join(block.code for block in blocks_of(page) if block.runs and block.language in languages)
 
 
+def pages_with_examples() -> list[Path]:
+    """The pages with blocks that run: the README, and then the others in the order of the site's navigation."""
+    listed = re.findall(r"[\w/.-]+\.md$", (ROOT / "mkdocs.yml").read_text(), re.MULTILINE)
+    order = [ROOT / "README.md", *(ROOT / "docs" / name for name in listed)]
+    return sorted((page for page in PAGES if running_code(page, *_LANGUAGES)), key=order.index)
+
+
 def refusals(page: Path) -> list[str]:
     """What keeps the blocks of the page from running."""
     found = []
     for block in blocks_of(page):
-        if block.runs and block.language not in ("python", "sh", "console"):
+        if block.runs and block.language not in _LANGUAGES:
             found.append(f"line {block.line}: cannot run the language {block.language!r}")
         elif block.runs and (reason := refusal("\n".join(block.commands()) or block.code)):
             found.append(f"line {block.line} {reason}")
     return found
 
 
-def start_cluster(stack: ExitStack, directory: Path, wanted: set[str]) -> dict[str, int]:
-    """Start the processes of `zkv up`. Returns a port of the test for each port of `zkv up`, and each wanted one."""
+class Workplace(NamedTuple):
+    """What a reader has after `zkv up`: a directory and a cluster. `ports` maps the pages' ports to the cluster's."""
+
+    directory: Path
+    cluster: Cluster
+    ports: dict[str, int]
+
+
+def start_workplace(stack: ExitStack, directory: Path, pages: list[Path]) -> Workplace:
+    """Start the processes of `zkv up` on free ports, and claim a port for each further one that the pages name."""
+    (directory / "docs").symlink_to(ROOT / "docs")
+    wanted = {port for page in pages for port in PORT.findall(running_code(page, *_LANGUAGES))}
     usual = {"7400": "coordinator", "7410": "node1", "7420": "node2", "7430": "node3"}
     others = sorted(wanted - {*usual, "7401", "6379", "27017", "7480"})
     ports = dict(zip(others, stack.enter_context(ClaimedPorts(len(others))).ports, strict=True))
@@ -60,34 +83,25 @@ def start_cluster(stack: ExitStack, directory: Path, wanted: set[str]) -> dict[s
     if wanted & _GATEWAY_PORTS:
         gateway = cluster.gateway()
         ports |= {"6379": gateway.redis_port, "27017": gateway.mongo_port, "7480": gateway.http_port}
-    return ports
+    return Workplace(directory, cluster, ports)
 
 
-@pytest.mark.cluster
-@pytest.mark.parametrize(
-    "page",
-    [
-        pytest.param(page, id=name_of(page), marks=() if is_for_programmers(page) else pytest.mark.release)
-        for page in PAGES
-        if running_code(page, "python", "sh", "console")
-    ],
-)
-def test_examples_run(page: Path, tmp_path: Path) -> None:
+def run_examples(page: Path, workplace: Workplace) -> None:
+    """Run the blocks of the page in a new process. If one fails, the test fails with their output."""
     assert refusals(page) == []
-    (tmp_path / "docs").symlink_to(ROOT / "docs")
-    with ExitStack() as stack, (tmp_path / ".log").open("w") as log:
-        ports = start_cluster(stack, tmp_path, set(PORT.findall(running_code(page, "python", "sh", "console"))))
+    log_path = workplace.directory / ".log"
+    environment = {name: text for name, text in os.environ.items() if not name.startswith("ZKV_")} | {
+        "ZKV_ADDRESS": f"127.0.0.1:{workplace.ports['7400']}",
+        "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",
+        "PYTHONPATH": os.pathsep.join(filter(None, [os.environ.get("PYTHONPATH"), str(ROOT)])),
+        "COLUMNS": "120",
+    }
+    with ExitStack() as stack, log_path.open("w") as log:
         reaper = ProcessReaper(None)  # ends the background jobs of the page
         stack.callback(reaper.dismiss)
-        environment = {name: text for name, text in os.environ.items() if not name.startswith("ZKV_")} | {
-            "ZKV_ADDRESS": f"127.0.0.1:{ports['7400']}",
-            "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",
-            "PYTHONPATH": os.pathsep.join(filter(None, [os.environ.get("PYTHONPATH"), str(ROOT)])),
-            "COLUMNS": "120",
-        }
         process = subprocess.run(
-            [sys.executable, "-m", "tests.docs.runner", str(page), json.dumps(ports)],
-            cwd=tmp_path,
+            [sys.executable, "-m", "tests.docs.runner", str(page), json.dumps(workplace.ports)],
+            cwd=workplace.directory,
             env=environment,
             stdin=subprocess.DEVNULL,
             stdout=log,
@@ -97,7 +111,37 @@ def test_examples_run(page: Path, tmp_path: Path) -> None:
             check=False,
         )
     if process.returncode:
-        pytest.fail((tmp_path / ".log").read_text(), pytrace=False)
+        pytest.fail(log_path.read_text(), pytrace=False)
+
+
+@pytest.mark.cluster
+class TestPagesOnOneCluster:
+    """The pages for programmers, each with the data that the earlier ones have left."""
+
+    pages = tuple(filter(is_for_programmers, pages_with_examples()))
+
+    @pytest.mark.parametrize("page", pages, ids=name_of)
+    def test_examples_run(self, page: Path, shared_workplace: Workplace) -> None:
+        try:
+            run_examples(page, shared_workplace)
+        finally:
+            if page == ROOT / "docs/start/getting-started.md" and "node1" in shared_workplace.cluster.died():
+                shared_workplace.cluster.start("node1")  # the page does this with `zkv up start`, which needs `zkv up`
+        assert shared_workplace.cluster.died() == {}
+
+
+@pytest.fixture(scope="class")
+def shared_workplace(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Workplace]:
+    with ExitStack() as stack:
+        yield start_workplace(stack, tmp_path_factory.mktemp("reader"), list(TestPagesOnOneCluster.pages))
+
+
+@pytest.mark.cluster
+@pytest.mark.release
+@pytest.mark.parametrize("page", [page for page in pages_with_examples() if not is_for_programmers(page)], ids=name_of)
+def test_examples_run_on_a_cluster_of_their_own(page: Path, tmp_path: Path) -> None:
+    with ExitStack() as stack:
+        run_examples(page, start_workplace(stack, tmp_path, [page]))
 
 
 @pytest.mark.release

@@ -1,4 +1,4 @@
-"""A backup that can be read several times: once to check it, and then to restore it."""
+"""Opens a backup so that it can be read several times: a restore reads it once to check it, and again to write it."""
 
 import errno
 import os
@@ -17,20 +17,30 @@ from zkv.errors import InvalidRequest
 
 
 class Archive(Protocol):
-    """`name`: its path or URL. `size`: the bytes that a whole read passes."""
+    """A backup that is open for reading.
+
+    `name` is its path or URL. `size` is the number of stored bytes that one complete read passes, for a progress bar.
+    """
 
     name: str
     size: int
 
     def read(self) -> tuple[Header, Iterator[Content]]:
-        """Begin again. See `read_archive`."""
+        """Read the backup from its beginning.
+
+        Returns the header and an iterator over the rows, as `read_archive` does.
+        """
 
     def tell(self) -> int:
-        """How many of `size` bytes the present read has passed."""
+        """Return how many of the `size` bytes the current read has passed."""
 
 
 class FileArchive:
-    """An Archive in a seekable file. `named_s`: the time in its name, which an encrypted backup must confirm."""
+    """An Archive in a seekable file.
+
+    `named_s` is the time in the file's name, or 0. With a key, `read` refuses a backup that was saved before that time,
+    because an old backup could have been renamed to pass for the newest.
+    """
 
     def __init__(self, name: str, file: BinaryIO, keys: Keys, named_s: int = 0) -> None:
         self.name = name
@@ -52,7 +62,7 @@ class FileArchive:
 
 @contextmanager
 def open_archive(source: str, keys: Keys) -> Iterator[Archive]:
-    """The backup in a file or object, or the newest one of all tables in a location."""
+    """Open the backup at a path or URL. If `source` is a location, open its newest backup of all tables."""
     location, name = locate(source, keys)
     with stored_archive(location, name or _newest(location), check_time=not name) as archive:
         yield archive
@@ -60,9 +70,10 @@ def open_archive(source: str, keys: Keys) -> Iterator[Archive]:
 
 @contextmanager
 def stored_archive(location: Location, name: str, *, check_time: bool = True) -> Iterator[Archive]:
-    """The backup with this name. `check_time`: with a key, a read refuses it if it is older than its name says.
+    """Open the backup with this name in a location.
 
-    The order of backups is that of their names, and the key authenticates only the time in the header.
+    With `check_time` and a key, reading refuses a backup that is older than its name says. Backups are ordered by their
+    names, but the key authenticates only the time in the header.
     """
     backup = named(name) if check_time else None
     address, named_s = location.address(name), backup.created_s if backup else 0
@@ -72,7 +83,10 @@ def stored_archive(location: Location, name: str, *, check_time: bool = True) ->
 
 @contextmanager
 def unless_deleted(location: Location, name: str) -> Iterator[None]:
-    """Ignore a failure to read a listed backup or its log if retention, in another process, has deleted it since."""
+    """Ignore a failure to read the backup `name` or its log, if that backup no longer exists.
+
+    Retention in another process can delete a backup between its listing and its reading.
+    """
     try:
         yield
     except (FileNotFoundError, InvalidRequest):
@@ -82,7 +96,10 @@ def unless_deleted(location: Location, name: str) -> Iterator[None]:
 
 @contextmanager
 def streamed_archive(name: str, file: BinaryIO, keys: Keys, named_s: int = 0) -> Iterator[Archive]:
-    """The backup in an open file. That of a pipe is first copied, still encrypted, to a file without a name."""
+    """Make an Archive of an open file. A pipe cannot be read twice, so it is first copied to a temporary file.
+
+    The copy stays encrypted, and has no name in the file system.
+    """
     if file.seekable() and not file.tell():
         yield FileArchive(name, file, keys, named_s)
         return

@@ -1,4 +1,4 @@
-"""Restores single collections of documents."""
+"""Restores single collections of documents, for `zkv restore --collection`."""
 
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
@@ -31,14 +31,21 @@ def namespace_of(text: str) -> Namespace:
 
 
 class CollectionWriter:
-    """`saved`: the collections by the names that they get."""
+    """Restores selected collections into temporary collections, and gives each its final name at the end.
+
+    `saved` maps the name that each collection will get to its description in the backup. The caller writes the rows
+    from `moved` inside the block of `temporary`, and then calls `finish`.
+    """
 
     def __init__(self, client: zkv.Client, saved: Mapping[Namespace, SavedCollection]) -> None:
         self._client = client
         self._restores = {target: documents.new_store().restore_of(one, target) for target, one in saved.items()}
 
     def present(self, *, replace: bool) -> list[str]:
-        """The names that exist. Raises TableExists for those without `replace`, and for a view."""
+        """Return the target names under which the cluster already has a collection.
+
+        Raises TableExists if there is such a collection and `replace` is false, or if a target name is that of a view.
+        """
         try:
             found = [str(name) for name, one in self._restores.items() if self._run(one.replaces_one())]
         except IsView as view:
@@ -54,7 +61,7 @@ class CollectionWriter:
 
     @contextmanager
     def temporary(self) -> Iterator[None]:
-        """The block in which the rows are written. Collections that it does not `finish` are dropped."""
+        """Create the temporary collections for the block. At its end, drop those that `finish` has not renamed."""
         try:
             for restore in self._restores.values():
                 self._run(restore.begin())
@@ -65,12 +72,18 @@ class CollectionWriter:
                     self._run(restore.abandon())
 
     def renew(self) -> None:
-        """Show that the restore goes on."""
+        """Renew the leases of the temporary collections if due.
+
+        A gateway drops a collection whose lease has expired.
+        """
         for restore in [one for one in self._restores.values() if one.lease.is_due]:
             self._run(restore.lease.renew())
 
     def moved(self, piece: Content) -> Content:
-        """The rows of a piece of the table `documents` that belong to the collections, with their new keys."""
+        """Return the rows of a piece that belong to the selected collections, with their keys in the temporary ones.
+
+        The piece must be one of the table `documents`.
+        """
         rows = [
             structs.replace(row, key=key)
             for row in (piece.rows if isinstance(piece, Rows) else [piece.row])
@@ -81,7 +94,7 @@ class CollectionWriter:
         return structs.replace(piece, row=rows[0]) if is_part else Rows(piece.table, tuple(rows))
 
     def finish(self, *, replace: bool) -> None:
-        """Give each collection its name. Raises ZkvError."""
+        """Give each temporary collection its final name. Raises ZkvError."""
         for name, restore in list(self._restores.items()):
             try:
                 self.renew()

@@ -35,18 +35,22 @@ Keys = Sequence[bytes]  # the first one encrypts, and each one decrypts; none: n
 
 
 def require_library(name: str, purpose: str) -> None:
-    """Raises StartError if this library of the extra `backup` is missing."""
+    """Raise StartError if the library `name`, which the extra `backup` installs, is missing."""
     if find_spec(name) is None:
         raise StartError(f"{name}, which {purpose} needs, is not installed", advice='run `pip install "zkv[backup]"`')
 
 
 def new_key() -> str:
-    """A line of a key file."""
+    """Return a random encryption key in hexadecimal digits, as a line of a key file has it."""
     return token_bytes(_KEY_BYTES).hex()
 
 
 def load_keys(path: str | None) -> Keys:
-    """The keys in this file, or else in KEY_VARIABLE. Raises InvalidRequest, also if they are empty."""
+    """Read the encryption keys from the file at `path`, or without a path from the variable KEY_VARIABLE.
+
+    Returns no keys if neither is given. Raises InvalidRequest if the file or variable is empty or has anything but
+    keys.
+    """
     if path is not None:
         with Path(path).open("rb") as file:
             text = file.read(_KEY_FILE_BYTES_MAX).decode(errors="replace")
@@ -64,7 +68,10 @@ def load_keys(path: str | None) -> Keys:
 
 @contextmanager
 def encrypting(file: BinaryIO, keys: Keys) -> Iterator[BinaryIO]:
-    """A stream that writes to `file`. After an error in the block it lacks the last chunk, so it counts as cut."""
+    """Provide a stream that encrypts into `file`, or `file` itself if there are no keys.
+
+    If the block raises an error, the last chunk is not written, so that a reader refuses the file as incomplete.
+    """
     if not keys:
         yield file
         return
@@ -74,15 +81,16 @@ def encrypting(file: BinaryIO, keys: Keys) -> Iterator[BinaryIO]:
 
 
 def is_encrypted(file: BinaryIO) -> bool:
-    """Whether a seekable file begins with MAGIC. The position is then after that."""
+    """Return whether a seekable file begins with MAGIC. This leaves the file's position behind those first bytes."""
     file.seek(0)
     return file.read(len(MAGIC)) == MAGIC
 
 
 def decrypting(file: BinaryIO, keys: Keys) -> BinaryIO:
-    """The content of a seekable file, from its start. This call and each read can raise InvalidRequest.
+    """Return a stream with the decrypted content of a seekable file, from its start.
 
-    With a key, a file without encryption is refused: otherwise write access to the storage would suffice to forge one.
+    This call and each read raise InvalidRequest for a wrong key or a damaged file. With a key, an unencrypted file is
+    refused too: otherwise, write access to the storage would suffice to forge a backup.
     """
     has_magic = is_encrypted(file)
     if has_magic and not keys:

@@ -34,7 +34,11 @@ _ADVICE: Final = "use another backup"
 
 
 class ArchivedTable(Message, frozen=True, gc=False):
-    """A table and its options. `replicas` 0: the number grows with the cluster. `splits`: first keys of its shards."""
+    """A table in a backup, with the options that a restore needs to create it again.
+
+    `replicas` is 0 if the number of replicas grows with the cluster. A hash table has its number of `shards`. A range
+    table has `splits` instead: the first key of each shard but the first.
+    """
 
     name: Name
     partitioner: Partitioner
@@ -52,7 +56,11 @@ class ArchivedAccess(Message, frozen=True, gc=False):
 
 
 class Header(Message, tag=1, frozen=True, gc=False):
-    """`created_s`: seconds since 1970. `newest`: no row of any table had a higher version."""
+    """The first message of a backup, which lists its tables and users.
+
+    `created_s` is the time of the backup in seconds since 1970. `newest` is an upper bound for the versions of all rows
+    at that time.
+    """
 
     created_s: int
     newest: Count
@@ -61,13 +69,16 @@ class Header(Message, tag=1, frozen=True, gc=False):
 
 
 class HeaderWithQuotas(Header, tag=9, frozen=True, gc=False):
-    """The header of a cluster that has quotas."""
+    """The header of a backup that also has quotas.
+
+    Other backups use the simpler Header, which release 0.2.0 can read.
+    """
 
     quotas: tuple[Quota, ...] = ()
 
 
 class ArchivedRow(Message, frozen=True, gc=False):
-    """`ttl_ms`: the time that the row had left; 0: it has no TTL."""
+    """A row in a backup. `ttl_ms` is the time that the row had left when it was saved, or 0 if it has no TTL."""
 
     key: Key
     value: Value
@@ -76,20 +87,23 @@ class ArchivedRow(Message, frozen=True, gc=False):
 
 
 class Rows(Message, tag=2, frozen=True, gc=False):
-    """Some rows of one table. `table`: its place in the header."""
+    """A piece of a backup with some rows of one table. `table` is the index of that table in `Header.tables`."""
 
     table: Annotated[int, Meta(ge=0)]
     rows: tuple[ArchivedRow, ...]
 
 
 class End(Message, tag=3, frozen=True, gc=False):
-    """The backup is complete. `rows`: their number."""
+    """The last message of a backup, which shows that the file is complete. `rows` is the number of all its rows."""
 
     rows: Count
 
 
 class LargePart(Message, tag=4, frozen=True, gc=False):
-    """`row.value` has the bytes from `start` on of a value of `size` bytes. Its parts follow each other directly."""
+    """A part of a value that is too large for one piece. The parts of a value follow each other directly in the file.
+
+    `row.value` has the bytes from the offset `start` on. `size` is the length of the whole value.
+    """
 
     table: Annotated[int, Meta(ge=0)]
     row: ArchivedRow
@@ -98,7 +112,7 @@ class LargePart(Message, tag=4, frozen=True, gc=False):
 
     @property
     def is_last(self) -> bool:
-        """Whether it completes the value."""
+        """Whether this is the last part of its value."""
         return self.start + len(self.row.value) == self.size
 
 
@@ -110,10 +124,11 @@ _decoder: msgspec.msgpack.Decoder[Header | Content | End] = msgspec.msgpack.Deco
 
 
 class ArchiveWriter:
-    """Writes one backup. `close` completes it.
+    """Writes one backup to a stream, piece by piece. The backup is complete only after `close`.
 
-    `can_rewind`: the version at the start can be raised afterwards. In a pipe it stays 1, and a release that knows no
-    large values calls the backup damaged.
+    A backup with large values needs format version 2, but the version is written before any row is known. With
+    `can_rewind`, `close` goes back and raises it. In a pipe the version stays 1, so a release without large values
+    reports such a backup as damaged.
     """
 
     def __init__(self, file: BinaryIO, header: Header, *, can_rewind: bool = False) -> None:
@@ -126,7 +141,7 @@ class ArchiveWriter:
         self._write(header)
 
     def write(self, table: int, rows: tuple[ArchivedRow, ...]) -> None:
-        """Add rows."""
+        """Write one piece with rows of the table that has the index `table` in the header."""
         self._write(Rows(table, rows))
         self.rows += len(rows)
 
@@ -137,7 +152,7 @@ class ArchiveWriter:
         self._has_parts = True
 
     def close(self) -> None:
-        """Write the last piece."""
+        """Complete the backup by writing its End. The stream stays open."""
         self._write(End(self.rows))
         if self._has_parts and self._can_rewind:
             self._file.seek(0)
@@ -155,7 +170,11 @@ class ArchiveWriter:
 
 
 def read_archive(file: BinaryIO) -> tuple[Header, Iterator[Content]]:
-    """The header, and all rows. The iterator ends only after a valid End. Both raise InvalidRequest."""
+    """Read the header of a backup, and return it with an iterator over the pieces that have rows.
+
+    This call and the iterator raise InvalidRequest if the file is damaged or incomplete. So an iterator that ends
+    without an error has verified the whole backup.
+    """
     magic = file.read(len(MAGIC))
     if magic not in (MAGIC, MAGIC_2):
         is_other = magic.startswith(_NAME)
@@ -174,7 +193,7 @@ def read_archive(file: BinaryIO) -> tuple[Header, Iterator[Content]]:
 
 
 def rows_in(content: Content) -> int:
-    """The number of rows that a piece completes."""
+    """Return the number of rows in a piece. A large value counts as one row, at its last part."""
     return len(content.rows) if isinstance(content, Rows) else int(content.is_last)
 
 
@@ -191,7 +210,11 @@ def _rows(header: Header, messages: Iterator[Header | Content | End]) -> Iterato
 
 
 def _follows(before: LargePart | None, content: Content) -> bool:
-    """Whether the content continues the incomplete value, or there is none and it begins something new."""
+    """Return whether the piece `content` may come next.
+
+    `before` is the previous part of an unfinished large value, which `content` must continue. If it is None, `content`
+    must have ordinary rows or begin a large value.
+    """
     if isinstance(content, Rows):
         return before is None
     if before is None:
@@ -201,17 +224,17 @@ def _follows(before: LargePart | None, content: Content) -> bool:
 
 
 def _messages(file: BinaryIO) -> Iterator[Header | Content | End]:
-    """All messages of a file. Raises InvalidRequest where it is cut or damaged, or continues after the End."""
+    """Yield all messages of a file. Raises InvalidRequest if the file is cut or damaged, or continues after the End."""
     checksum, number = 0, 0
     while True:
         number += 1
-        head = file.read(2 * _FIELD_BYTES)
-        size = int.from_bytes(head[:_FIELD_BYTES], "big")
+        frame = file.read(2 * _FIELD_BYTES)
+        size = int.from_bytes(frame[:_FIELD_BYTES], "big")
         piece = file.read(size) if size <= _PIECE_BYTES_MAX else b""
-        if len(head) < 2 * _FIELD_BYTES or (len(piece) < size <= _PIECE_BYTES_MAX):
+        if len(frame) < 2 * _FIELD_BYTES or (len(piece) < size <= _PIECE_BYTES_MAX):
             raise InvalidRequest(f"the backup is incomplete: the file ends in piece {number}", advice=_ADVICE)
         checksum = zlib.crc32(piece, checksum)
-        if checksum != int.from_bytes(head[_FIELD_BYTES:], "big"):
+        if checksum != int.from_bytes(frame[_FIELD_BYTES:], "big"):
             raise InvalidRequest(f"the backup is damaged: piece {number} has another checksum", advice=_ADVICE)
         message = _decoded(piece, number)
         if isinstance(message, End) and file.read(1):

@@ -14,7 +14,7 @@ _conditions: Final[list[Callable[[], bool]]] = []  # of the whole process, as si
 
 @contextmanager
 def interrupted_when(condition: Callable[[], bool]) -> Iterator[None]:
-    """Within the block, `check_interruption` raises in all threads once the condition holds."""
+    """Make `check_interruption` raise in every thread while this block runs and `condition()` is true."""
     _conditions.append(condition)
     try:
         yield
@@ -29,9 +29,10 @@ def check_interruption() -> None:
 
 
 def call_interruptibly(call: Callable[[], T], waiting: Callable[[float], None] = lambda waited_s: None) -> T:
-    """The result or the OSError of a blocking call. `waiting` gets the time so far, several times a second.
+    """Run a blocking call in another thread, so that the caller can be interrupted. Returns the call's result.
 
-    After a KeyboardInterrupt, the call continues in its thread, which does not delay the exit of the process.
+    An OSError of the call is raised here. Several times a second, `waiting` is called with the seconds so far. After a
+    KeyboardInterrupt, the call continues in its thread, which does not delay the exit of the process.
     """
     results: list[T] = []
     errors: list[OSError] = []

@@ -1,4 +1,4 @@
-"""Tells the coordinators of a successful backup. They export its time, also when no backup runs any more."""
+"""Reports a successful backup to the coordinators, which export its time as a metric even after the job has died."""
 
 from typing import Final
 
@@ -11,7 +11,10 @@ _TIMEOUT_S: Final = 5.0  # rows can be saved without a coordinator
 
 
 def record_success(client: zkv.Client, kind: BackupKind, time_s: float) -> str:
-    """Returns why the metric is not updated, or "". The backup is good in both cases."""
+    """Report the time of a backup. Returns "" on success, or else why the metric is not updated.
+
+    A failure is no error, because the backup itself is good.
+    """
     try:
         client.ask(AdminRequest[None](RecordBackup(0, kind, int(time_s))), timeout_s=_TIMEOUT_S).result()
     except AccessDeniedError:

@@ -12,25 +12,31 @@ from zkv.errors import InvalidRequest
 
 
 class Location:
-    """The methods raise OSError if the storage fails."""
+    """A directory or a prefix in S3 whose files are encrypted with `keys`, if there are any.
+
+    The methods raise OSError if the storage fails.
+    """
 
     def __init__(self, store: Store, keys: Keys = ()) -> None:
         self.store = store
         self.keys = keys
 
     def address(self, name: str = "") -> str:
-        """The path or URL."""
+        """Return the path or URL of the file `name`, or without a name that of the location."""
         return self.store.address(name)
 
     @contextmanager
     def writing(self, name: str) -> Iterator[BinaryIO]:
-        """A stream that gets the name, whole and durably, when the block ends without an error."""
+        """Provide a stream for a new file.
+
+        The file appears, complete and durable, if the block ends without an error.
+        """
         with self.store.create(name) as file, encrypting(file, self.keys) as stream:
             yield stream
 
     @contextmanager
     def reading(self, name: str) -> Iterator[BinaryIO]:
-        """The content. With keys it is authenticated: a read raises InvalidRequest at a damage or a cut."""
+        """Provide a stream with the decrypted file. With keys, a read raises InvalidRequest if it is damaged or cut."""
         with self.store.open(name) as file:
             yield decrypting(file, self.keys)
 
@@ -39,7 +45,7 @@ class Location:
         self.store.delete(name)
 
     def list(self, prefix: str = "") -> "StoredFiles":
-        """All files under a prefix, by name. It is "" or ends with "/"."""
+        """Return all files under a prefix at any depth, sorted by name. The prefix is "" or ends with "/"."""
         files, inner = self.store.children(prefix)
         return sorted([*files, *(file for one in inner for file in self.list(one))])
 
@@ -48,7 +54,7 @@ StoredFiles = list[Stored]
 
 
 def open_location(text: str, keys: Keys = ()) -> Location:
-    """The directory with this path, or s3://BUCKET/PREFIX. Raises InvalidRequest or StartError."""
+    """Return the location at a directory's path or at s3://BUCKET/PREFIX. Raises InvalidRequest or StartError."""
     if not _is_url(text):
         return Location(Directory(text), keys)
     require_library("obstore", "S3")
@@ -58,9 +64,10 @@ def open_location(text: str, keys: Keys = ()) -> Location:
 
 
 def locate(text: str, keys: Keys = ()) -> tuple[Location, str]:
-    """The location of a file and its name there. The name is "" if the text names a location.
+    """Split a path or URL into a location and the name of a file in it.
 
-    In S3, that is each URL that does not end with ".zkv".
+    The name is "" if the text names only a location: an existing directory, anything that ends with "/", or a URL of S3
+    that does not end with ".zkv".
     """
     is_location = not text.endswith(".zkv") or text.count("/") < 3 if _is_url(text) else Path(text).is_dir()
     if is_location or text.endswith("/"):

@@ -21,9 +21,11 @@ _NAME: Final = re.compile(r"zkv-([0-9]{8}T[0-9]{6}Z)(?:-([0-9a-f]{8})|\.[0-9a-f]
 
 
 class Backup(NamedTuple):
-    """A backup in a location. `series`: "" for one of all tables. `log`: the bytes of its log; 0: it has none.
+    """A backup in a location, as far as the names and sizes of the files describe it.
 
-    `log_until_s`: the time of the last point in its log.
+    `series` identifies the selection of tables, and is "" for a backup of all tables. A continuous backup also has a
+    log of later changes. `log` is the size of that log in bytes, or 0 without a log, and `log_until_s` is the time of
+    its last point.
     """
 
     name: str
@@ -35,30 +37,37 @@ class Backup(NamedTuple):
 
 
 def series_of(tables: Iterable[str]) -> str:
-    """Equal for all backups of these tables. None: of all tables."""
+    """Return the id that all backups of exactly these tables share.
+
+    An empty selection means all tables, and gives "".
+    """
     names = "\0".join(sorted(set(tables)))
     return sha256(names.encode()).hexdigest()[:8] if names else ""
 
 
 def backup_name(created_s: int, tables: Iterable[str] = (), *, writer: str = "") -> str:
-    """The name of a new backup of these tables, or else of all. `writer`: 8 hexadecimal digits."""
+    """Return the file name for a new backup of these tables, or of all tables if none is given.
+
+    A continuous backup passes 8 random hexadecimal digits as `writer`, so that two processes never choose the same
+    name.
+    """
     series = series_of(tables)
     return f"zkv-{time.strftime(_TIME, time.gmtime(created_s))}{series and '-'}{series}{writer and '.'}{writer}.zkv"
 
 
 def log_prefix(name: str) -> str:
-    """What the names in the log of this backup begin with."""
+    """Return the prefix under which the log of the backup `name` has its files."""
     return f"{name.removesuffix('.zkv')}.log/"
 
 
 def backup_of_log(prefix: str) -> str | None:
-    """The name of the backup whose log has this prefix. None: it is not the prefix of a log."""
+    """Return the name of the backup whose log has this prefix, or None if the prefix is not that of a log."""
     name = f"{prefix.removesuffix('.log/')}.zkv"
     return name if named(name) is not None and prefix == log_prefix(name) else None
 
 
 def named(name: str) -> Backup | None:
-    """What the name says of a backup. None: it is not the name of one."""
+    """Parse the time and the series from the file name of a backup. Returns None for any other file name."""
     found = _NAME.fullmatch(name)
     try:
         return Backup(name, timegm(time.strptime(found[1], _TIME)), found[2] or "") if found else None
@@ -67,7 +76,7 @@ def named(name: str) -> Backup | None:
 
 
 def backups_in(location: Location) -> list[Backup]:
-    """The backups, the oldest first."""
+    """List the backups of a location, the oldest first."""
     files, prefixes = location.store.children("")
     found = []
     for file in sorted(files):

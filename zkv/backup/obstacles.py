@@ -1,4 +1,8 @@
-"""What would let a restore fail after it has dropped a table, and is known before. Each check raises its ZkvError."""
+"""The checks that a restore makes before it drops a table.
+
+A restore that fails after the drop has destroyed the old rows without replacing them. So each function here looks for
+one foreseeable cause of such a failure, and raises a ZkvError if it finds that cause.
+"""
 
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
@@ -16,13 +20,16 @@ from zkv.monitoring.process_status import NodeStatus
 
 @dataclass(slots=True)
 class TableSize:
-    """Of a table in a backup. `rows`: the bytes as a quota counts them, at least. `saved`: the compressed bytes."""
+    """The size of a table in a backup.
+
+    `rows` is a lower bound of the bytes that a quota would count. `saved` is the compressed size in the backup's file.
+    """
 
     rows: int = 0
     saved: int = 0
 
     def add(self, piece: Content, saved: int) -> None:
-        """Count a piece, for which so many bytes of the backup were read."""
+        """Count a piece of the table that took `saved` bytes in the backup's file."""
         self.saved += saved
         if isinstance(piece, LargePart):
             self.rows += len(piece.row.value)
@@ -31,12 +38,12 @@ class TableSize:
 
     @property
     def on_disk(self) -> int:
-        """A low estimate for one replica: backups are compressed more than the files of an engine."""
+        """A low estimate of the disk space for one replica. Backups are compressed better than an engine's files."""
         return min(self.rows, self.saved)
 
 
 def require_quotas(quotas: Iterable[Quota], sizes: Mapping[str, TableSize]) -> None:
-    """The rows must fit these quotas, which hold during the restore and would refuse or evict rows."""
+    """Raise QuotaExceeded if a table of the backup exceeds one of the quotas that stay in force during the restore."""
     for quota in quotas:
         if 0 < quota.max_bytes < (size := sizes[quota.name].rows):
             what = f"the table {quota.name} has a quota of {quota.max_bytes} bytes, and {size} bytes in the backup"
@@ -44,7 +51,10 @@ def require_quotas(quotas: Iterable[Quota], sizes: Mapping[str, TableSize]) -> N
 
 
 def require_majorities(shard_map: MapSnapshot, dropped: Collection[str]) -> None:
-    """A drop does not end while a majority of a shard can return. Until then, no table gets the name."""
+    """Raise Unavailable if a shard of a table in `dropped` has a majority of its replicas on nodes that are down.
+
+    The drop would wait for those nodes, and the restore could not create the new table until then.
+    """
     down = {
         (node.node, node.incarnation)
         for node in shard_map.nodes
@@ -64,7 +74,10 @@ def require_disk_space(
     tables: Mapping[ArchivedTable, TableSize],
     dropped: Collection[str],
 ) -> None:
-    """A majority of the replicas must fit into the free space and that of the dropped tables. In doubt, they do."""
+    """Raise NotPossible if the disks clearly lack the space for a majority of the restored replicas.
+
+    The space of the tables in `dropped` counts as free. The estimates are optimistic, so a doubtful case passes.
+    """
     nodes = [node.node for node in shard_map.nodes if node.accepts_replicas]
     shards = {str(info.shard) for _, info in _shards(shard_map, dropped)}
     usual, one_replica = min(len(nodes), limits.DEFAULT_REPLICAS), sum([size.on_disk for size in tables.values()])
@@ -83,7 +96,10 @@ def require_disk_space(
 
 
 def _freed(status: NodeStatus, dropped: Collection[str]) -> int:
-    """A high estimate for these shards of a node. The files of an engine also have the space of deleted rows."""
+    """Return a high estimate of the disk space that a node gains when the shards in `dropped` are deleted.
+
+    The estimate includes the space of deleted rows that the engine's files still occupy.
+    """
     sizes = [replica.bytes for shard, replica in status.shards.items() if shard in dropped]
     if min(sizes, default=0) < 0:  # some are not counted yet
         return status.engine_bytes

@@ -1,6 +1,9 @@
-"""Lets the pages of a Redis key follow the rows that name them. The sweeper of a gateway would delete them otherwise.
+"""Orders the rows of a restore so that the pages of a large Redis key are written after the row that refers to them.
 
-A backup has no such order if a hash slot is cut, if a key was renamed, or if a point has only some rows of a key.
+A gateway's sweeper deletes pages to which no stored row refers. Usually a backup has a key's metadata row shortly
+before its pages. That order can be missing if a hash slot is cut into several shards, if a key was renamed, or if a
+point of a continuous backup has only some rows of a key. Such pages are held back, and written in a second read of the
+backup.
 """
 
 from collections import OrderedDict
@@ -13,10 +16,13 @@ _NAMED_MAX: Final = 100_000  # the pages of earlier metadata rows count as late
 
 
 class PageOrder:
-    """Splits the pieces of one read into early and late rows. Each read of a backup has the same result.
+    """Divides the rows of a backup into early rows, which can be written at once, and late pages, which must wait.
 
-    A page is late unless its metadata row came shortly before. `owners`: the late owner rows, by table. They are
-    written after all early rows, and before the late pages.
+    A page is late unless the metadata row of its key came shortly before. A new instance divides the same backup in the
+    same way, so a second read finds exactly the pages that the first read has left out.
+
+    `owners` collects by table the late owner rows, whose key is the prefix of a key's pages. The caller writes them
+    after all early rows, and before the late pages. `has_late` says whether the second read is needed.
     """
 
     def __init__(self) -> None:
@@ -25,7 +31,7 @@ class PageOrder:
         self._named: OrderedDict[tuple[str, bytes], None] = OrderedDict()
 
     def split(self, table: str, piece: Content) -> tuple[Content, Content]:
-        """The early rows of the next piece, and its late pages."""
+        """Divide the next piece of the backup, and return its early rows and its late pages."""
         nothing = Rows(piece.table, ())
         if not is_redis_database(table):
             return piece, nothing

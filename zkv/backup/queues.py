@@ -1,10 +1,11 @@
-"""Keeps the jobs that producers put into a queue while its table is restored.
+"""Restores queues without harm to the jobs that producers add while the table is being restored.
 
-No delayed job may be due early, and a queue without a clock begins at time 0. So a restore writes the saved clocks
-right after it has created their table. If a producer was faster, its clock stays, and the saved jobs get times by it.
+A queue measures delays by its clock, a row whose TTL counts down. A queue without a clock begins at time 0, and no
+delayed job may become due early. So a restore writes the saved clocks right after it has created their table. If a
+producer has created a clock first, that clock stays, and the times of the saved jobs are converted to it.
 
-The key of a ready job is a version. Until the restore has raised the table's versions, a new job can therefore get the
-key of a saved one. The saved job then gets another key at the same place in the queue.
+The key of a ready job contains a version of the table. Until the restore has raised the table's versions, a new job can
+therefore get the key of a saved job. The saved job then gets another key at the same place in the queue.
 """
 
 from collections.abc import Sequence
@@ -22,14 +23,14 @@ _CLOCKS_AT_A_TIME: Final = 1_000
 
 
 def saved_clocks(table: ArchivedTable, piece: Content) -> list[ArchivedRow]:
-    """The clock rows in a piece of a backup."""
+    """Return the rows in a piece of a backup that are the clocks of queues."""
     if table.delimiter != queues.DELIMITER or not isinstance(piece, Rows):
         return []
     return [row for row in piece.rows if row.ttl_ms and not row.value and queues.is_clock(row.key)]
 
 
 class RestoredQueues:
-    """The queues in the tables of one restore."""
+    """Tracks which saved jobs of a restore need another key, because producers have already used the new table."""
 
     def __init__(self, client: zkv.Client) -> None:
         self._client = client
@@ -37,7 +38,7 @@ class RestoredQueues:
         self._early_keys: dict[str, set[bytes]] = {}  # by table: of ready jobs with versions from before the raise
 
     def start_clocks(self, table: str, clocks: Sequence[ArchivedRow]) -> None:
-        """Write the saved clocks that the table lacks. Raises ZkvError."""
+        """Write the saved clocks of a table's queues, except where a queue already has a clock. Raises ZkvError."""
         for start in range(0, len(clocks), _CLOCKS_AT_A_TIME):
             rows = clocks[start : start + _CLOCKS_AT_A_TIME]
             puts = [ops.put(row.key, row.value, table=table, if_version=0, ttl_s=row.ttl_ms / 1_000) for row in rows]
@@ -48,13 +49,16 @@ class RestoredQueues:
                     self._keep_present_clock(table, row)
 
     def note_early_jobs(self, table: ArchivedTable) -> None:
-        """Call this when the versions are raised, and before the first saved row is written. Raises ZkvError."""
+        """Remember the keys of the jobs that producers have added so far, so that no saved job overwrites them.
+
+        Call this after the table's versions are raised, and before the first saved row is written. Raises ZkvError.
+        """
         if table.delimiter == queues.DELIMITER:
             keys = [key for key, _ in self._client.scan(table=table.name)]
             self._early_keys[table.name] = set(filter(queues.is_appended_job, keys))
 
     def adjusted(self, table: str, rows: list[ArchivedRow]) -> list[ArchivedRow]:
-        """The rows to write for these saved ones."""
+        """Return the saved rows as they must be written, with other keys where new jobs or clocks require them."""
         if taken := self._early_keys.get(table):
             rows = [
                 replace(row, key=queues.key_with_id(row.key, row.value)) if row.key in taken else row for row in rows

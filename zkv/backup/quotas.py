@@ -1,4 +1,4 @@
-"""The quotas in a backup. A restore sets them after the rows, so that none is refused or evicted before."""
+"""Saves and restores the quotas of tables. A restore sets them last, so that they refuse or evict no restored row."""
 
 from collections.abc import Container, Iterable
 
@@ -17,7 +17,7 @@ def present_quotas(client: zkv.Client, timeout_s: float) -> list[Quota]:
 
 
 def archived_quotas(client: zkv.Client, tables: Container[str]) -> tuple[Quota, ...] | None:
-    """The quotas of these tables, and of the Redis databases. None: no coordinator replies."""
+    """Return the quotas to save: those of these tables and of all Redis databases. None: no coordinator has replied."""
     try:
         found = present_quotas(client, _TIMEOUT_S)
     except (Timeout, Unavailable):
@@ -26,12 +26,16 @@ def archived_quotas(client: zkv.Client, tables: Container[str]) -> tuple[Quota, 
 
 
 def restorable_quotas(client: zkv.Client, quotas: Iterable[Quota], restored: Container[str]) -> list[Quota]:
-    """Without those of Redis databases that have rows and are not restored: a quota could evict these rows."""
+    """Return the saved quotas that are safe to set.
+
+    The quota of a Redis database that has rows and is not being restored is left out, because it could evict those
+    rows.
+    """
     others = {info.name for info in client.shard_map().tables if info.name not in restored}
     return [one for one in quotas if one.name not in others or next(client.scan(table=one.name, limit=1), None) is None]
 
 
 def restore_quotas(client: zkv.Client, quotas: Iterable[Quota], *, with_limits: bool) -> None:
-    """Set the quotas, or first only remove the limits that they replace."""
+    """Set the saved quotas. Without `with_limits`, only lift the present limits of their tables, as before the rows."""
     for quota in quotas:
         client.ask(admin.set_quota([quota.name], quota.max_bytes * with_limits, quota.when_full, quota.label)).result()

@@ -37,9 +37,11 @@ Report = Callable[[int], None]  # gets the number of rows so far
 
 
 class Checked(NamedTuple):
-    """What is selected of a backup that was read whole. `tables`: by their places in the header, with new names.
+    """The result of `check`: the selected parts of a backup that was read completely and found intact.
 
-    `sizes`: of these tables. `source`: the name of the backup. `clocks`: the clock rows of the queues, by table.
+    `tables` maps the index of each selected table in the header to its description, under the name that it will get.
+    `sizes` and `clocks` have, by that name, the size of each table and the clock rows of its queues. `source` is the
+    path or URL of the backup.
     """
 
     header: Header
@@ -53,7 +55,10 @@ class Checked(NamedTuple):
 
 
 def check(archive: Archive, selection: Selection, report: Report, *, users: bool) -> Checked:
-    """Read the whole backup. Raises InvalidRequest if it is damaged or lacks something of the selection."""
+    """Read the whole backup, and collect what a restore needs to know before it writes.
+
+    Raises InvalidRequest if the backup is damaged, or lacks a selected table or collection.
+    """
     selection.check()
     names = {namespace_of(selection.new_name or name): namespace_of(name) for name in selection.collections}
     header, pieces = archive.read()
@@ -75,10 +80,17 @@ def check(archive: Archive, selection: Selection, report: Report, *, users: bool
 
 
 class Restore:
-    """One restore into a cluster. Creating it writes nothing; it raises TableExists if something needs `replace`.
+    """One restore of a checked backup into a cluster.
 
-    It also raises the errors of `obstacles`. A table cannot be renamed, so the old one is dropped before the first row.
-    `replaced`: the tables and collections that will lose their rows. `skipped`: the quotas that it will not set.
+    The constructor writes nothing. It compares the backup with the cluster, and raises TableExists if something needs
+    `replace`, or an error of `obstacles`. Then the caller runs `restore_users`, `prepare_tables` and `write`, in this
+    order.
+
+    A table cannot be renamed, so an old table is dropped before the first restored row is written. Therefore everything
+    that can be refused comes before the first drop, and a later error says which tables are lost.
+
+    `replaced` names the tables and collections that will lose their rows. `skipped` names the tables whose saved quotas
+    will not be set.
     """
 
     def __init__(self, client: zkv.Client, checked: Checked, timeout_s: float, *, replace: bool) -> None:
@@ -117,11 +129,17 @@ class Restore:
         obstacles.require_disk_space(shard_map, statuses, tables, self._dropped)
 
     def restore_users(self) -> None:
-        """The first step: gateways then require a login for the rows."""
+        """Restore the users and roles.
+
+        This comes first, so that gateways require a login before any row is readable.
+        """
         restore_access(self._client, self._checked.access, replace=self._replace)
 
     def prepare_tables(self) -> None:
-        """Create the tables. Each version from now on is above all that the cluster of the backup has given."""
+        """Drop the replaced tables, and create all tables.
+
+        Their new versions are above all versions of the saved cluster.
+        """
         floor = restored_version_floor(self._checked.header, int(time.time()))
         replaced = [table for table in self._checked.tables.values() if table.name in self._dropped]
         for table in replaced:
@@ -142,7 +160,7 @@ class Restore:
                 self._queues.note_early_jobs(table)
 
     def write(self, archive: Archive, writer: RowWriter, report: Report) -> int:
-        """Write the rows, and return their number. Unless the writer stops, this completes the restore."""
+        """Write the rows, and return their number. Unless the writer has stopped early, this completes the restore."""
         rows, order = 0, PageOrder()
         last: list[SavedRow] = []
         self._has_written = True
@@ -163,7 +181,10 @@ class Restore:
 
     @property
     def unfinished(self) -> str:
-        """What an interruption leaves, and what helps. It names the backup, because a location can get a newer one."""
+        """The advice for a restore that stops now: what state it leaves, and how to complete it.
+
+        The text names the backup's file, because the newest backup of the location may be another one by then.
+        """
         if not self._checked.tables:
             return "each collection is restored or unchanged: repeat the command"
         state = "no table was dropped, but the restore is incomplete"
@@ -172,7 +193,7 @@ class Restore:
         return f"{state}; the same command with --replace and the backup {self._checked.source} completes the restore"
 
     def _selected(self, archive: Archive, writer: RowWriter) -> Iterator[tuple[ArchivedTable, Content]]:
-        """Read the backup until the writer stops. The tables and rows have their new names."""
+        """Yield the selected pieces of the backup with their tables, under their new names, until the writer stops."""
         for piece in archive.read()[1]:
             self._collections.renew()
             writer.keep_up()
@@ -197,7 +218,11 @@ class Restore:
         writer.finish()
 
     def _write_piece(self, writer: RowWriter, table: ArchivedTable, piece: Content, last: list[SavedRow]) -> None:
-        """The rows of the catalogue of documents are only added to `last`, and those of large documents wait."""
+        """Write a piece, except for the rows that must come later.
+
+        The rows of the catalogue of documents are added to `last`. The rows of large documents are added to `_large`,
+        because the pieces of their values must be stored first. The reports of gateways are not restored.
+        """
         if isinstance(piece, LargePart):
             writer.write_part(table.name, piece)
         else:
@@ -211,7 +236,7 @@ class Restore:
 
     @contextmanager
     def begun(self) -> Iterator[None]:
-        """A block in which an error says what the restore leaves."""
+        """Add to each error of the block what state the restore leaves, and how to complete it."""
         try:
             yield
         except ZkvError as error:
@@ -223,9 +248,10 @@ class Restore:
             raise
 
     def _create(self, table: ArchivedTable) -> None:
-        """Create a table. With `replace`, one that a gateway has created meanwhile is dropped.
+        """Create a table, or accept an empty table with the same options.
 
-        A new cluster also creates its default table after some seconds.
+        A gateway may have created the table meanwhile, and a new cluster creates its default table after some seconds.
+        With `replace`, such a table is dropped if it cannot be used.
         """
         end_s = time.monotonic() + self._timeout_s
         while True:
@@ -255,7 +281,7 @@ class Restore:
             raise
 
     def _is_usable(self, table: ArchivedTable) -> bool:
-        """Whether the table has the options of the archived one, and no rows."""
+        """Return whether the existing table can take the saved rows: it is empty, and has the saved options."""
         rows = self._client.scan(table=table.name, limit=None if table.name == gateways.TABLE else 1)
         if any(not gateways.is_report(table.name, key) for key, _ in rows):  # waits until the map has the table
             return False

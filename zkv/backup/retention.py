@@ -1,4 +1,8 @@
-"""Deletes the old backups of a location. Each series keeps a backup that has just been read whole."""
+"""Deletes the old backups of a location.
+
+A series is the set of backups that have the same selection of tables. Nothing of a series is deleted unless a newer
+backup of it has just been read completely and found intact.
+"""
 
 from collections.abc import Callable, Container, Sequence
 from typing import Final, NamedTuple
@@ -14,21 +18,32 @@ _ABANDONED_S: Final = 86_400  # an unfinished file without a write for so long h
 
 
 class Policy(NamedTuple):
-    """A backup stays if it is one of the `keep` newest of its series, or if it or a point is within `keep_for_s`."""
+    """Which backups retention keeps.
+
+    A backup stays if it is among the `keep` newest of its series. It also stays if it, or a point in its log, is at
+    most `keep_for_s` seconds old.
+    """
 
     keep: int | None = None
     keep_for_s: float | None = None
 
 
 class Pruned(NamedTuple):
-    """The names of the deleted backups, and why each of the `refused` ones could not be restored. These stay."""
+    """The result of `prune`.
+
+    `deleted` has the names of the deleted backups. `refused` maps the name of each backup that failed its check to the
+    reason. Those backups are not deleted.
+    """
 
     deleted: list[str]
     refused: dict[str, str]
 
 
 def expired(series: Sequence[Backup], policy: Policy, now_s: float, is_good: Callable[[Backup], bool]) -> list[Backup]:
-    """Those of one series, the oldest first, that can be deleted. All are older than a good one."""
+    """Return the backups of one series that the policy allows to delete. `series` must have the oldest first.
+
+    The policy counts from the newest backup that `is_good` accepts, so damaged backups cannot push out intact ones.
+    """
     if not _beyond(series, policy, now_s):
         return []  # without reading any
     for count in range(len(series), 0, -1):
@@ -55,7 +70,10 @@ def prune(
     spared: Container[str] = (),
     dry_run: bool = False,
 ) -> Pruned:
-    """Delete what has expired in one series, or in all, with its log. `spared`: names that stay. Raises OSError."""
+    """Delete the expired backups of a location, with their logs. Raises OSError.
+
+    If `series` is given, only that series is pruned. The backups named in `spared` stay in any case.
+    """
     backups = backups_in(location)
     result = Pruned([], {})
 
@@ -80,7 +98,10 @@ def prune(
 
 
 def _delete_leftovers(location: Location, deleted: Sequence[str], now_s: float) -> None:
-    """Delete logs without a backup, and the files of killed backups. A new log can precede its backup."""
+    """Delete the logs of deleted backups, and the unfinished files of backups that were killed.
+
+    A log without a backup stays unless it is older than all backups, because a new log can appear before its backup.
+    """
     files, prefixes = location.store.children("")
     oldest = min([file.name for file in files if named(file.name)], default="")
     for prefix in prefixes:

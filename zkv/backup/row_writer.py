@@ -1,7 +1,7 @@
-"""Writes the rows of a backup with many requests in flight.
+"""Writes the rows of a backup to a cluster, with many requests in flight.
 
-These can take effect in any order. So the pages of a Redis key are sent only when all earlier metadata rows are
-acknowledged: the sweeper of a gateway deletes pages that no stored row names (rule 66).
+Requests in flight can take effect in any order. So the pages of a Redis key are sent only when all earlier metadata
+rows are acknowledged: a gateway's sweeper deletes pages to which no stored row refers (rule 66).
 """
 
 from collections.abc import Callable, Iterable
@@ -20,14 +20,18 @@ _OUTSTANDING_WITH_TTL: Final = 1_000  # single rows
 
 
 class RowWriter:
-    """Writes rows. `failure` is the first error; then no more rows are written."""
+    """Sends restored rows without waiting for each reply. `finish` waits for all replies.
+
+    `failure` is the first error of a request. After an error or an interruption, `stops` tells the caller to pass no
+    more rows.
+    """
 
     def __init__(self, driver: CallbackClient, is_interrupted: Callable[[], bool]) -> None:
         self.failure: ZkvError | None = None
         self._driver = driver
         self._is_interrupted = is_interrupted
         self._upload: Upload | None = None
-        self._has_new_heads = False  # metadata rows can be in flight
+        self._has_new_metadata = False  # metadata rows can be in flight
 
     @property
     def stops(self) -> bool:
@@ -39,33 +43,36 @@ class RowWriter:
         if not is_redis_database(table):
             self._write(table, rows)
             return
-        heads, pages = list[ArchivedRow](), list[ArchivedRow]()
+        metadata, pages = list[ArchivedRow](), list[ArchivedRow]()
         for row in rows:
-            (pages if redis_pages_of(row.key) else heads).append(row)
-        self._write(table, heads)
-        self._has_new_heads |= bool(heads)
-        if pages and self._await_heads():
+            (pages if redis_pages_of(row.key) else metadata).append(row)
+        self._write(table, metadata)
+        self._has_new_metadata |= bool(metadata)
+        if pages and self._await_metadata():
             self._write(table, pages)
 
-    def _await_heads(self) -> bool:
-        """Returns whether all metadata rows so far are stored."""
-        if self._has_new_heads:
+    def _await_metadata(self) -> bool:
+        """Wait until all metadata rows that were sent are stored. Returns False if the restore must stop instead."""
+        if self._has_new_metadata:
             self._driver.drain()
-            self._has_new_heads = False
+            self._has_new_metadata = False
         return not self.stops
 
     def _write(self, table: str, rows: Iterable[ArchivedRow]) -> None:
-        plain: dict[bytes, bytes] = {}
+        without_ttl: dict[bytes, bytes] = {}
         for row in rows:
             if row.ttl_ms:
                 self._submit(ops.put(row.key, row.value, table=table, ttl_s=row.ttl_ms / 1_000), _OUTSTANDING_WITH_TTL)
             else:
-                plain[row.key] = row.value
-        if plain:
-            self._submit(ops.mput(plain, table=table), _OUTSTANDING)
+                without_ttl[row.key] = row.value
+        if without_ttl:
+            self._submit(ops.mput(without_ttl, table=table), _OUTSTANDING)
 
     def write_part(self, table: str, part: LargePart) -> None:
-        """Upload a part of a large value. The last one writes the row. Raises ZkvError."""
+        """Upload a part of a large value.
+
+        After the last part, write the row that refers to the value. Raises ZkvError.
+        """
         row = part.row
         if self._upload is None or not part.start:
             self._upload = Upload(row.key, table=table)
@@ -73,13 +80,17 @@ class RowWriter:
         if part.is_last:
             value = self._driver.run(self._upload.finish())
             if is_redis_database(table) and not redis_pages_of(row.key):
-                self._has_new_heads = True
-            elif is_redis_database(table) and not self._await_heads():
+                self._has_new_metadata = True
+            elif is_redis_database(table) and not self._await_metadata():
                 return
             self._submit(ops.put(row.key, value, table=table, ttl_s=row.ttl_ms / 1_000 or None), _OUTSTANDING)
 
     def keep_up(self) -> None:
-        """Send and receive without a wait. Requests would time out while a long part of the backup is skipped."""
+        """Handle pending requests and replies without waiting.
+
+        The caller does this while it skips a long part of the backup, during which the requests would otherwise time
+        out.
+        """
         if self._driver.outstanding:
             self._driver.turn(most_ms=0)
 

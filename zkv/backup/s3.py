@@ -1,4 +1,4 @@
-"""A prefix in a bucket of S3-compatible storage as a Store, by `obstore`. The variables AWS_* configure it."""
+"""Stores backups in S3-compatible storage, through the library `obstore`. The variables AWS_* configure it."""
 
 import io
 import os
@@ -35,7 +35,10 @@ _CREDENTIALS: Final = (
 
 
 def require_credentials(environment: Mapping[str, str]) -> None:
-    """Raises StartError for invalid ones, or none: the library would then ask the metadata service of a cloud."""
+    """Raise StartError if the environment has no credentials for S3, or a malformed AWS_* variable.
+
+    Without credentials, the library would ask the metadata service of a cloud, which the user has not requested.
+    """
     if not any(all(map(environment.get, names)) for names in _CREDENTIALS):
         advice = "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and AWS_ENDPOINT_URL unless the storage is Amazon's"
         raise StartError("there are no credentials for S3", advice=advice)
@@ -45,7 +48,7 @@ def require_credentials(environment: Mapping[str, str]) -> None:
 
 
 class Bucket:
-    """The objects under s3://BUCKET/PREFIX."""
+    """A Store for the objects under s3://BUCKET/PREFIX."""
 
     def __init__(self, url: str) -> None:
         bucket, _, prefix = url.removeprefix("s3://").partition("/")
@@ -82,7 +85,10 @@ class Bucket:
 
 
 class _Upload(io.RawIOBase):
-    """The object exists only after `complete`. One of less than a part is a single request without a condition."""
+    """A stream that uploads one object, which appears in the bucket only after `complete`.
+
+    An object below PART_BYTES is sent in a single unconditional request, and a larger one as a multipart upload.
+    """
 
     def __init__(self, requests: Requests, name: str, address: str) -> None:
         self._requests, self._name, self._address = requests, name, address
@@ -136,7 +142,7 @@ class _Upload(io.RawIOBase):
 
 
 class _Download(io.RawIOBase):
-    """Reads ranges of one version of an object."""
+    """A seekable stream that reads an object in ranges. A read fails if the object has been replaced meanwhile."""
 
     def __init__(self, requests: Requests, name: str, address: str) -> None:
         self._requests, self._name, self._address = requests, name, address

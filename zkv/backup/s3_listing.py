@@ -1,7 +1,8 @@
-"""Lists a prefix in S3, also if it has names that `obstore` refuses.
+"""Lists a prefix in S3, even if it has objects whose names the library `obstore` refuses.
 
-S3 allows names such as "a//b" and "a/./b", and control characters. One of them fails a whole listing of the library.
-The pages are then read here. The library still signs each request, so that all its sources of credentials work.
+S3 allows names such as "a//b" and "a/./b", and control characters. A single such name makes the library's whole listing
+fail. In that case, this module requests and parses the pages of the listing itself. The library still signs each
+request, so that all its sources of credentials work.
 """
 
 import re
@@ -28,7 +29,10 @@ _REFUSED: Final = re.compile(r"(^|/)(/|\.\.?(/|$))|[\x00-\x1f\x7f]")
 
 
 def children(client: S3Store, prefix: str) -> tuple[list[Stored], list[str]]:
-    """As `Store.children`, without the names that the library refuses. No backup has such a name."""
+    """Return the files and the prefixes directly under a prefix, as `Store.children` does.
+
+    Names that the library refuses are left out. No backup has such a name.
+    """
     try:
         found = client.list_with_delimiter(prefix or None)
     except InvalidPathError:
@@ -38,7 +42,7 @@ def children(client: S3Store, prefix: str) -> tuple[list[Stored], list[str]]:
 
 
 def children_by_pages(client: S3Store, prefix: str) -> tuple[list[Stored], list[str]]:
-    """As `children`, without the library's listing."""
+    """Return the same as `children`, but parse the pages of the listing here, so that no name makes it fail."""
     root = f"{client.prefix}/" if client.prefix else ""
     files, prefixes = [], []
     for page in _pages(client, root + prefix):
@@ -64,7 +68,11 @@ def _pages(client: S3Store, prefix: str) -> Iterator[ElementTree.Element]:
 
 
 def _signed_listing(client: S3Store, query: dict[str, str]) -> str:
-    """The library signs only the URL ENDPOINT/NAME. So the query is in the endpoint, and the "/" is the delimiter."""
+    """Return a signed URL for one page of a listing.
+
+    The library can sign only URLs of the form ENDPOINT/NAME. So the query is passed as a part of the endpoint, and ends
+    with "delimiter=". The "/" that the library appends becomes the value of that parameter.
+    """
     bucket, options, retries = client.config["bucket"], client.client_options, client.retry_config
     whole_bucket = S3Store(bucket, client_options=options, retry_config=retries)
     bucket_url = obstore.sign(whole_bucket, "GET", "", _SIGNATURE_TIME).partition("?")[0]
@@ -79,7 +87,10 @@ def _signed_listing(client: S3Store, query: dict[str, str]) -> str:
 
 
 def _read(url: str) -> ElementTree.Element:
-    """No error has the URL, which is valid without credentials."""
+    """Fetch and parse one page of a listing.
+
+    Errors omit the signed URL, because it grants access without credentials.
+    """
     limit_s = deadline_s(PAGE_BYTES)
     end_s = time.monotonic() + limit_s
     try:

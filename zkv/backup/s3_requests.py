@@ -1,6 +1,7 @@
-"""Sends requests to S3 by `obstore`, each with a deadline by its size, and repeats those that miss it.
+"""Sends requests to S3 through `obstore`, each with a deadline that grows with its size.
 
-The library repeats a request after a broken connection or an error of the server, until the deadline.
+Until the deadline, the library itself repeats a request after a broken connection or an error of the server. This
+module repeats a request that has missed its deadline.
 """
 
 import errno
@@ -28,7 +29,10 @@ _PART_RETRY_DEADLINES: Final = 1.5  # allows a second attempt; for a third, the 
 
 
 def deadline_s(size: int) -> float:
-    """The time for one attempt to move so many bytes. Sizes are rounded up, since each deadline needs a client."""
+    """Return the seconds that one attempt to transfer `size` bytes may take.
+
+    The size is rounded up to a few steps, because the library needs a separate client for each deadline.
+    """
     rounded = _SMALL_BYTES
     while rounded < size:
         rounded *= 4
@@ -36,14 +40,20 @@ def deadline_s(size: int) -> float:
 
 
 class Requests:
-    """The requests for the objects under a prefix. The methods raise OSError with the given `address`."""
+    """Sends the requests for the objects under one prefix of a bucket.
+
+    A failure raises OSError, with the argument `address` as its file name.
+    """
 
     def __init__(self, bucket: str, prefix: str, *, allow_http: bool) -> None:
         self._bucket, self._prefix, self._allow_http = bucket, prefix, allow_http
         self._clients: dict[tuple[float, float], S3Store] = {}
 
     def send(self, address: str, size: int, request: Callable[[S3Store], T]) -> T:
-        """The result of a request that moves `size` bytes. A repetition must do no harm, also after a success."""
+        """Run a request that transfers `size` bytes, with up to ATTEMPTS attempts, and return its result.
+
+        The request must be safe to repeat, because an attempt that has missed its deadline may have succeeded.
+        """
         limit_s, attempt = deadline_s(size), 1
         while True:
             began_s = time.monotonic()
@@ -59,7 +69,10 @@ class Requests:
             log.warning("zkv: %s: S3 has not completed a request in %g s; attempt %d begins", address, limit_s, attempt)
 
     def send_in_parts(self, address: str, part_bytes: int, step: Callable[[S3Store], T]) -> T:
-        """The result of a step of a multipart upload. Only the library has the parts, so it repeats the requests."""
+        """Run one step of a multipart upload, and return its result.
+
+        The library does all the repeating here, because only it holds the parts that are in flight.
+        """
         limit_s, is_logged = deadline_s(part_bytes), False
 
         def waiting(waited_s: float) -> None:

@@ -1,4 +1,7 @@
-"""Reads the rows of a snapshot as a backup has them. A large value passes through in pieces."""
+"""Reads all rows of a snapshot, and writes them as a backup.
+
+Large values pass through in parts, to bound the memory.
+"""
 
 import sys
 from collections.abc import Callable, Iterator, Sequence
@@ -14,7 +17,7 @@ from zkv.errors import SnapshotGone, ValueReplaced
 
 
 def write_archive(file: BinaryIO, header: Header, pieces: Iterator[Content], report: Callable[[int], None]) -> int:
-    """Write a whole backup. Returns the number of rows, which `report` gets after each piece."""
+    """Write a complete backup, and return its number of rows. After each piece, `report` gets the number so far."""
     is_own = file is not getattr(sys.stdout, "buffer", None)  # the shell may have opened stdout to append
     writer = ArchiveWriter(file, header, can_rewind=is_own and file.seekable())
     for piece in pieces:
@@ -24,10 +27,10 @@ def write_archive(file: BinaryIO, header: Header, pieces: Iterator[Content], rep
     return writer.rows
 
 
-def contents(client: zkv.Client, view: Snapshot, tables: Sequence[ArchivedTable]) -> Iterator[Content]:
-    """All rows of the tables. Raises ZkvError."""
+def contents(client: zkv.Client, snapshot: Snapshot, tables: Sequence[ArchivedTable]) -> Iterator[Content]:
+    """Yield all rows that the snapshot has in these tables, as the pieces of a backup. Raises ZkvError."""
     for place, table in enumerate(tables):
-        for page in pages_with_headers(view, table.name):
+        for page in pages_with_headers(snapshot, table.name):
             if rows := tuple([archived_row(entry, entry.value) for entry in page if type(entry.value) is bytes]):
                 yield Rows(place, rows)
             for entry in page if len(rows) < len(page) else ():
@@ -45,7 +48,7 @@ def _parts(client: zkv.Client, place: int, table: str, entry: SnapshotEntry, val
 
 
 def archived_row(entry: SnapshotEntry, value: bytes) -> ArchivedRow:
-    """The row of a backup with this value, or with this part of it."""
+    """Convert an entry of a snapshot into a row of a backup. `value` is its value, or one part of a large value."""
     return ArchivedRow(
         entry.key, value, entry.version, 0 if entry.ttl_s is None else max(1, round(entry.ttl_s * 1_000))
     )

@@ -14,7 +14,11 @@ from zkv.errors import InvalidRequest
 
 
 class Selection(NamedTuple):
-    """Without `tables` and `collections`, everything is selected. `new_name`: of the only one."""
+    """What the user has chosen to restore, by `--table`, `--collection` and `--as`.
+
+    If both `tables` and `collections` are empty, the whole backup is selected. `new_name` is allowed only with a single
+    table or collection, which it renames.
+    """
 
     tables: Sequence[str] = ()
     collections: Sequence[str] = ()
@@ -22,11 +26,11 @@ class Selection(NamedTuple):
 
     @property
     def is_all(self) -> bool:
-        """Whether it names nothing."""
+        """Whether the whole backup is selected, because no table or collection is named."""
         return not self.tables and not self.collections
 
     def check(self) -> None:
-        """Raises InvalidRequest if no backup can be restored so."""
+        """Raise InvalidRequest if the options contradict each other, or if the new name of a table is not allowed."""
         if self.collections and DOCUMENTS in self.tables:
             what = f"the table {DOCUMENTS} has all collections"
             raise InvalidRequest(what, advice=f"give either --table {DOCUMENTS} or --collection")
@@ -36,7 +40,10 @@ class Selection(NamedTuple):
             _check_new_name(self.tables[0], self.new_name)
 
     def tables_of(self, header: Header) -> dict[int, ArchivedTable]:
-        """The tables to create, by their places in the header. Raises InvalidRequest if one is missing."""
+        """Return the selected tables under their new names, by their index in the header.
+
+        Raises InvalidRequest if the backup lacks a selected table.
+        """
         names = [table.name for table in header.tables]
         if missing := [name for name in self.tables if name not in names]:
             hint = "; a collection needs --collection" if DOCUMENTS in names and "." in missing[0] else ""
@@ -48,7 +55,7 @@ class Selection(NamedTuple):
         }
 
     def quotas_of(self, header: Header) -> list[Quota]:
-        """The quotas of these tables."""
+        """Return the saved quotas of the selected tables, under the tables' new names."""
         saved = header.quotas if isinstance(header, HeaderWithQuotas) else ()
         chosen = [quota for quota in saved if self.is_all or quota.name in self.tables]
         return [structs.replace(quota, name=self.new_name or quota.name) for quota in chosen]

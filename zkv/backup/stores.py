@@ -1,4 +1,7 @@
-"""What backups need of a storage, and a directory as such a storage. Names have "/" between their parts."""
+"""The interface of a storage for backups, and its implementation for a local directory. `s3` has the other one.
+
+The names of files are relative to the storage's root, with "/" between their parts.
+"""
 
 import os
 from collections.abc import Iterator
@@ -12,7 +15,7 @@ OWNER_ONLY: Final = 0o600
 
 
 class Stored(NamedTuple):
-    """A file or object. `modified_s`: seconds since 1970."""
+    """A file or S3 object in a listing. `modified_s` is the time of its last change, in seconds since 1970."""
 
     name: str
     size: int
@@ -20,26 +23,29 @@ class Stored(NamedTuple):
 
 
 class Store(Protocol):
-    """Each method raises OSError if the storage fails."""
+    """A storage that holds the files of backups. Each method raises OSError if the storage fails."""
 
     def address(self, name: str) -> str:
-        """The path or URL."""
+        """Return the path or URL of the file `name`."""
 
     def create(self, name: str) -> AbstractContextManager[BinaryIO]:
-        """A stream that gets the name, whole and durably, when the block ends without an error."""
+        """Provide a stream for a new file.
+
+        The file appears, complete and durable, if the block ends without an error.
+        """
 
     def open(self, name: str) -> AbstractContextManager[BinaryIO]:
-        """A seekable stream. If the name is given to other content meanwhile, none of that is read."""
+        """Provide a seekable stream of a file. If the file is replaced meanwhile, no byte of the new file is read."""
 
     def children(self, prefix: str) -> tuple[list[Stored], list[str]]:
-        """The files directly under a prefix, and the prefixes there. A prefix is "" or ends with "/"."""
+        """Return the files and the further prefixes directly under a prefix. A prefix is "" or ends with "/"."""
 
     def delete(self, name: str) -> None:
         """Delete the file, if it exists."""
 
 
 class Directory:
-    """A Store. The directory must exist: a missing one can be a volume that is not mounted."""
+    """A Store in a local directory. It does not create the directory, which could be an unmounted volume."""
 
     def __init__(self, path: str) -> None:
         self._root = Path(path)

@@ -1,4 +1,4 @@
-"""Converts tables of a snapshot into their descriptions in a backup, and creates tables from these."""
+"""Describes the tables of a snapshot for a backup, and creates tables from such descriptions in a restore."""
 
 import time
 from collections.abc import Sequence
@@ -26,7 +26,7 @@ _SHARDS_MAX = 4_096  # of a table in a backup: older releases read no more
 
 
 def archived_table(info: TableInfo, pins: Sequence[ShardPin]) -> ArchivedTable:
-    """Describe a table with its present shards, or with fewer if a new table cannot have them all."""
+    """Describe a table with its present shards, or with fewer if a new table could not be created with so many."""
     is_range = info.partitioner == Partitioner.RANGE
     splits = tuple([pin.info.start for pin in pins[1:]]) if is_range else ()
     while sum(map(len, splits)) > limits.SPLIT_POINTS_BYTES_MAX or len(splits) >= _SHARDS_MAX:
@@ -42,7 +42,10 @@ def archived_table(info: TableInfo, pins: Sequence[ShardPin]) -> ArchivedTable:
 
 
 def require_nodes(client: zkv.Client, tables: Sequence[ArchivedTable], timeout_s: float) -> None:
-    """Wait until the cluster can create the tables: one that was dropped would stay missing. Raises Unavailable."""
+    """Wait until the cluster has enough nodes for the replicas of these tables. Raises Unavailable after `timeout_s`.
+
+    A restore checks this first, because it could otherwise drop a table that it cannot create again.
+    """
     end_s = time.monotonic() + timeout_s
     for table in tables:
         while (up := sum(node.accepts_replicas for node in client.shard_map().nodes)) < table.replicas:
@@ -53,13 +56,20 @@ def require_nodes(client: zkv.Client, tables: Sequence[ArchivedTable], timeout_s
 
 
 def require_admin(client: zkv.Client, table: ArchivedTable, timeout_s: float) -> None:
-    """Raises AccessDeniedError unless the client may drop this existing table. Its creation needs the same right."""
+    """Raise AccessDeniedError unless the client may drop this existing table.
+
+    The check tries to create the table, which needs the same right but changes nothing.
+    """
     with suppress(TableExists):
         create_table(client, table, timeout_s)
 
 
 def create_table(client: zkv.Client, table: ArchivedTable, timeout_s: float) -> None:
-    """Create the table with its options. Split points inside key groups become cuts, if the cluster allows those."""
+    """Create a table with its saved options and shards.
+
+    A saved split point inside a key group cannot be given at the creation. The key group is cut there afterwards, if
+    the cluster allows cuts.
+    """
     cuts = [key for key in table.splits if table.delimiter and group_start(key, table.delimiter) != key]
     request = admin.create_table(
         table.name,
@@ -78,7 +88,10 @@ def create_table(client: zkv.Client, table: ArchivedTable, timeout_s: float) -> 
 
 
 def restored_version_floor(header: Header, now_s: int) -> int:
-    """A version above all that the cluster may have given since the backup. That cluster may be lost."""
+    """Return a version above all that the saved cluster may have assigned until now.
+
+    That cluster may be lost and cannot be asked, so the result is a generous estimate from the age of the backup.
+    """
     return header.newest + COUNTER_STEP + max(now_s - header.created_s, 0) * _VERSIONS_PER_S
 
 

@@ -1,4 +1,4 @@
-"""The users and roles of a backup: read from a cluster, compared with those of another, and written to it."""
+"""Saves the users and roles of a cluster in a backup, and restores them."""
 
 from collections.abc import Iterator
 from typing import Final
@@ -17,7 +17,7 @@ _ADVICE: Final = "--no-users leaves out users and roles"
 
 
 def archived_access(client: zkv.Client) -> ArchivedAccess | None:
-    """The users and roles of the cluster. None: there are some, and this client may not read their verifiers."""
+    """Return the users and roles to save, or None if this client may not read them with their password verifiers."""
     try:
         policy = client.access_rules().policy
     except AccessDeniedError:
@@ -33,7 +33,11 @@ def archived_access(client: zkv.Client) -> ArchivedAccess | None:
 
 
 def restore_access(client: zkv.Client, access: ArchivedAccess, *, replace: bool) -> None:
-    """Create the roles and users, and keep others. Raises InvalidRequest without `replace` if one differs."""
+    """Create the saved roles and users, and keep all others.
+
+    Without `replace`, this raises InvalidRequest and changes nothing if an existing user or role differs from the saved
+    one.
+    """
     if not access.users and not access.roles:
         return
     try:

@@ -1,4 +1,4 @@
-"""The shard map and the status of every process, combined into rows for the commands that inspect the cluster."""
+"""Combines the shard map with the status of every process, for the commands and pages that inspect a cluster."""
 
 from collections import Counter
 from collections.abc import Iterable, Mapping
@@ -28,7 +28,12 @@ GATEWAYS_S: Final = 2.0  # the timeout of the steps of `with_gateways`
 
 @dataclass(frozen=True)
 class ClusterState:
-    """The shard map and the status of every process, read once."""
+    """What was known about a cluster when its shard map and the statuses of its processes were read.
+
+    The object never changes and sends no requests. Any process may have failed to answer, including all coordinators,
+    so the methods return None for what is unknown. The methods named `*_rows` return the lines of the tables that
+    commands such as `zkv nodes` print.
+    """
 
     map: ShardMap
     statuses: dict[str, NodeStatus]  # of the nodes that answered
@@ -41,7 +46,7 @@ class ClusterState:
 
     @cached_property
     def live(self) -> LiveNodes:
-        """The nodes that are up, and what they serve."""
+        """Which nodes are up, and which shards therefore have a leader and all their copies."""
         return LiveNodes(self.map, self.statuses, self.has_coordinator)
 
     @cached_property
@@ -70,7 +75,7 @@ class ClusterState:
         return [member.row() for member in self.members]
 
     def gateway_rows(self) -> list[Row]:
-        """Return a row for each gateway that is up or down; none if they were not read."""
+        """Return a row for each known gateway, or no rows if the reports of the gateways were not read."""
         return [gateway.row() for gateway in self.gateways or ()]
 
     def node_rows(self) -> list[Row]:
@@ -105,7 +110,7 @@ class ClusterState:
 
     @property
     def has_coordinator(self) -> bool:
-        """Whether the leading coordinator has answered. Only that one knows the running operators."""
+        """Whether the leading coordinator has answered. No other process knows the running operators."""
         return self.coordinator.leading
 
     def operator_rows(self) -> list[Row]:
@@ -263,7 +268,7 @@ class ClusterState:
 
 
 def state_of(answers: Mapping[str, Mapping[str, object] | None], snapshot: MapSnapshot) -> ClusterState:
-    """Combine the shard map with the status of each process. `answers`: None for a process that did not answer."""
+    """Combine the shard map with the status of each process. `answers` has None for a process that did not answer."""
     shard_map = ShardMap(snapshot)
     statuses = {
         name: msgspec.convert(status, NodeStatus)
@@ -283,7 +288,11 @@ def state_of(answers: Mapping[str, Mapping[str, object] | None], snapshot: MapSn
 
 
 def with_gateways(state: ClusterState) -> Steps[ClusterState]:
-    """Add the gateways, unless their table takes no reports, does not answer, or may not be read."""
+    """Read the reports of the gateways, and return the state with them.
+
+    The gateways stay unknown if their table cannot be read. They also stay unknown if it accepts no writes, because
+    running gateways could not report then, and would seem to be down.
+    """
     table = state.map.table(TABLE)
     if table is None:
         return replace(state, gateways=[])
@@ -317,7 +326,7 @@ def range_text(partitioner: Partitioner, shard: ShardDescriptor) -> str:
 
 
 def short_range(text: str, characters: int) -> str:
-    """Return a text of `range_text` with at most so many characters of each bound."""
+    """Shorten a result of `range_text`, so that each bound has at most this number of characters and an ellipsis."""
     return " .. ".join(bound if len(bound) <= characters else f"{bound[:characters]}…" for bound in text.split(" .. "))
 
 
@@ -329,7 +338,10 @@ def ring_share(partitioner: Partitioner, shard: ShardDescriptor) -> float | None
 
 
 def _speed(status: NodeStatus) -> NodeSpeed:
-    """The nearest node counts: a slow peer must not make this node look slow."""
+    """Return the delays of a node that show whether it is slow.
+
+    Only the round trip to its nearest peer counts, so that a slow peer does not make this node look slow.
+    """
     latest = {name: latencies.latest_p50_ms for name, latencies in status.latencies.items()}
     trips = [trips.latest_p50_ms for trips in status.round_trips.values() if trips.latest_p50_ms is not None]
     return NodeSpeed(latest.get("loop_delay"), latest.get("flush"), min(trips, default=None))

@@ -1,4 +1,4 @@
-"""The members of the coordinator group, also those that do not answer."""
+"""Lists the members of the coordinator group with their state, including members that do not answer."""
 
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
@@ -7,7 +7,11 @@ from zkv.monitoring.process_status import CoordinatorStatus
 
 
 class Coordinator(NamedTuple):
-    """`state`: `up`, `down`, or `lost` while a member with a new data directory is replaced. `status`: its answer."""
+    """A member of the coordinator group.
+
+    `state` is `up`, `down`, or `lost` while a member that has lost its data directory is being replaced. `status` is
+    the member's own answer, or None if it gave none.
+    """
 
     name: str
     address: str
@@ -16,7 +20,7 @@ class Coordinator(NamedTuple):
     status: CoordinatorStatus | None = None
 
     def row(self) -> dict[str, object]:
-        """What the status shows of it."""
+        """Return the member's line in the output of `zkv coordinators`."""
         status = self.status or CoordinatorStatus()
         return {
             "id": self.name,
@@ -32,9 +36,11 @@ class Coordinator(NamedTuple):
 
 
 def coordinators_of(statuses: Mapping[str, CoordinatorStatus], addresses: Iterable[str]) -> list[Coordinator]:
-    """The members, by name. The leader decides which are up; without one, those that answer are.
+    """Return the members of the coordinator group, sorted by name.
 
-    `statuses`: of the coordinators that answer. If none does, the `addresses` of the shard map stand for the names.
+    `statuses` has the answers of the coordinators that have answered. The leader's answer says which members are up;
+    without a leader, those that have answered count as up. If none has answered, the names are unknown, and the
+    `addresses` from the shard map are used as names.
     """
     if not statuses:
         return [Coordinator(address, address, None, "down") for address in addresses]

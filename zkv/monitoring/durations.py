@@ -1,4 +1,4 @@
-"""Durations as text."""
+"""Formats durations for people to read."""
 
 
 def human_duration(seconds: float) -> str:

@@ -17,7 +17,7 @@ from zkv.monitoring.cluster_state import ClusterState, Row, range_text
 
 
 class Explanations:
-    """Explains the state in one ClusterState."""
+    """Words the answers of `zkv explain` from one ClusterState. Each public method returns the lines to print."""
 
     def __init__(self, state: ClusterState) -> None:
         self._state = state
@@ -60,7 +60,7 @@ class Explanations:
         return lines + self._operators(rows, "no operator is running for this shard")
 
     def node(self, name: str) -> list[str]:
-        """Return the reasons for the replicas of a node."""
+        """Return lines that say which replicas a node has, what its fair share is, and which operators concern it."""
         node = self._map.nodes.get(NodeId(name))
         if node is None:
             raise NotPossible(f"there is no node {name}")

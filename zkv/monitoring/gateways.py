@@ -1,7 +1,8 @@
-"""The gateways of a cluster, as their reports show them.
+"""Reads the reports through which gateways tell the cluster that they run.
 
-Each gateway writes its report to one row, always with the same TTL. So the remaining TTL gives the age of the report,
-without any clock of a gateway or reader. The key has the cluster, so a backup brings no gateway into another cluster.
+Each gateway regularly writes its report to one row, always with the same TTL. So the remaining TTL gives the age of the
+report, without the clock of a gateway or a reader. The row's key contains the id of the cluster, so a restored backup
+brings no gateway into another cluster.
 """
 
 from collections.abc import Iterable
@@ -28,7 +29,11 @@ _Count = Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]
 
 
 class GatewayReport(msgspec.Struct, frozen=True):
-    """`addresses`: by protocol. `certificate_expiry_s`: since 1970. `is_stopped`: the gateway has stopped in order."""
+    """What a gateway regularly writes about itself.
+
+    `addresses` has its listening addresses by protocol. `certificate_expiry_s` is in seconds since 1970. `is_stopped`
+    marks the last report of a gateway that has stopped cleanly.
+    """
 
     name: Annotated[str, msgspec.Meta(pattern=NAME_PATTERN)]
     version: str
@@ -44,14 +49,20 @@ class GatewayReport(msgspec.Struct, frozen=True):
     lost_audit_events: _Count = 0
 
     def ports(self) -> dict[str, set[tuple[str, bool]]]:
-        """The ports by protocol, and whether each is on loopback. A gateway that replaces another has the same ones."""
+        """Return the gateway's ports by protocol, each with whether it is on loopback.
+
+        `replaced_by` compares them to recognize the successor of a failed gateway.
+        """
         return {
             name: {(one.rpartition(":")[2], is_loopback(one)) for one in some} for name, some in self.addresses.items()
         }
 
 
 class Gateway(NamedTuple):
-    """The last report of a gateway, its age, and the version of its row."""
+    """A gateway as a reader sees it.
+
+    It has the last report, the seconds since that report, and the version of the row that holds the report.
+    """
 
     report: GatewayReport
     silent_s: float = 0.0
@@ -59,11 +70,11 @@ class Gateway(NamedTuple):
 
     @property
     def is_up(self) -> bool:
-        """Whether the gateway runs and reaches the cluster."""
+        """Whether the gateway has reported recently, which shows that it runs and reaches the cluster."""
         return self.silent_s < DOWN_S
 
     def row(self) -> dict[str, object]:
-        """What the status shows of it."""
+        """Return the gateway's line in the output of `zkv gateways`."""
         report = self.report
         present = {"uptime_s": report.uptime_s, "connections": report.connections, "memory_bytes": report.memory_bytes}
         return {
@@ -84,12 +95,15 @@ def key_of(cluster: int, name: str) -> bytes:
 
 
 def is_report(table: str, key: bytes) -> bool:
-    """Whether a gateway reports itself or a table by the row. A restore neither writes it, nor regards it as data."""
+    """Return whether a row is bookkeeping of the gateways: a report, or the note that a Redis database is in use.
+
+    A restore does not write such rows, and regards a table that has only such rows as empty.
+    """
     return table == TABLE and key.startswith((_PREFIX, USED_PREFIX))
 
 
 def read_gateways(cluster: int) -> Steps[list[Gateway]]:
-    """Read the gateways that have not stopped in order, by name. Raises ZkvError."""
+    """Read the reports of all gateways that have not stopped cleanly, sorted by name. Raises ZkvError."""
     try:
         pages = yield from Scan(TABLE, prefix=key_of(cluster, ""), limit=_READ_MAX).pages()
     except NoSuchTable:
@@ -106,16 +120,16 @@ def read_gateways(cluster: int) -> Steps[list[Gateway]]:
 
 
 def replaced_by(new: GatewayReport, uptime_s: float, gateways: Iterable[Gateway]) -> list[Gateway]:
-    """The gateways whose place a gateway with a new name can take, the last to fail first.
+    """Return the failed gateways that a new gateway with another name may have replaced, the last to fail first.
 
-    They have the same ports, and have been silent since before its start.
+    A candidate has the same ports as the new gateway, and has not reported since before the new gateway started.
     """
     down = [one for one in gateways if not one.is_up and one.silent_s > uptime_s]
     return sorted([one for one in down if one.report.ports() == new.ports()], key=lambda one: one.silent_s)
 
 
 def _running(cluster: int, key: bytes, value: bytes) -> GatewayReport | None:
-    """None: the gateway has stopped in order, or a user has written something else there."""
+    """Decode a report. Returns None if the gateway has stopped cleanly, or if the row is no valid report."""
     try:
         report = msgspec.json.decode(value, type=GatewayReport)
     except (ValueError, RecursionError):

@@ -22,7 +22,10 @@ LAG_MAX: Final = 1_000  # log entries by which a copy may be behind; the statuse
 
 @dataclass(frozen=True)
 class LiveNodes:
-    """Answers of the nodes, compared with the shard map. `is_map_current`: a coordinator leads."""
+    """Decides from the shard map and the nodes' answers which nodes are up, and which node leads each shard.
+
+    `is_map_current` says that a coordinator leads, so that the node states in the map can be trusted.
+    """
 
     map: ShardMap
     statuses: Mapping[str, NodeStatus]
@@ -62,7 +65,7 @@ class LiveNodes:
         return sum(self._is_up(voter) for voter in shard.membership.voters)
 
     def takes_writes(self, shard: ShardDescriptor) -> bool:
-        """Whether the shard has a leader, and that and a majority of the voters have disk space."""
+        """Return whether the shard can accept writes: its leader and a majority of its voters are up and have space."""
         voters = shard.membership.voters
         with_space = {
             voter.node
@@ -76,7 +79,7 @@ class LiveNodes:
         return 0 if shard.state == ShardState.DROPPING else self.map.tables[shard.table].replicas
 
     def lagging(self, shard: ShardDescriptor) -> Iterator[tuple[NodeId, int]]:
-        """Yield the nodes with a copy more than LAG_MAX log entries behind, and that number."""
+        """Yield each node whose copy of the shard lags by more than LAG_MAX log entries, with the number of entries."""
         return ((node, entries) for node, entries in self.lags(shard) if entries > LAG_MAX)
 
     def lags(self, shard: ShardDescriptor) -> Iterator[tuple[NodeId, int]]:
@@ -104,14 +107,14 @@ class LiveNodes:
         return leader.node if leader is not None and self._is_up(leader) and self._may_lead(shard, leader) else None
 
     def _is_up(self, member: Member) -> bool:
-        """Whether the node is up with the data directory that the member belongs to."""
+        """Return whether the member's node is up and still has the data directory in which this replica was created."""
         info = self.map.nodes.get(member.node)
         if info is None or info.incarnation != member.incarnation:
             return False
         return info.state == NodeState.UP if self.is_map_current else member.node in self.statuses
 
     def _may_lead(self, shard: ShardDescriptor, member: Member) -> bool:
-        """Whether the member's own answer, if there is one, does not contradict the map."""
+        """Return whether the map's leader may still lead: it has not answered that it no longer does in this term."""
         status = self._replica(shard, member)
         return status is None or status.role == "leader" or status.term < shard.term
 

@@ -28,6 +28,7 @@ def add_cluster(metrics: Metrics, statuses: Mapping[str, Status | None], state: 
 
 
 def _status_of(gateway: Gateway) -> Status | None:
+    """Convert a gateway's report into a status like that of a node. Returns None if the gateway is down."""
     report = gateway.report
     if not gateway.is_up:
         return None

@@ -1,4 +1,7 @@
-"""The fields of the processes' statuses that the commands use. Older processes omit some of them."""
+"""Declares the fields that monitoring reads from the statuses of nodes and coordinators.
+
+Many fields have defaults, because processes of older releases do not send them.
+"""
 
 import msgspec
 
@@ -41,7 +44,11 @@ class Operator(msgspec.Struct, frozen=True):
 
 
 class NodeLoad(msgspec.Struct, frozen=True):
-    """Load of a node from range tables at the last run of the balancer. `..._in_shares` is 1.0 at its fair share."""
+    """A node's load from range tables, as the balancer last computed it.
+
+    The fields `..._in_shares` are 1.0 if the node has exactly its fair share. The fields `..._off` say that the
+    balancer wants to correct the load.
+    """
 
     bytes: int
     bytes_in_shares: float
@@ -52,9 +59,10 @@ class NodeLoad(msgspec.Struct, frozen=True):
 
 
 class ShardLoad(msgspec.Struct, frozen=True):
-    """Requests per second to a shard of a range table, as a short and a long average.
+    """The requests per second to a shard of a range table.
 
-    `stays_ms` is the time until the balancer may move the shard again.
+    `requests` is a short-term average, and `steady` a long-term average. `stays_ms` is the time until the balancer may
+    move the shard again.
     """
 
     requests: float
@@ -63,7 +71,10 @@ class ShardLoad(msgspec.Struct, frozen=True):
 
 
 class GatheredLeaders(msgspec.Struct, frozen=True):
-    """The leaders of the `others` gather on `home`. Without further competition, that ends in `spread_in_ms`."""
+    """Nodes that compete for the cores of one machine, so that the `others` pass their leaderships to the node `home`.
+
+    If the competition ends now, the leaders spread again after `spread_in_ms`.
+    """
 
     home: str
     others: tuple[str, ...]
@@ -72,7 +83,7 @@ class GatheredLeaders(msgspec.Struct, frozen=True):
 
 
 class GroupMember(msgspec.Struct, frozen=True):
-    """A member of the coordinator group, as one of them knows it."""
+    """A member of the coordinator group, as the status of a coordinator lists it."""
 
     name: str
     address: str
@@ -109,7 +120,10 @@ class CoordinatorStatus(msgspec.Struct, frozen=True):
 
 
 class LatencySummary(msgspec.Struct, frozen=True):
-    """Quantiles of the last minute, and the median of the last 10 to 15 s. None: nothing was measured."""
+    """The median and the 99th percentile of a latency in the last minute, and its median in the last 10 to 15 s.
+
+    A field is None if nothing was measured.
+    """
 
     p50_ms: float | None = None
     p99_ms: float | None = None

@@ -18,20 +18,27 @@ _START: Final = attrgetter("start")
 
 
 class Age(NamedTuple):
-    """The time that has passed for the rows from the partition key `start` on."""
+    """How much time has passed for the rows from the partition key `start` up to the `start` of the next Age.
+
+    `exact_ms` was measured by shard clocks. `estimated_ms` is the further time for which only the times of the points
+    are known.
+    """
 
     start: bytes
     exact_ms: int
     estimated_ms: int
 
     def left_of(self, ttl_ms: int) -> int:
-        """What remains of a TTL. 0 or less: the row has expired, which only the exact part can show."""
+        """Return what remains of a saved TTL at this age. A result of 0 or less means that the row has expired.
+
+        Only the exact time can expire a row. The estimated time never uses up the last _SPARED_MS of a TTL.
+        """
         most_ms = ttl_ms - self.exact_ms
         return max(most_ms - self.estimated_ms, min(most_ms, _SPARED_MS))
 
 
 class _Reading(NamedTuple):
-    """The shards of one table at a point."""
+    """The shards of one table, with their clocks, as one point has recorded them."""
 
     point: PointName
     shards: Sequence[ShardPosition]
@@ -41,14 +48,17 @@ class _Reading(NamedTuple):
 
 
 class Ages:
-    """The ages of one table's rows at a point. It visits that point, and then each one before it."""
+    """Computes how much older one table's saved rows are at the point that is being restored.
+
+    The caller passes that point to `visit` first, and then each earlier point, from the newest to the oldest.
+    """
 
     def __init__(self) -> None:
         self._ages = [Age(b"", 0, 0)]
         self._visited: _Reading | None = None
 
     def visit(self, point: PointName, shards: Sequence[ShardPosition]) -> None:
-        """From now on, `of` is about the rows that this point has saved."""
+        """Go back to the next earlier point. Afterwards, `of` gives the ages of the rows that this point has saved."""
         reading = _Reading(point, shards)
         if self._visited is not None:
             starts = sorted({*map(_START, self._ages), *map(_START, shards), *map(_START, self._visited.shards)})
@@ -56,12 +66,17 @@ class Ages:
         self._visited = reading
 
     def of(self, partition_key: bytes) -> Age:
-        """The age of the row with this key."""
+        """Return the age of a row with this partition key that the point visited last has saved."""
         return self._ages[bisect_right(self._ages, partition_key, key=_START) - 1]
 
 
 def _older(age: Age, earlier: _Reading, later: _Reading) -> Age:
-    """Add the time between two points. If they have read different clocks, the later one has all rows with a TTL."""
+    """Add the time between two consecutive points to an age.
+
+    Without shard clocks, the time of day is added as an estimate, unless the later point was delayed, as by an outage.
+    If the two points have read different clocks, the later point has all rows with a TTL, so the wrong difference is
+    never used.
+    """
     begin_ms, end_ms = earlier.clock_ms(age.start), later.clock_ms(age.start)
     if begin_ms is not None and end_ms is not None:
         return age._replace(exact_ms=age.exact_ms + end_ms - begin_ms)

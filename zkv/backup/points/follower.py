@@ -31,7 +31,11 @@ _CHECK_S: Final = 60.0  # between two checks of the log and updates of the metri
 
 
 class Settings(NamedTuple):
-    """`keep_changes_s`: for so long, the shards keep their changes. `timeout_s`: of each request for rows."""
+    """The options of `zkv backups follow`.
+
+    `keep_changes_s` is how long the shards keep their changes for the next point. `timeout_s` applies to each request
+    for rows.
+    """
 
     every_s: float
     full_every_s: float
@@ -42,7 +46,10 @@ class Settings(NamedTuple):
 
 
 class Follower:
-    """The writer of one location. `note` gets each line for the operator; `recorded` each point."""
+    """Writes a continuous backup to one location, and retries after temporary failures.
+
+    It calls `note` with each message for the user, and `recorded` with each point that it has saved.
+    """
 
     def __init__(
         self,
@@ -68,7 +75,10 @@ class Follower:
         self._said: set[str] = set()
 
     def run(self, thread: ThreadPoolExecutor) -> NoReturn:
-        """Raises OSError if the location cannot be listed at first, and errors that a retry cannot end."""
+        """Save points forever. `thread` writes new full backups, while the points of the old log continue.
+
+        Raises OSError if the location cannot be listed at the start, and any error that a retry cannot cure.
+        """
         self._resume()
         while True:
             next_s = time.monotonic() + self._settings.every_s
@@ -139,7 +149,7 @@ class Follower:
             self._note(f"zkv: {name} does not count as a backup: {why}")
 
     def _check(self) -> None:
-        """Only a log without a missing file counts as a success."""
+        """From time to time, check that no file of the log is missing, and only then report success to the metric."""
         assert self._last is not None
         if time.monotonic() < self._check_at_s:
             return
@@ -155,7 +165,7 @@ class Follower:
             self._note_once(f"zkv: the metric of the last backup is not updated: {why}")
 
     def _header(self, header: Header) -> Header:
-        """Without a coordinator, points have the last known users and quotas."""
+        """Add the users and quotas to the header of a point. While no coordinator replies, use the last known ones."""
         if time.monotonic() >= self._coordinator_at_s and not self._read_settings(header):
             self._coordinator_at_s = time.monotonic() + _CHECK_S
             self._note_once("zkv: while no coordinator replies, points have the last known users and quotas")

@@ -1,6 +1,7 @@
-"""The rows of all tables at one point: its segments are read from the newest to the full backup.
+"""Reconstructs the rows of all tables at one point, from its full backup and the segments since.
 
-The first row of a key counts. A shard that a segment has whole hides all older rows of its range.
+The files are read backwards, from the point's own segment to the full backup. So the first row that is found for a key
+is the valid one. If a segment has all rows of a shard, the older files count no more for that shard's range.
 """
 
 from bisect import bisect_right
@@ -25,7 +26,7 @@ Reading = Callable[[str], AbstractContextManager[BinaryIO]]  # see Location
 
 
 class KeySet(Protocol):
-    """Gets each key that has changed since the full backup."""
+    """The set of keys that newer segments have already decided, so that their older rows are skipped."""
 
     def __contains__(self, key: bytes, /) -> bool: ...
 
@@ -35,7 +36,7 @@ class KeySet(Protocol):
 
 @contextmanager
 def _opened(reading: Reading, name: str) -> Iterator[BinaryIO]:
-    """Each refusal within the block names the file."""
+    """Open a file of a continuous backup, and add the file's name to each InvalidRequest that the block raises."""
     advice = "restore to a time before it, or after the next full backup"
     try:
         with reading(name) as file:
@@ -48,7 +49,7 @@ def _opened(reading: Reading, name: str) -> Iterator[BinaryIO]:
 
 
 def checked_segment(reading: Reading, name: PointName) -> tuple[Point, Header]:
-    """Read a whole segment. Raises InvalidRequest or OSError."""
+    """Read a whole segment to verify it, and return its point and header. Raises InvalidRequest or OSError."""
     with _opened(reading, name.file) as file:
         point, header, contents = read_segment(file, name)
         for _ in contents:
@@ -63,7 +64,10 @@ def check_base(header: Header, first: Header) -> None:
 
 
 def read_point(reading: Reading, chain: Sequence[PointName], seen: KeySet) -> tuple[Header, Iterator[Content]]:
-    """As `read_archive`, for the first point of `Timeline.chain`. Each key comes once. `seen` must be empty."""
+    """Return the header and the rows of the point `chain[0]`, as `read_archive` does for a full backup.
+
+    `chain` is the result of `Timeline.chain`, and `seen` must be empty. Each key comes at most once.
+    """
     point, header = checked_segment(reading, chain[0])
     tables = {
         table: _Table(table, place, header.tables[place].partitioner, seen)
@@ -73,7 +77,10 @@ def read_point(reading: Reading, chain: Sequence[PointName], seen: KeySet) -> tu
 
 
 class _Table:
-    """A table of the point, and what the segments so far have decided."""
+    """Filters the rows of one table while the segments are read backwards.
+
+    Only the newest row of each key passes, unless it is a deletion or has expired.
+    """
 
     def __init__(self, table: TableId, place: int, partitioner: Partitioner, seen: KeySet) -> None:
         self.ages = Ages()
@@ -87,7 +94,11 @@ class _Table:
         self._large: ArchivedRow | None = None  # the first part of the present large value, if it counts
 
     def take(self, content: Content, *, is_last: bool) -> Content | None:
-        """What counts of a piece of the segment that `ages` visits. `is_last`: no older segment follows."""
+        """Return the rows of a piece that are valid at the restored point, with their remaining TTLs, or None.
+
+        The piece must be of the point that `ages` has visited last. `is_last` says that no older file follows, so the
+        keys need not be remembered.
+        """
         if isinstance(content, Rows):
             rows = tuple(filter(None, [self._row(row, is_last=is_last) for row in content.rows]))
             return Rows(self._place, rows) if rows else None
@@ -98,7 +109,7 @@ class _Table:
         return LargePart(self._place, replace(content.row, ttl_ms=self._large.ttl_ms), content.start, content.size)
 
     def hide(self, shards: Sequence[ShardPosition]) -> None:
-        """A segment with these shards has ended."""
+        """After a segment is read, ignore older rows in the ranges of the shards that this segment had completely."""
         ends = [*[one.start for one in shards[1:]], b""]
         whole = [Participant(self._id, one.start, end) for one, end in zip(shards, ends, strict=True) if one.is_whole]
         if whole:
@@ -142,7 +153,10 @@ def _contents(reading: Reading, chain: Sequence[PointName], tables: dict[TableId
 
 
 def _counting(point: Point, contents: Iterator[Content], tables: dict[TableId, _Table]) -> Iterator[Content]:
-    """A piece without rows stands for each skipped one, so that a restore can renew its leases meanwhile."""
+    """Yield the valid rows of one file.
+
+    Each skipped piece is replaced by an empty piece, so that the restore regains control and can renew its leases.
+    """
     is_last = point.name.parent == NO_PARENT
     nothing = [Rows(0, ())] if tables else []
     yield from nothing

@@ -32,10 +32,11 @@ _PIECE_BYTES: Final = 1024 * 1024
 
 
 class Recorder(NamedTuple):
-    """`every_ms`: the planned time between two points. `keep_ms`: for so long, the shards keep their changes.
+    """The settings of `record_point`, and the functions through which it reaches the outside.
 
-    `now_ms`: since 1970. `new_id`: 16 random hexadecimal digits. `writing`: see Location. `header`: adds the users and
-    the quotas.
+    `every_ms` is the planned time between two points, and `keep_ms` is how long the shards keep their changes. `now_ms`
+    returns the time since 1970, and `new_id` 16 random hexadecimal digits. `writing` creates a file, like
+    `Location.writing`. `header` adds the users and the quotas to a header.
     """
 
     every_ms: int
@@ -47,9 +48,10 @@ class Recorder(NamedTuple):
 
 
 def record_point(recorder: Recorder, previous: Point | None) -> Steps[Point]:
-    """Write the point after `previous`. Raises ZkvError or OSError.
+    """Take and write the point after `previous`. Raises ZkvError or OSError.
 
-    It is the first one of a new full backup if there is none before, in this cluster and within its `keep_ms`.
+    The point begins a new full backup if `previous` is None, is of another cluster, or is so old that the shards no
+    longer keep the changes since then.
     """
     cluster = (yield from result_of(admin.shard_map())).cluster
     if previous and (previous.cluster != cluster or recorder.now_ms() - previous.name.time_ms > previous.keep_ms):
@@ -68,7 +70,10 @@ def record_point(recorder: Recorder, previous: Point | None) -> Steps[Point]:
 
 
 def _check_tables(snapshot: OpenSnapshot) -> Steps[None]:
-    """Raises Unavailable if the client's map has lacked a table. It can have a part of a transaction."""
+    """Raise Unavailable if the snapshot lacks a table because the client's shard map was outdated.
+
+    Such a snapshot could have only a part of a transaction that wrote to the missing table.
+    """
     with suppress(NoSuchTable):
         yield SnapshotRequest([""])  # fails only after the map was read again
     shard_map = yield from result_of(admin.shard_map())
@@ -107,7 +112,11 @@ def _write(recorder: Recorder, point: Point, snapshot: OpenSnapshot) -> Steps[No
 
 
 class _Shard(NamedTuple):
-    """`place`: of its table in the header. `changed`: the last change of each key so far. None: all rows come, once."""
+    """The state of reading one shard for a point. `place` is the index of its table in the header.
+
+    `changed` collects the last change of each key. It is None if the shard sends all its rows, since each key then
+    comes only once.
+    """
 
     place: int
     table: str
@@ -116,7 +125,11 @@ class _Shard(NamedTuple):
 
 
 def _copy(shards: Sequence[_Shard], writer: ArchiveWriter) -> Steps[None]:
-    """After the first page, the changes of only one shard at a time are collected. That bounds the memory."""
+    """Read these shards, and write their rows to the backup.
+
+    The first pages of all shards are requested together. After that, only one shard at a time continues to send
+    changes, because they are collected in memory.
+    """
     asked = shards
     while asked:
         pages = yield Together([request for shard in asked if (request := shard.reader.next_request()) is not None])
@@ -129,7 +142,11 @@ def _copy(shards: Sequence[_Shard], writer: ArchiveWriter) -> Steps[None]:
 
 
 def _add_page(shard: _Shard, page: EntryPage, writer: ArchiveWriter) -> Steps[None]:
-    """The pieces of a large value are kept only for the last change of its key."""
+    """Write a page of rows at once. Collect a page of changes instead, and write the changes after the last page.
+
+    Only the last change of each key is written, because the shard keeps the pieces of a large value only for that
+    change.
+    """
     shard.reader.add_page(page)
     if shard.changed is None:
         yield from _add_entries(shard, page.entries, writer)

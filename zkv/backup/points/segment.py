@@ -1,7 +1,8 @@
-"""The file format of a segment: MAGIC, the length and the CRC-32 of a Point (4 bytes each), the Point in msgpack, and
-then a whole file of `zkv.backup.format`.
+"""The file format of a segment, which has the changes of one point of a continuous backup.
 
-That file has each changed row once. A row of version 0 was deleted. The first segment of a log has no rows.
+A segment has MAGIC, the length and the CRC-32 of a Point (4 bytes each), the Point in msgpack, and then a whole file of
+`zkv.backup.format`. That file has each changed row once, and marks a deleted row by the version 0. The first segment of
+a log has no rows, because the full backup has them.
 """
 
 import zlib
@@ -24,9 +25,10 @@ _POINT_BYTES_MAX: Final = 64 * 1024 * 1024
 
 
 class Point(Message, frozen=True, gc=False):
-    """`tables`: the id and the shards of each table of the header. They keep their changes for `keep_ms`.
+    """The description of a point, with all that is needed to take the next one.
 
-    `base_ms`: the time of the full backup.
+    `tables` has the id and the shard positions of each table, in the order of the header. The shards keep their later
+    changes for `keep_ms`. `base_ms` is the time of the full backup with which the log begins.
     """
 
     name: PointName
@@ -45,14 +47,17 @@ def deleted_row(key: bytes) -> ArchivedRow:
 
 
 def begin_segment(file: BinaryIO, point: Point, header: Header) -> ArchiveWriter:
-    """Returns the writer of the rows."""
+    """Write the beginning of a segment, and return the writer for its rows."""
     data = msgspec.msgpack.encode(point)
     file.write(MAGIC + len(data).to_bytes(_FIELD_BYTES, "big") + zlib.crc32(data).to_bytes(_FIELD_BYTES, "big") + data)
     return ArchiveWriter(file, header)
 
 
 def read_segment(file: BinaryIO, name: PointName) -> tuple[Point, Header, Iterator[Content]]:
-    """See `read_archive`. A segment under another name than its own is refused."""
+    """Return the point, the header and the rows of a segment.
+
+    Raises InvalidRequest if the file is damaged, or if it has another segment than its `name` says.
+    """
     magic, size, checksum = file.read(len(MAGIC)), file.read(_FIELD_BYTES), file.read(_FIELD_BYTES)
     data = file.read(min(int.from_bytes(size, "big"), _POINT_BYTES_MAX)) if magic in (MAGIC, _MAGIC_1) else b""
     if not data or zlib.crc32(data) != int.from_bytes(checksum, "big"):

@@ -1,4 +1,4 @@
-"""The continuous backups of a location: their points, and each of these as an Archive."""
+"""Finds the points of the continuous backups in a location, verifies their logs, and opens a point for a restore."""
 
 import errno
 import sqlite3
@@ -20,7 +20,7 @@ _KEYS_IN_MEMORY: Final = 500_000  # about 50 MB
 
 
 def timeline_of(location: Location, base: str = "") -> Timeline:
-    """The points of the full backup with this name, or of all. Raises OSError."""
+    """Return the points in the log of the full backup `base`, or in all logs if `base` is "". Raises OSError."""
     return Timeline(_sizes(location, base))
 
 
@@ -44,7 +44,11 @@ def verify_log(location: Location, base: str) -> Timeline:
 
 
 class PointArchive:
-    """The Archive of the last point at or before a time. None: of the last point. Raises InvalidRequest or OSError."""
+    """Presents one point of a continuous backup as an Archive, so that it is restored like a full backup.
+
+    It takes the last point at or before `time_ms`, or the latest point if `time_ms` is None. Raises InvalidRequest if
+    no point covers that time, or OSError.
+    """
 
     def __init__(self, location: Location, time_ms: int | None) -> None:
         self._sizes = _sizes(location, "")
@@ -59,13 +63,13 @@ class PointArchive:
         self._file: BinaryIO | None = None
 
     def read(self) -> tuple[Header, Iterator[Content]]:
-        """See Archive."""
+        """Read the point from its beginning, and return its header and an iterator over its rows."""
         self._passed, seen = 0, _ChangedKeys()
         header, contents = read_point(self._reading, self._chain, seen)
         return header, seen.closed_after(contents)
 
     def tell(self) -> int:
-        """See Archive."""
+        """Return how many bytes of the point's files the current read has passed."""
         return self._passed + (self._file.tell() if self._file is not None else 0)
 
     @contextmanager
@@ -79,7 +83,10 @@ class PointArchive:
 
 
 class _ChangedKeys:
-    """A KeySet of bounded memory. It moves digests of the keys to a temporary file without a name."""
+    """A KeySet with bounded memory.
+
+    It keeps digests of the keys, and moves them to a temporary file when they are many.
+    """
 
     def __init__(self) -> None:
         self._recent: set[bytes] = set()
@@ -92,7 +99,7 @@ class _ChangedKeys:
         return self._file.execute("SELECT 1 FROM keys WHERE digest = ?", (digest,)).fetchone() is not None
 
     def add(self, key: bytes, /) -> None:
-        """See KeySet."""
+        """Add a key, and move the digests in memory to the file if they have reached _KEYS_IN_MEMORY."""
         self._recent.add(blake2b(key, digest_size=_DIGEST_BYTES).digest())
         if len(self._recent) < _KEYS_IN_MEMORY:
             return
@@ -104,7 +111,7 @@ class _ChangedKeys:
         self._recent.clear()
 
     def closed_after(self, contents: Iterator[Content]) -> Iterator[Content]:
-        """The contents. Raises OSError if the file fails."""
+        """Yield the contents, and delete the temporary file afterwards. A failure of that file raises OSError."""
         try:
             with closing(self):
                 yield from contents
@@ -112,6 +119,6 @@ class _ChangedKeys:
             raise OSError(errno.EIO, str(error), "the list of changed keys in TMPDIR") from error
 
     def close(self) -> None:
-        """Delete the file."""
+        """Delete the temporary file, if there is one."""
         if self._file is not None:
             self._file.close()

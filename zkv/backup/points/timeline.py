@@ -1,7 +1,8 @@
-"""The names of the segments in a log, and which times they cover. This needs neither their content nor their key.
+"""Finds from the file names alone which times a continuous backup covers, without reading or decrypting a file.
 
-A segment is named TIME-ID-PARENT-INTERVAL.point, with times in ms. It has the changes since its parent; the first one
-has none, and describes the full backup. No name is used twice, so two writers only add two branches to a log.
+A segment is named TIME-ID-PARENT-INTERVAL.point, with times in ms. It has the changes since its parent segment. The
+first segment of a log has no parent, and describes the full backup. No name is used twice, so two writers cannot damage
+a log: they only give it two branches.
 """
 
 import re
@@ -18,7 +19,11 @@ _NAME: Final = re.compile(r"(.+)\.log/([0-9]{13})-([0-9a-f]{16})-([0-9a-f]{16}|0
 
 
 class PointName(NamedTuple):
-    """A point. It lacks each write that was sent after `time_ms`. `base`: the name of its full backup."""
+    """What the file name of a segment says about its point.
+
+    The point contains no write that was sent after `time_ms`. `base` is the name of its full backup, `parent` is the
+    `id` of the previous point, and `every_ms` is the planned time until the next point.
+    """
 
     time_ms: int
     base: str
@@ -28,12 +33,12 @@ class PointName(NamedTuple):
 
     @property
     def file(self) -> str:
-        """The name of its segment."""
+        """The name of the point's segment in its location."""
         return f"{self.base.removesuffix('.zkv')}.log/{self.time_ms:013d}-{self.id}-{self.parent}-{self.every_ms}.point"
 
 
 class CoveredRange(NamedTuple):
-    """The first and the last of some points without a gap, and their number."""
+    """A span of time without a gap: the times of its first and its last point, and the number of its points."""
 
     first_ms: int
     last_ms: int
@@ -44,13 +49,17 @@ class CoveredRange(NamedTuple):
 
 
 def shown_time(time_ms: int) -> str:
-    """In the local zone, as `--to` accepts it."""
+    """Format a time in the local zone, in a form that `zkv restore --to` accepts."""
     moment = datetime.fromtimestamp(0, UTC) + timedelta(milliseconds=time_ms)
     return moment.astimezone().isoformat(timespec="milliseconds")
 
 
 class Timeline:
-    """The points in these files. `restorable`: those for which no file is missing, the oldest first."""
+    """The points of continuous backups that a list of file names contains.
+
+    `points` has all of them, the oldest first. `restorable` has only those whose full backup and earlier segments all
+    exist.
+    """
 
     def __init__(self, files: Iterable[str]) -> None:
         self._files = set(files)
@@ -63,18 +72,18 @@ class Timeline:
         self.restorable = list(self._whole.values())
 
     def has(self, point: PointName) -> bool:
-        """Whether the point is restorable."""
+        """Return whether all files exist that a restore of this point needs."""
         return (point.base, point.id) in self._whole
 
     def chain(self, point: PointName) -> list[PointName]:
-        """A restorable point and all that it needs, the newest first."""
+        """Return a restorable point and all its predecessors back to the full backup, the newest first."""
         found = [point]
         while found[-1].parent != NO_PARENT:
             found.append(self._whole[point.base, found[-1].parent])
         return found
 
     def ranges(self) -> list[CoveredRange]:
-        """The times to which a restore is possible, in order."""
+        """Return the spans of time to which a restore is possible, the oldest first."""
         found: list[CoveredRange] = []
         reach_ms = -1
         for point in self.restorable:
@@ -85,14 +94,17 @@ class Timeline:
         return found
 
     def missing(self) -> str:
-        """Which file is missing for the first point that is not restorable; "": none."""
+        """Return a message that names the missing file of the first point that cannot be restored, or "" if all can."""
         broken = next((point for point in self.points if not self.has(point)), None)
         if broken is None:
             return ""
         return f"{f'the segment before {broken.file}' if broken.base in self._files else broken.base} is missing"
 
     def choose(self, time_ms: int | None) -> PointName:
-        """The last point at or before this time. None: the last of all. Raises InvalidRequest."""
+        """Return the last restorable point at or before `time_ms`, or the latest point if `time_ms` is None.
+
+        Raises InvalidRequest if the time is in a gap, or if a file of its point is missing.
+        """
         if not self.points:
             raise InvalidRequest("no continuous backup is there", advice="`zkv backups follow` writes one")
         until_ms = self.points[-1].time_ms if time_ms is None else time_ms
@@ -111,6 +123,9 @@ class Timeline:
         raise InvalidRequest(f"{what}; {missing}" if missing else what, advice=advice)
 
     def _stands_in(self, point: PointName, broken: PointName) -> bool:
-        """Whether a point is of another writer, and about as recent as one that lacks a file."""
+        """Return whether `point` may be restored instead of the later point `broken`, which lacks a file.
+
+        It may if another writer has saved it after the damage began, and less than one interval before `broken`.
+        """
         first = next(one for one in self.points if one.base == broken.base and not self.has(one))
         return first.time_ms < point.time_ms and broken.time_ms - point.time_ms < broken.every_ms

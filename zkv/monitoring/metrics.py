@@ -41,7 +41,7 @@ def _add_table(metrics: Metrics, state: ClusterState, table: str) -> None:
     shards = state.map.shards_of(state.map.tables_by_name[table].table)
     by_shard: dict[tuple[str, str], list[int | None]] = {
         ("zkv_table_shards", "Shards of the table."): [len(shards)],
-        ("zkv_table_shards_without_leader", "Those that serve no reads and writes."): [
+        ("zkv_table_shards_without_leader", "Shards of the table that serve no reads and writes."): [
             state.live.leader(shard) is None for shard in shards
         ],
         ("zkv_table_rows", "Rows, as last counted."): [state.key_count(shard) for shard in shards],
@@ -54,4 +54,6 @@ def _add_table(metrics: Metrics, state: ClusterState, table: str) -> None:
     if quota is not None:
         labels = {"table": table, "when_full": str(quota["when_full"])}
         metrics.add("zkv_table_quota_bytes", "gauge", "Quota of the table.", int(quota["max_bytes"]), **labels)
-        metrics.add("zkv_table_quota_used_bytes", "gauge", "Its used part.", int(quota["used_bytes"]), **labels)
+        metrics.add(
+            "zkv_table_quota_used_bytes", "gauge", "Used part of the quota.", int(quota["used_bytes"]), **labels
+        )

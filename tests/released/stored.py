@@ -41,10 +41,11 @@ class Clients(NamedTuple):
     mongo: pymongo.MongoClient
 
 
-def command(cluster: Cluster, *words: str, stdin: str | None = None) -> None:
+def command(cluster: Cluster, *words: str, stdin: str | None = None) -> str:
     line = [sys.executable, "-m", "zkv", *words, "--address", cluster.address, "--keys", str(cluster.keys)]
     done = subprocess.run(line, input=stdin, capture_output=True, text=True, timeout=300, check=False)
     assert done.returncode == 0, f"zkv {words[0]}: {done.stderr[-300:]}"
+    return done.stdout
 
 
 @contextmanager

@@ -232,7 +232,7 @@ class AtomicApplier:
         return result
 
     def _put_or_lock(self, operation: PutWithTtl, overlay: Overlay) -> Result:
-        """A client of protocol 3 takes a lock without the ExtendTtl that protects it from eviction (rule 53)."""
+        """Stored log entries of release 0.2.0 take a lock without the ExtendTtl that prevents eviction (rule 53)."""
         result = self._put_with_ttl(operation, overlay)
         if not operation.version and is_lock_owner(operation.value):
             key = self._partition(operation.key)

@@ -25,7 +25,7 @@ from zkv.core.shard.transactions.records import CommitShard, Participant
 from zkv.errors import Timeout, ZkvError
 from zkv.ids import ShardId
 
-_SHARDS_MAX = 64  # nodes of protocol 3 accept no more participants
+_SHARDS_MAX = 64  # a limit from release 0.2.0, whose nodes accepted no more participants
 
 
 class Commits:

@@ -1,6 +1,6 @@
-"""The names of the keys that a server changes, by CLIENT TRACKING. That changes no setting, and needs no replication.
+"""Learns which keys a source server changes, through CLIENT TRACKING. That needs no setting and no replication.
 
-The server names no database. It does not report SWAPDB, functions and consumer groups.
+The reports name no database, and omit SWAPDB, functions and consumer groups.
 """
 
 from typing import Any, Final
@@ -33,9 +33,10 @@ class Changes:
             self.close()
 
     def take(self) -> set[bytes] | None:
-        """The keys that were changed before this call. None: they are not known. Raises ZkvError."""
+        """Return the keys that have changed since the last call, or None if any key can have. Raises ZkvError."""
         try:
-            for _ in range(2 * self._is_listening):  # a server reports changes after the replies of the same turn
+            # Twice, since a server sends reports after the replies of the same pass.
+            for _ in range(2 * self._is_listening):
                 self._connection.send([("PING",)])
                 while (reply := self._connection.checked(("PING",), self._connection.receive()))[0] != b"pong":
                     self._add(reply)
@@ -56,7 +57,7 @@ class Changes:
 
     def _add(self, message: Any) -> None:
         keys = message[2]
-        if keys is None or self._keys is None or len(self._keys) > _KEYS_MAX:  # the first: a flush
+        if keys is None or self._keys is None or len(self._keys) > _KEYS_MAX:  # no keys: a flush
             self._keys = None
         else:
             self._keys.update(keys)

@@ -18,17 +18,20 @@ def library_name(source: bytes) -> bytes:
 
 
 def shown(database: int, key: bytes) -> str:
-    """A key in a message."""
+    """Return the text that names a key in a message."""
     return f"key {repr(key[:_SHOWN_BYTES])[1:]}{'...' * (len(key) > _SHOWN_BYTES)} of database {database}"
 
 
 def shown_library(name: bytes) -> str:
-    """A library in a message."""
+    """Return the text that names a library in a message."""
     return f"library {repr(name[:_SHOWN_BYTES])[1:]}"
 
 
 def difference(source: Record, copy: Record, now_ms: int, inexact_ms: int = 0) -> str | None:
-    """None: they are equal. `now_ms`: after both were read. Expiry times may differ by `inexact_ms`."""
+    """Describe how the copy of a key differs from the source, or return None if they are equal.
+
+    `now_ms` must be a time after both were read. Expiry times may differ by `inexact_ms`.
+    """
     ours, theirs = copy.at(now_ms).content, source.at(now_ms).content
     if ours is None or theirs is None:
         if ours is theirs or 0 < (source if ours is None else copy).expires_ms <= now_ms + inexact_ms:

@@ -27,7 +27,7 @@ class Login(NamedTuple):
 
 
 class Connection:
-    """It connects when it is used. The methods raise ZkvError."""
+    """A connection to one source server, which is opened at its first use. The methods raise ZkvError."""
 
     def __init__(self, address: Address, login: Login) -> None:
         self.address = address
@@ -37,17 +37,17 @@ class Connection:
         self._database = 0
 
     def close(self) -> None:
-        """The next use connects again."""
+        """Close the socket. The next use connects again."""
         if self._socket is not None:
             self._socket.close()
         self._socket, self._reader, self._database = None, hiredis.Reader(), 0
 
     def ask(self, *words: str | bytes | int, database: int | None = None) -> Any:
-        """The reply to a command that only reads. An error is raised."""
+        """Send a command that only reads, and return its reply. An error reply is raised."""
         return self.checked(words, self.ask_all([words], database)[0])
 
     def ask_all(self, commands: Sequence[Words], database: int | None = None) -> list[Any]:
-        """The replies to commands that only read; errors are among them."""
+        """Send commands that only read, and return their replies, including errors. It retries once on a new socket."""
         if self._socket is not None:
             try:
                 return self._ask_all(commands, database)
@@ -64,7 +64,7 @@ class Connection:
         return [self.receive() for _ in commands]
 
     def checked(self, words: Words, reply: Any) -> Any:
-        """The reply, unless it is an error."""
+        """Return the reply to a command, or raise it as a ZkvError if it is an error."""
         if not isinstance(reply, hiredis.ReplyError):
             return reply
         what = f"the source {self} has refused {words[0]!s}: {reply}"
@@ -80,7 +80,7 @@ class Connection:
             raise self._lost(error) from None
 
     def receive(self, *, waits: bool = True) -> Any:
-        """The next reply. False: none has arrived, and `waits` is not set."""
+        """Return the next reply. Without `waits`, it returns False if none has arrived."""
         assert self._socket is not None
         try:
             while (reply := self._reader.gets()) is False:

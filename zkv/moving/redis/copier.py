@@ -13,12 +13,12 @@ from zkv.moving.redis.target import Target
 
 
 def has_place(database: int, key: bytes) -> bool:
-    """Whether zkv can have a key of this name."""
+    """Whether zkv has this database, and allows a key of this length."""
     return database < DATABASES and len(key) <= r.KEY_BYTES_MAX
 
 
 def checked(record: Record) -> Record:
-    """The record without expired fields. If it exceeds a limit that is easy to see, its content is the reason."""
+    """Return the record without expired fields. If it exceeds a basic limit, the reason replaces its content."""
     record = record.at(r.now_ms())
     if record.content is None:
         return record
@@ -32,7 +32,10 @@ def checked(record: Record) -> Record:
 
 
 class Copier:
-    """The methods raise ZkvError, also for what is not supported unless the user leaves that out."""
+    """Writes keys and libraries to the target, compares them, and reports those that zkv does not support.
+
+    The methods raise ZkvError. Unsupported data is an error too, unless the user has chosen to leave it out.
+    """
 
     def __init__(self, target: Target, run: Run) -> None:
         self._target, self._run = target, run
@@ -43,7 +46,7 @@ class Copier:
         self._refused_libraries: set[bytes] = set()
 
     def note_unsupported(self, records: Iterable[Record]) -> None:
-        """Keep the unsupported ones among these for `report_unsupported`."""
+        """Remember the unsupported keys among these records for `report_unsupported`."""
         for database, key, content, _ in map(self._target.checked, records):
             if isinstance(content, str) and (name := hash((database, key))) not in self._seen:
                 self._seen.add(name)
@@ -60,7 +63,10 @@ class Copier:
         self._run.add_unsupported(findings)
 
     def write(self, records: Sequence[Record], *, deletes_unsupported: bool) -> int:
-        """Returns how many keys zkv has got. `deletes_unsupported`: an older copy of such a key must not stay."""
+        """Write keys, and return how many zkv has stored.
+
+        With `deletes_unsupported`, an older copy of a key that is now unsupported is deleted.
+        """
         records = [*map(self._target.checked, records)]
         refused = [one for one in records if isinstance(one.content, str)]
         storable = [one for one in records if not isinstance(one.content, str) and has_place(one.database, one.key)]
@@ -81,7 +87,7 @@ class Copier:
                 self._run.add_unsupported([f"{shown_library(name)}: {reason}"])
 
     def existing_libraries(self, libraries: Mapping[bytes, bytes], own: Iterable[bytes] = ()) -> list[str]:
-        """Those that the import would overwrite. `own`: names that it has written itself."""
+        """Name the libraries in zkv that the import would overwrite, except its `own` from an earlier run."""
         stored = self._target.libraries()
         return [shown_library(one) for one in different_libraries(libraries, stored) if one in stored.keys() - own]
 

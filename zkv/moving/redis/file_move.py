@@ -22,7 +22,7 @@ _PROGRESS: Final = b"progress"
 
 
 class RdbFile:
-    """`libraries` and `modules` are complete after a pass of `batches`."""
+    """An RDB file that can be read several times. `libraries` and `modules` are complete after one pass."""
 
     def __init__(self, path: str) -> None:
         if path == "-" or (Path(path).exists() and not Path(path).is_file()):
@@ -41,7 +41,7 @@ class RdbFile:
             self._data.close()
 
     def batches(self) -> Iterator[list[Record]]:
-        """The keys in groups, each of one database. Raises InvalidRequest."""
+        """Yield the keys of the file in batches, each of one database. Raises InvalidRequest."""
         batch: list[Record] = []
         start = 0
         for record, end in self._records():
@@ -69,7 +69,10 @@ class RdbFile:
 
 
 class FileMove:
-    """See Move. The stored progress: the numbers of keys that are written, and that can have been written."""
+    """The import of one RDB file; see Move.
+
+    It can resume: its stored progress counts the keys that are certainly written, and those that may have been written.
+    """
 
     def __init__(self, file: RdbFile, target: Target, state: SavedState, run: Run) -> None:
         self._file, self._target, self._state, self._run = file, target, state, run
@@ -118,7 +121,7 @@ class FileMove:
         return False
 
     def _write_missing(self, database: int, written: list[Record]) -> None:
-        """Keys of an earlier run can have been deleted since, such as by FLUSHDB."""
+        """Write again the keys of an earlier run that were deleted since, such as by FLUSHDB."""
         found = {*self._target.existing(database, [one.key for one in written])}
         missing = [one for one in written if one.key not in found]
         self._run.report.copied += len(found) + self._copier.write(missing, deletes_unsupported=False)

@@ -19,14 +19,15 @@ def is_replica(server: Replication) -> bool:
 
 
 def is_detached(server: Replication) -> bool:
-    """Whether it is a replica without a link. It can be loading, and can then lack any key."""
+    """Whether the server is a replica whose link is down. It can then be loading, and lack any key."""
     return is_replica(server) and server.get("master_link_status") != "up"
 
 
 class Catching:
-    """One wait until replicas have all that their primaries had at its beginning. `ask` raises ZkvError.
+    """One wait until replicas have all writes that their primaries had when the wait began.
 
-    `progress` grows whenever a replica that is behind has applied something.
+    `ask` reads INFO replication of a server, and raises ZkvError. `progress` grows whenever a lagging replica has
+    applied a write.
     """
 
     def __init__(self, ask: Callable[[Address], Replication]) -> None:
@@ -36,7 +37,7 @@ class Catching:
         self.progress = 0
 
     def obstacle(self, servers: Iterable[Address]) -> str | None:
-        """What the wait is still for. None: it has ended. Raises ZkvError."""
+        """Describe what the wait still lacks, or return None if all replicas have caught up. Raises ZkvError."""
         found = [(address, self._obstacle_of(address)) for address in servers]
         return next((f"the source {_shown(address)} is a replica, and {why}" for address, why in found if why), None)
 
@@ -57,7 +58,10 @@ class Catching:
         return "it lacks writes of its primary"
 
     def _primary_of(self, server: Replication) -> Replication | str:
-        """The server that takes the writes, also behind other replicas; or why it is not known."""
+        """Follow a chain of replicas to the server that takes the writes.
+
+        Returns the reason as a text if that fails.
+        """
         passed: set[Address] = set()
         while is_replica(server):
             address = server["master_host"], int(server["master_port"])

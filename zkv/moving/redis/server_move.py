@@ -1,11 +1,11 @@
-"""The import from a Redis server or cluster. It owns each database that it copies: there, zkv gets exactly its keys.
+"""The import from a Redis server or cluster. Each database that it copies gets exactly the source's keys in zkv.
 
-A key is read again after each report of a change. Whenever reports can be missing, a pass copies all keys and deletes
-the others: at the start, after a lost connection, a flush, SWAPDB or a failover. After a restart of the source, the
-copy can be the only one with some writes, so the import stops.
+A pass copies all keys of a database, and deletes those that only zkv has. After that, a key is read again whenever the
+source reports a change. A new pass begins whenever reports can be missing: after a lost connection, a flush, SWAPDB or
+a failover. After a restart of the source the import stops, because zkv can have the only copy of some writes.
 
-A source that is a replica stands for its primary. So each goal and each comparison first waits until the replica has
-the primary's writes.
+A source that is a replica stands for its primary. So the import waits until the replica has the primary's writes,
+before each round of copying and before a comparison.
 """
 
 from collections.abc import Iterator, Sequence
@@ -33,7 +33,7 @@ _PROGRESS: Final = b"progress"
 
 
 class _Progress(msgspec.Struct):
-    """What the import has begun to write."""
+    """The stored record of what an import has begun to write. A resumed import may overwrite that."""
 
     databases: set[int] = msgspec.field(default_factory=set)
     libraries: set[bytes] = msgspec.field(default_factory=set)
@@ -42,7 +42,7 @@ class _Progress(msgspec.Struct):
 
 
 class ServerMove:
-    """See Move."""
+    """The import from one Redis server or cluster; see Move."""
 
     def __init__(self, source: Source, target: Target, state: SavedState, run: Run) -> None:
         self._source, self._target, self._state, self._run = source, target, state, run
@@ -52,7 +52,7 @@ class ServerMove:
         self._own = (
             _Progress() if self._before.is_complete or not source.continues(self._before.lives) else self._before
         )
-        self._allowed = {*self._own.databases}  # that `add_existing` need not be asked about
+        self._allowed = {*self._own.databases}  # the databases that need no further check for existing keys
         self._passes: dict[int, Iterator[bool]] = {}  # by database
         self._passed: set[int] = set()  # databases whose pass has begun
         self._due: list[bytes] = []  # changed keys
@@ -83,11 +83,17 @@ class ServerMove:
         )
 
     def _wait_for_replicas(self, *, is_following: bool = False) -> None:
-        """An import that follows outlasts a broken link, until the user stops it."""
+        """Wait until replicas have caught up.
+
+        An import that follows waits out a broken link until the user stops it.
+        """
         self._source.wait_for_replicas(self._run.display.say, lambda: is_following and not self._run.is_stopped())
 
     def _has_read_detached(self) -> bool:
-        """Whether a pass can have read a replica that had dropped its keys. One that is followed reports that."""
+        """Whether a pass can have read a replica that had dropped its keys, and so must be repeated.
+
+        An import that follows needs no such check, because the replica reports the drop as a change.
+        """
         return self._source.was_detached and not self._run.options.follows
 
     def _databases(self) -> list[int]:
@@ -107,7 +113,10 @@ class ServerMove:
         self._own.libraries.update(libraries)
 
     def _save(self) -> None:
-        """Call it between a read and its write. It checks the lock of the import, and that the source is the same."""
+        """Store the progress.
+
+        Call it between a read and its write: it checks the lock, and that the source is the same.
+        """
         self._own.lives = self._source.require_same_data()
         self._state.save(_PROGRESS, msgspec.msgpack.encode(self._own))
 
@@ -164,7 +173,7 @@ class ServerMove:
             yield [key for key, kind in zip(keys, self._source.types(database, keys), strict=True) if kind == b"none"]
 
     def _dumps(self, database: int, keys: Sequence[bytes]) -> Iterator[list[Dump]]:
-        """Read keys in groups whose size follows that of the last ones, as the source keeps a group in memory."""
+        """Read keys in batches, which are sized by the values of the last batch: the source holds a batch in memory."""
         start = 0
         while start < len(keys):
             dumps = self._source.dumps(database, keys[start : start + self._batch_keys])
@@ -175,7 +184,7 @@ class ServerMove:
             self._source.collect()
 
     def _copy(self, database: int, keys: Sequence[bytes]) -> int:
-        """Returns the number of keys that zkv has got."""
+        """Copy keys from the source, and return how many zkv has stored."""
         streams, copied = self._streams.setdefault(database, {}), 0
         for dumps in self._dumps(database, [*dict.fromkeys(keys)]):
             records = [_record(database, one) for one in dumps]

@@ -34,9 +34,9 @@ class Dump(NamedTuple):
 
 
 class Source:
-    """The methods raise ZkvError. `inexact_ms`: by so much an expiry time can be wrong; Redis 6 only tells TTLs.
+    """Reads keys and their changes from the servers of a source. The methods raise ZkvError.
 
-    `was_detached`: a replica was seen without its link since the user of this class has last cleared it.
+    `was_detached` is set when a replica is seen without its link, and stays set until the caller clears it.
     """
 
     def __init__(self, uri: str, password: str | None, timeout_s: float) -> None:
@@ -63,7 +63,7 @@ class Source:
         self._is_cluster = self._is_old = self.was_detached = False
 
     def connect(self, say: Callable[[str], None]) -> None:
-        """Find out what the source is. See `wait_for_replicas`."""
+        """Find out the kind and version of the source, and wait until its replicas have caught up."""
         info = self._info(self._seed, "server")
         self._is_cluster = "_mode:cluster" in info
         self._is_old = re.search(r"redis_version:[1-6]\.", info) is not None
@@ -90,7 +90,7 @@ class Source:
     def wait_for_replicas(self, say: Callable[[str], None], is_patient: Callable[[], bool]) -> None:
         """Return when each replica among the servers has all writes that were made before this call.
 
-        Raises NotPossible if none comes closer to that within the timeout, unless `is_patient`.
+        Raises NotPossible if no replica makes progress within the timeout, unless `is_patient` returns True.
         """
         catching, said, progress = Catching(self._replication), "", 0
         began_s = moved_s = time.monotonic()
@@ -126,7 +126,7 @@ class Source:
 
     @property
     def inexact_ms(self) -> int:
-        """See the class."""
+        """How far an expiry time can be wrong. Redis 6 and earlier tell only the remaining TTL."""
         return 1_000 if self._is_old else 0
 
     def close(self) -> None:
@@ -143,7 +143,7 @@ class Source:
         return bytes(self._at(address).ask("INFO", section)).decode(errors="replace")
 
     def _find_primaries(self) -> None:
-        """Also those without slots: they can have keys during a migration."""
+        """Find the primaries of a Redis Cluster, including those without slots, which can have keys in a migration."""
         if not self._is_cluster:
             return
         self._primaries, self._owners = [], {}
@@ -178,7 +178,7 @@ class Source:
         return [] if self._is_old else [self._at(address).ask("FUNCTION", "DUMP") for address in self._primaries]
 
     def keys(self, database: int) -> Iterator[list[bytes]]:
-        """Each key that exists all the time occurs at least once."""
+        """Yield the keys of a database in batches. Each key that exists throughout the scan occurs at least once."""
         for address in [*self._primaries]:
             cursor = None
             while cursor != b"0":
@@ -190,7 +190,7 @@ class Source:
         return [replies[0] for replies in self._ask_each(database, keys, ("TYPE",))]
 
     def dumps(self, database: int, keys: Sequence[bytes]) -> list[Dump]:
-        """Read keys. If one changes between its two commands, `changed_keys` has it."""
+        """Read the values and expiry times of keys. `changed_keys` reports a key that changes between the two reads."""
         names = ("DUMP", "PTTL", "TIME") if self._is_old else ("DUMP", "PEXPIRETIME")
         dumps = []
         for key, (payload, expiry, *now) in zip(keys, self._ask_each(database, keys, names), strict=True):
@@ -227,7 +227,7 @@ class Source:
         raise NotPossible("the servers of the source redirect a key in a circle", advice="run the command again")
 
     def collect(self) -> None:
-        """Call this often between two calls of `changed_keys`."""
+        """Read the reports of changes that have arrived. Call it often, so that the servers need not buffer them."""
         for changes in self._changes.values():
             changes.collect()
 

@@ -38,7 +38,7 @@ class _Pages:
 
 
 def _record(database: int, key: bytes, row: bytes, load: Callable[[bytes], Mapping[bytes, bytes]]) -> Record:
-    """The content is a text if the pages do not fit the metadata row. `key`: of that row."""
+    """Decode the key whose metadata row has the row key `key`. If a page is missing, the content is a reason."""
     name = key[r.SLOT_BYTES + 1 :]
     if r.is_string(row):
         return Record(database, name, row[r.HEADER_BYTES :], r.expiry_of(row))
@@ -51,7 +51,7 @@ def _record(database: int, key: bytes, row: bytes, load: Callable[[bytes], Mappi
 
 
 def read_records(client: Client, database: int, keys: Sequence[bytes]) -> list[Record]:
-    """Read keys, each at a moment of its own."""
+    """Read whole keys. They are not of one moment, and a key that changes meanwhile can appear damaged."""
     table, row_keys, now_ms = table_name(database), [r.metadata_key(key) for key in keys], r.now_ms()
     rows: dict[bytes, bytes | None] = {}
     with suppress(NoSuchTable):
@@ -97,7 +97,7 @@ def _records_of(database: int, rows: Iterable[tuple[bytes, bytes]], now_ms: int)
         if prefix != current and current in waiting:
             yield _record(database, *waiting.pop(current), lambda one: pages.pop(one, {}))
         current = prefix
-        if prefix in waiting or prefix in pages or prefix == key:  # the last: an owner row
+        if prefix in waiting or prefix in pages or prefix == key:  # an owner row is named by its prefix
             pages.setdefault(prefix, {})[key] = row
         elif not prefix and r.name_of(key, row, now_ms):
             record = _record(database, key, row, lambda one: pages.pop(one, {}))

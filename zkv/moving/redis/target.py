@@ -47,7 +47,7 @@ T = TypeVar("T")
 COMMIT_BYTES = 2 * 1024 * 1024  # a larger collection is built under another name, and then renamed
 _COMMIT_KEYS: Final = 499  # each has a check and a write, and with the check of the lock they fit one batch
 _COMMITS_MAX: Final = 4  # at the same time
-_UNFINISHED_MS: Final = 600_000  # the TTL of such a collection after each commit
+_UNFINISHED_MS: Final = 600_000  # the TTL of a collection that is being built, renewed by each commit
 _FEW_ITEMS: Final = 100  # encoding them is the quickest way to their size
 _YOUNG_OBJECTS: Final = 200_000  # between two garbage collections; batches make many objects, and few cycles
 _PAUSE_S: Final = 0.2  # before a repetition
@@ -55,7 +55,7 @@ _VALUES_AT: Final = {ListValue: 0, HashValue: 1, StreamValue: 2}  # the last par
 
 
 class _LockedRows(ClusterRows):
-    """Each commit requires the lock of the import, so one that is delayed changes nothing (rule 62)."""
+    """Rows whose commits require the lock of the import, so that a delayed commit changes nothing (rule 62)."""
 
     def __init__(self, client: AsyncClient, state: StateRows) -> None:
         super().__init__(client, state.lock_checks())
@@ -78,7 +78,10 @@ class _LockedRows(ClusterRows):
 
 
 class Target:
-    """`state`: that of the import; None: the keys are only read. The methods raise ZkvError."""
+    """Reads and writes the Redis databases of zkv for an import. The methods raise ZkvError.
+
+    `state` has the lock of the import. With None, the keys are only read.
+    """
 
     def __init__(self, client: Client, address: str, timeout_s: float, state: StateRows | None = None) -> None:
         self._client, self._timeout_s = client, timeout_s
@@ -105,7 +108,10 @@ class Target:
         return self._loop.run_until_complete(work)
 
     async def _repeated(self, work: Callable[[], Awaitable[T]]) -> T:
-        """The gateway's requests have a short time limit. All work of an import can be done twice."""
+        """Repeat work after temporary errors, until the import's timeout.
+
+        The gateway's requests have a much shorter time limit, and all work of an import can safely be done twice.
+        """
         until_s = None
         while True:
             try:
@@ -118,7 +124,7 @@ class Target:
 
     @property
     def allows_field_ttls(self) -> bool:
-        """Whether the cluster can have no gateways of release 0.2.0."""
+        """Whether fields may have TTLs, which needs a cluster without gateways of release 0.2.0."""
         return self._rows.is_upgraded
 
     def checked(self, record: Record) -> Record:
@@ -131,7 +137,7 @@ class Target:
         return read_records(self._client, database, keys)
 
     def existing(self, database: int, keys: Sequence[bytes]) -> list[bytes]:
-        """Those of these keys that exist."""
+        """Return the given keys that exist in zkv."""
         load = partial(self._rows.load, [RowAddress(database, r.metadata_key(key)) for key in keys])
         try:
             rows, now_ms = self._wait(self._repeated(load)).rows, r.now_ms()
@@ -142,7 +148,7 @@ class Target:
         ]
 
     def keys(self, database: int) -> Iterator[list[bytes]]:
-        """The names of all keys, in groups, which can be empty."""
+        """Yield the names of all keys in batches, which can be empty."""
         start: bytes | None = b""
         while start is not None:
             names, start = self._wait(self._repeated(partial(self._names, database, start)))
@@ -235,11 +241,10 @@ class Target:
             await commit(partial(_replace_all, [unfinished]))
 
     async def _commit(self, names: Sequence[tuple[int, bytes]], change: Callable[[WorkingSet], None]) -> None:
-        """Raises RedisError if the change exceeds a limit."""
+        """Apply a change to a working set and commit it. Raises RedisError if the change exceeds a limit."""
 
-        async def run(
-            working_set: WorkingSet,
-        ) -> None:  # a coroutine has no time slices, and no other client waits here
+        # As a coroutine, it runs without time slices. No other client waits here.
+        async def run(working_set: WorkingSet) -> None:
             working_sets.append(working_set)
             change(working_set)
 
@@ -266,7 +271,7 @@ def _size(content: Content | None) -> int:
 
 
 def _groups(items: Sequence[T], size_of: Callable[[T], int], count_max: int) -> Iterator[tuple[Sequence[T], int]]:
-    """Neighbours with their size. Only a single item has more than COMMIT_BYTES."""
+    """Divide items into runs for one commit each, with their size. Only a single item can exceed COMMIT_BYTES."""
     start = total = 0
     for at, size in enumerate(map(size_of, items)):
         if at > start and (total + size > COMMIT_BYTES or at - start == count_max):
@@ -290,7 +295,7 @@ def _replace_all(records: Sequence[Record], working_set: WorkingSet) -> None:
 
 
 def _replace(working_set: WorkingSet, record: Record, value: Value | None) -> None:
-    """The old value is read, so that its pages are deleted, and so that a delayed commit fails."""
+    """Replace or delete a key. It reads the old value, so that its pages are deleted and a delayed commit fails."""
     entry = working_set.entry(record.database, record.key)
     if value is not None:
         working_set.set(entry, value, record.expires_ms)

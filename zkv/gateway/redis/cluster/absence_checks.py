@@ -1,7 +1,7 @@
-"""Checks that rows do not exist, without keeping writers from them.
+"""Checks that several rows are absent at one moment, without starving the writers of those rows.
 
 A check over several shards locks its keys against writes. If the checks of many readers overlapped, a key would always
-be locked. So checks of a key that is being checked wait, and are then sent together, after a pause.
+be locked. So further checks of a key that is being checked wait, and are sent together after a pause.
 """
 
 import asyncio
@@ -16,7 +16,7 @@ _PAUSE_S_MAX: Final = 0.25
 
 
 class _Check:
-    """One transaction. `sent_s`: None while rows can be added."""
+    """One transaction that checks rows. Further rows can join it while `sent_s` is None."""
 
     task: asyncio.Task[None]
 
@@ -26,11 +26,11 @@ class _Check:
 
 
 class AbsentRows:
-    """`check` commits a transaction that requires that some rows do not exist."""
+    """Merges and spaces the checks of absent rows. `check` commits a transaction that requires their absence."""
 
     def __init__(self, check: Callable[[Collection[RowAddress]], Awaitable[object]]) -> None:
         self._check = check
-        self._last: dict[RowAddress, _Check] = {}  # of the checks that have not ended
+        self._last: dict[RowAddress, _Check] = {}  # for each row, the latest check that has not ended
 
     async def require(self, addresses: Collection[RowAddress]) -> None:
         """Return if none of the rows existed at one moment of this call. Raises the error of the shared transaction."""

@@ -70,15 +70,17 @@ from zkv.limits import BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX
 from zkv.net import machine
 
 T = TypeVar("T")
-_REQUESTS_MAX: Final = 4  # of one load at a time, so that each has its own time limit
-_LEFT_S_MIN: Final = 0.1  # for a transaction after a batch that has met several shards
+_REQUESTS_MAX: Final = 4  # the requests of one load in flight; later ones get a time limit of their own
+_LEFT_S_MIN: Final = 0.1  # the least time for a transaction that follows a batch which has met several shards
 _PAUSE_S: Final = 0.01  # after a conflict of a flush
 
 
 class ClusterRows:
-    """Reads and writes rows through a client. A table is created with the first write to its database.
+    """Implements `Rows` with a client of the cluster. A table is created with the first write to its database.
 
-    `to_sweep`: what `sweep_at` has got. The sweeper removes from it. `conditions`: of each commit that writes.
+    A commit is a single put, one atomic batch or a transaction, whichever is the cheapest that suffices. Each commit
+    that writes also requires `conditions`, by which an import checks its lock. `to_sweep` collects the arguments of
+    `sweep_at`, and the sweeper removes them.
     """
 
     def __init__(self, client: AsyncClient, conditions: Sequence[tuple[str, AtomicOperation]] = ()) -> None:
@@ -156,8 +158,9 @@ class ClusterRows:
     async def hold(self, versions: Versions) -> bool:
         """See Rows.hold.
 
-        A row that still has its version has had it since it was loaded. An absent row can have existed in between. So a
-        transaction checks the absent rows, and its moment is that of all rows.
+        A row that still has its version has had it ever since it was loaded, so a second read suffices. But an absent
+        row can have existed in between. So the absent rows are checked first, all at one moment, and the other rows are
+        read afterwards. All rows then had their versions at that moment.
         """
         present = [address for address, version in versions.items() if version]
         absent = [address for address, version in versions.items() if not version]
@@ -197,7 +200,7 @@ class ClusterRows:
     async def _keys_of_snapshot(
         self, snapshot: OpenSnapshot, database: int, keys: Sequence[bytes], elsewhere: Collection[RowAddress | None]
     ) -> RowsByAddress:
-        """`elsewhere`: the prefixes of pages that are not in the slot of their metadata row."""
+        """Read keys and their pages from a snapshot. `elsewhere` has the prefixes of pages that lie in another slot."""
         rows: dict[RowAddress, StoredRow | None] = {}
         table, wanted, charge = table_name(database), set(keys), Charge()
         prefixes = {one.key for one in elsewhere if one is not None and one.database == database}
@@ -256,7 +259,7 @@ class ClusterRows:
             charge.set(0)
 
     async def _metadata_at_once(self, database: int, names: Names) -> AsyncIterator[tuple[bytes, bytes]]:
-        """The metadata rows of some names at one moment, and others. A snapshot is only needed for several requests."""
+        """Yield the rows of `names` at one moment, and perhaps others. If one request is not enough, use a snapshot."""
         if not names.slots:
             return
         table, start, end = table_name(database), names.start_in(names.slots[0]), names.end_in(names.slots[-1])
@@ -281,7 +284,7 @@ class ClusterRows:
 
     async def databases(self) -> Sequence[int]:
         """See Rows.databases."""
-        names = {one.name for one in (await self._client.shard_map(timeout_s=limits.INFO_S)).tables}
+        names = {table.name for table in (await self._client.shard_map(timeout_s=limits.INFO_S)).tables}
         return [database for database in range(DATABASES) if table_name(database) in names]
 
     async def key_counts(self, database: int) -> KeyCounts:
@@ -323,7 +326,7 @@ class ClusterRows:
     ) -> None:
         """See Rows.reserve."""
         items = _named(
-            [(one.database, Delete(one.key) if one in written else CheckVersion(one.key, 0)) for one in rows]
+            [(row.database, Delete(row.key) if row in written else CheckVersion(row.key, 0)) for row in rows]
         )
         await run_async(self._client.ask, reservation.take(items), limits.REQUEST_S)
         reservation.rows.clear()
@@ -370,7 +373,10 @@ class ClusterRows:
         in_parts: bool = False,
         reservation: Reservation | None = None,
     ) -> Sequence[int]:
-        """Raises Conflict if one of the operations `before` fails, or a database of `unused` can have a table."""
+        """Send the operations `before` and the `writes` atomically, and return the versions of the writes.
+
+        Raises Conflict if an operation of `before` fails, or if a database of `unused` is marked as used.
+        """
         if not before and not unused and not self._conditions and len(writes) == 1 and reservation is None:
             database, write = writes[0]
             if isinstance(write, Put):  # shares a batch with the writes of other clients
@@ -425,11 +431,11 @@ class ClusterRows:
 
     def sweep_at(self, pages: Mapping[PagesOfKey, int]) -> None:
         """See Rows.sweep_at."""
-        for one, at_ms in pages.items():
-            if self.to_sweep.get(one, at_ms) <= min(at_ms - 1, r.now_ms()):  # it is due
+        for value, at_ms in pages.items():
+            if self.to_sweep.get(value, at_ms) <= min(at_ms - 1, r.now_ms()):  # it is due
                 continue
-            if one in self.to_sweep or len(self.to_sweep) < limits.SWEEP_KEYS_MAX:
-                self.to_sweep[one] = at_ms
+            if value in self.to_sweep or len(self.to_sweep) < limits.SWEEP_KEYS_MAX:
+                self.to_sweep[value] = at_ms
 
     async def flush(self, databases: Sequence[int]) -> None:
         """See Rows.flush. Few and small rows are deleted by one transaction. Otherwise the tables are dropped."""
@@ -460,9 +466,10 @@ class ClusterRows:
         return operations
 
     async def _emptying_one(self, database: int, bytes_max: float) -> list[Placed]:
-        """Delete the rows whatever their versions, and require that only the markers of watched keys are left.
+        """Return the operations that delete all rows of a database, and require that only markers are left.
 
-        So a change of a key is no conflict, but a new row is. Only without a table, there is no operation.
+        The deletions have no versions, so a concurrent change of a key is no conflict, but a new row is. The result is
+        empty only if the database has no table.
         """
         operations: list[Placed] = []
         start, rows, size = b"", 0, 0
@@ -506,7 +513,7 @@ def _named(operations: Sequence[Placed]) -> list[tuple[str, AtomicOperation]]:
 async def _large_request(
     checks: Sequence[tuple[str, AtomicOperation]], before: Sequence[Placed], writes: Sequence[Placed]
 ) -> CommitRequest[None]:
-    """As `commit_request`, while other tasks go on."""
+    """Build a request as `commit_request` does, with pauses for other tasks because it has many operations."""
     require_transaction_size(len(checks) + len(before) + len(writes), 0)
     named: tuple[list[tuple[str, AtomicOperation]], ...] = ([*checks], [])
     size = sum([operation_bytes(operation) for _, operation in checks])
@@ -519,7 +526,7 @@ async def _large_request(
 
 
 def _have_versions(versions: Versions, rows: RowsByAddress) -> bool:
-    return all(version_of(row) == versions[one] for one, row in each(rows.items()))
+    return all(version_of(row) == versions[address] for address, row in each(rows.items()))
 
 
 def _checks(versions: Versions) -> list[Placed]:
@@ -527,7 +534,7 @@ def _checks(versions: Versions) -> list[Placed]:
 
 
 def _parts(addresses: Collection[RowAddress], keys_max: int) -> list[tuple[int, Sequence[bytes]]]:
-    """The keys of each request, with their database."""
+    """Divide rows into requests, as (database, row keys) with at most `keys_max` keys."""
     by_database: dict[int, list[bytes]] = {}
     for database, key in each(addresses):
         by_database.setdefault(database, []).append(key)

@@ -1,4 +1,7 @@
-"""The numbers of keys for INFO. Libraries send it when they connect, so it must not wait for a first count."""
+"""Counts the keys of each database for INFO.
+
+Libraries send INFO when they connect, so it waits only a short time for a count.
+"""
 
 import asyncio
 from collections import Counter
@@ -12,9 +15,10 @@ from zkv.gateway.redis.protocol import limits
 
 
 class Keyspace:
-    """At most one count of each database runs, and one more waits for it.
+    """The last known key counts of the databases, and the counts in progress.
 
-    `expired`: by database, the keys that have expired between its counts.
+    At most one count of each database runs, and one more waits for it. `expired` has, for each database, the number of
+    keys that have expired between its counts.
     """
 
     def __init__(self, rows: Rows) -> None:
@@ -25,7 +29,7 @@ class Keyspace:
         self._next: dict[int, asyncio.Task[None]] = {}
 
     async def counts(self, is_wanted: Callable[[int], bool]) -> dict[int, KeyCounts]:
-        """The present counts of the databases with keys. For one that takes more than INFO_S, the last known ones."""
+        """Count the wanted databases, and return those with keys. After INFO_S, the last known count stands in."""
         databases: Sequence[int] = [*self._known]
         with suppress(ZkvError):
             databases = await self._rows.databases()

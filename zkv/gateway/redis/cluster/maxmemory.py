@@ -1,4 +1,4 @@
-"""`maxmemory` and `maxmemory-policy`: the quota of each database's table, so all gateways have the same."""
+"""`maxmemory` and `maxmemory-policy`. They are stored as the quota of each database's table, for all gateways."""
 
 import re
 from collections.abc import Mapping
@@ -14,7 +14,7 @@ from zkv.gateway.redis.protocol.replies import RedisError
 
 BYTES: Final = b"maxmemory"
 POLICY: Final = b"maxmemory-policy"
-_POLICIES: Final = {  # the first of each kind names a quota that `zkv table set` has set
+_POLICIES: Final = {  # a quota that `zkv table set` has made is shown with the first name that fits it
     "noeviction": WhenFull.REFUSE,
     "allkeys-lru": WhenFull.EVICT,
     "allkeys-random": WhenFull.EVICT,
@@ -27,7 +27,7 @@ _INFO_S: Final = 0.5  # libraries send INFO when they connect, so it must not wa
 
 
 class Memory(NamedTuple):
-    """The settings of one database, and the bytes that count for them."""
+    """The memory settings of one database, and the bytes that it uses."""
 
     max_bytes: int = 0
     policy: str = "noeviction"

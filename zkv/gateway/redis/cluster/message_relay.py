@@ -3,8 +3,9 @@
 A message is published by a write to one row, and each gateway follows the changes of that row. So all subscribers get
 the messages in one order. A gateway that may have missed a change disconnects its subscribers.
 
-Each gateway also has a row with a TTL. A gateway that finds no other such row delivers its messages without a write for
-GATEWAYS_KNOWN_S. So a new gateway that finds another row waits that long before it accepts subscribers or messages.
+A gateway that is alone needs no write. To find out, each gateway keeps a row of its own with a TTL. One that finds no
+other such row delivers its messages directly for GATEWAYS_KNOWN_S. So a new gateway that finds another row waits that
+long before it accepts subscribers or messages.
 """
 
 import asyncio
@@ -46,7 +47,7 @@ class _Others(NamedTuple):
 
 
 class _Unsent(NamedTuple):
-    """The messages of one commit. `result`: the version of their row; 0: they were delivered without one."""
+    """The messages of one commit. `result` gets the version of their row, or 0 if they were delivered directly."""
 
     messages: Sequence[Message]
     result: asyncio.Future[int]
@@ -58,7 +59,13 @@ class _Unsent(NamedTuple):
 
 
 class Peers:
-    """The relay of a gateway in a cluster; see Relay. `channels`: of this gateway."""
+    """Implements `Relay` in a cluster: it writes this gateway's messages, and delivers all messages to `channels`.
+
+    Invariants:
+    - one task sends the messages, in the order in which they were published
+    - subscribers get messages only while the gateway has joined and its row certainly exists; otherwise they are
+      disconnected
+    """
 
     def __init__(self, client: AsyncClient, channels: Channels) -> None:
         self._client = client
@@ -69,7 +76,7 @@ class Peers:
         self._registered_until_s = 0.0
         self._has_joined = False
         self._delivered = 0  # the version of the row up to which subscribers have got the messages
-        self._progress = asyncio.Event()  # set and replaced when one of the last two changes
+        self._progress = asyncio.Event()  # set and replaced after a join, a delivery or a report
         self._unsent: deque[_Unsent] = deque()
         self._sending: asyncio.Task[None] | None = None
         self._reports = SubscriberReports(self._name, channels, self._send_report, self._has_others)
@@ -77,7 +84,8 @@ class Peers:
     async def publish(self, messages: Sequence[Message]) -> None:
         """See Relay.publish."""
         is_alone = self._is_ready() and self._is_known() and not self._others.rows
-        if is_alone and self._sending is None and len(messages) == 1:  # several can take more than one turn
+        # Several messages can need a pause for other tasks.
+        if is_alone and self._sending is None and len(messages) == 1:
             self._deliver(messages[0])
             return
         unsent = _Unsent(messages, asyncio.get_running_loop().create_future(), machine.monotonic_s())
@@ -198,7 +206,7 @@ class Peers:
             await asyncio.sleep(_RETRY_S)
 
     async def _follow(self) -> None:
-        """Join the other gateways. Raises ZkvError when this gateway may have missed a message."""
+        """Join the other gateways and receive their messages. Raises ZkvError when one may have been missed."""
         await create_table(self._client, CHANNELS_TABLE)
         feed = self._client.watch(_MESSAGES, table=CHANNELS_TABLE, keep_s=_KEEP_S)
         await feed.begin()
@@ -253,7 +261,7 @@ class Peers:
             self._registered_until_s = until_s
 
     def _is_ready(self) -> bool:
-        """Whether this gateway gets each message."""
+        """Whether this gateway is certain to get each message."""
         return self._has_joined and machine.monotonic_s() < self._registered_until_s
 
     async def _last_version(self) -> int:

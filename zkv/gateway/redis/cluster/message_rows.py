@@ -1,9 +1,11 @@
-"""Published messages as values of a row.
+"""Encodes published messages and reports of subscribers as values of the row that all gateways follow.
 
-A value is (text, messages). Its text is the name of the sender, a slash, and a digit for each message: 1 if it is of
-SPUBLISH. A value that is too large is sent in parts. A part has no messages, and its text is `name id number count
-base64`. A gateway of release 0.2.0 ignores digits and parts, and sends neither. A report of subscribers has no
-messages either, and its text is `#` and base64.
+Each value is a pair (text, messages), in one of three forms:
+- Usually the text is the name of the sender, a slash, and a digit for each message: 1 for SPUBLISH, 0 for PUBLISH.
+- A value that is too large is sent in parts. A part has no messages, and the text `name id number count base64`.
+- A report of subscribers has no messages, and its text is `#` and base64.
+
+A gateway of release 0.2.0 ignores digits and parts, and sends neither.
 """
 
 from base64 import b64decode, b64encode, urlsafe_b64decode, urlsafe_b64encode
@@ -23,7 +25,7 @@ _unpack = msgspec.msgpack.Decoder(tuple[str, list[tuple[bytes, bytes]]]).decode
 
 
 def message_rows(sender: str, messages: Sequence[Message]) -> list[bytes]:
-    """The values to write, in order. The messages are published with the last one."""
+    """Return the values to write for these messages, in order. Only the last value publishes them."""
     kinds = "".join(["1" if message.is_sharded else "0" for message in messages])
     whole = _pack((f"{sender}/{kinds}", [message[:2] for message in messages]))
     if len(whole) <= limits.MESSAGE_BYTES_MAX:
@@ -34,7 +36,7 @@ def message_rows(sender: str, messages: Sequence[Message]) -> list[bytes]:
 
 
 def report_row(report: Report) -> bytes:
-    """The value to write."""
+    """Return the value to write for a report of subscribers."""
     return _pack(("#" + urlsafe_b64encode(_pack(report)).decode(), ()))
 
 
@@ -46,7 +48,7 @@ class MessageReader:
         self._parts: dict[str, tuple[float, list[bytes]]] = {}  # by id, with the time of the first one
 
     def read(self, value: bytes, now_s: float) -> Sequence[Message] | None:
-        """The messages that this value publishes. None: it is malformed, or an earlier part is missing."""
+        """Return the messages that this value publishes, or None if it is malformed or an earlier part is missing."""
         if self._parts:
             self._parts = {name: one for name, one in self._parts.items() if now_s - one[0] < _PARTS_S}
         try:

@@ -14,9 +14,10 @@ _NAME_BYTES: Final = 200
 
 
 class Report(NamedTuple):
-    """The present number of subscribers of some names at one gateway. Without counts, it shows that the gateway runs.
+    """Tells other gateways how many subscribers some names have at the sender. Without counts, it is a heartbeat.
 
-    `number` rises with each report. `is_first`: the gateway has joined, has no subscribers, and asks for all counts.
+    `number` rises with each report. `is_first` says that the sender has just joined, has no subscribers, and asks for
+    all counts.
     """
 
     sender: str
@@ -35,7 +36,10 @@ class _Gateway:
 
 
 class OtherSubscribers:
-    """A gateway that has sent no report for SUBSCRIBERS_KNOWN_S is not counted until its next one."""
+    """The numbers of subscribers at the other gateways, for the replies of PUBLISH and PUBSUB.
+
+    A gateway that has sent no report for SUBSCRIBERS_KNOWN_S is not counted until its next report.
+    """
 
     def __init__(self) -> None:
         self._gateways: dict[str, _Gateway] = {}
@@ -87,7 +91,7 @@ class OtherSubscribers:
 
 
 def subscription_bytes(kind: str, name: bytes) -> int:
-    """About the memory of a subscription at each other gateway. A pattern is compiled."""
+    """Estimate the memory that a subscription takes at each other gateway. A compiled pattern takes more."""
     return (len(name) + _NAME_BYTES) * (4 if kind == "psubscribe" else 1)
 
 

@@ -1,4 +1,4 @@
-"""Channels and their subscribers."""
+"""The subscribers of this gateway's channels, and the interface of the relay that connects the gateways."""
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -20,11 +20,15 @@ KINDS: Final = ("subscribe", "psubscribe", "ssubscribe")
 
 
 class Channels:
-    """The subscriptions of all connections of a gateway: by kind and name.
+    """The subscriptions of all connections of a gateway, by kind and name. It delivers messages to them.
 
-    `disconnect_subscribers` closes each connection that has a subscription. With `on_change`, the names whose
-    counts have changed are kept for a report to the other gateways. `disconnect_from_events` closes each
-    connection that can get events of a database. `on_event_databases`: the result of `event_databases` can be another.
+    A kind is the name of the command that subscribes; see KINDS. `others` counts the subscribers at other gateways.
+
+    Other parts of the gateway set these callbacks:
+    - `disconnect_subscribers` closes each connection that has a subscription
+    - `disconnect_from_events` closes each connection that can get the events of a database
+    - `on_event_databases` is called when the result of `event_databases` can have changed
+    - `on_change` is called when a count has changed; while it is set, the changed names are kept for the next report
     """
 
     def __init__(self) -> None:
@@ -35,7 +39,7 @@ class Channels:
         self.disconnect_from_events: Callable[[int], None] = lambda database: None
         self.on_event_databases: Callable[[], None] = lambda: None
         self._event_names = Counter[int]()  # by database: the names that have or expect subscribers
-        self._bytes = 0  # of these names and all others
+        self._bytes = 0  # the memory of all names that have or expect subscribers
         self.others = OtherSubscribers()
         self.on_change: Callable[[], None] | None = None
         self.changes = 0
@@ -54,14 +58,14 @@ class Channels:
         return self.has_subscribers or bool(self._expected)
 
     def require_room(self, kind: str, names: Sequence[bytes]) -> None:
-        """Raise RedisError if these further subscriptions exceed the limit: each gateway keeps those of all others."""
+        """Raise RedisError if these subscriptions exceed the limit of the cluster: each gateway keeps all of them."""
         size = sum([subscription_bytes(kind, name) for name in names if name not in self._subscribers[kind]])
         if size and size + self._bytes + self.others.size(machine.monotonic_s()) > limits.SUBSCRIPTIONS_BYTES_MAX:
             raise above_limit("the set of subscriptions of all gateways", limits.SUBSCRIPTIONS_BYTES_MAX)
 
     @contextmanager
     def expecting(self, kind: str, names: Sequence[bytes]) -> Iterator[None]:
-        """Report further subscribers in advance. The block ends with their `subscribe`, or with an error."""
+        """Count subscribers in reports before they exist. The `with` block must call `subscribe`, or raise an error."""
         expected = [(kind, name) for name in names]
         self._expected.update(expected)
         self.report_again(expected)
@@ -116,18 +120,18 @@ class Channels:
         self.report_again([*self._expected, *[(kind, name) for kind in KINDS for name in self._subscribers[kind]]])
 
     def take_changed(self) -> list[Subscription]:
-        """The names for the next report."""
+        """Return the names whose counts the next report must have, and forget them."""
         changed, self._changed = [*self._changed], {}
         return changed
 
     def announce(self, changed: Iterable[Subscription]) -> list[tuple[str, bytes, int]]:
-        """The counts for a report that is sent now."""
+        """Return the counts of these names for a report that is about to be sent."""
         counts = [(kind, name, self._reported_count(kind, name)) for kind, name in changed]
         self._announced.update([(kind, name) for kind, name, count in counts if count])
         return counts
 
     def end_report(self, changed: Iterable[Subscription]) -> None:
-        """The report of the result of `take_changed` has succeeded."""
+        """Note that the report of these names has succeeded, and forget those that have no subscribers any more."""
         self._announced -= {one for one in changed if one not in self._changed and not self._reported_count(*one)}
 
     def _reported_count(self, kind: str, name: bytes) -> int:
@@ -135,13 +139,13 @@ class Channels:
         return len(self._subscribers[kind].get(name, ())) + self._expected[kind, name]
 
     def subscribe(self, kind: str, name: bytes, receive: Receive) -> None:
-        """Add a subscriber. A name of `psubscribe` is a pattern, which `add_patterns` has got just before."""
+        """Add a subscriber. The pattern of a `psubscribe` must have been given to `add_patterns` just before."""
         if name not in self._subscribers[kind]:
             self._count_names(kind, [name], 1)
         self._subscribers[kind].setdefault(name, {})[receive] = None
 
     def add_patterns(self, patterns: Mapping[bytes, Glob]) -> None:
-        """Add all patterns, or raise RedisError: each message is tested against each pattern."""
+        """Add all patterns, or none above the limit: each message is tested against each pattern. Raises RedisError."""
         cost = self._cost + sum([glob.cost for name, glob in patterns.items() if name not in self._patterns])
         if cost > limits.GATEWAY_PATTERNS_MAX:
             raise above_limit("the set of subscriptions of the gateway", limits.GATEWAY_PATTERNS_MAX, "patterns")
@@ -149,7 +153,7 @@ class Channels:
         self._cost = cost
 
     def cost_of(self, pattern: bytes) -> int:
-        """See Glob.cost. The pattern has a subscriber."""
+        """Return the cost of a pattern that has a subscriber; see Glob.cost."""
         return self._patterns[pattern].cost
 
     def unsubscribe(self, kind: str, name: bytes, receive: Receive) -> None:

@@ -13,7 +13,7 @@ from zkv.limits import SMALL_WORK_BYTES
 
 
 class RowReader:
-    """Makes a request that returns stored rows by key. `replies` counts the replies: each shows one moment."""
+    """Makes requests that read stored rows by key. `replies` counts their replies; only one reply shows one moment."""
 
     def __init__(self, level: int = LINEARIZABLE) -> None:
         self._level = level
@@ -30,7 +30,10 @@ class RowReader:
 
 
 class LimitedReader(RowReader):
-    """Ends its requests when their rows exceed the limit of an execution, or the budget. Then `is_full` is set."""
+    """A reader that ends its requests when their rows exceed the limit of an execution or the memory budget.
+
+    Then `is_full` is set.
+    """
 
     def __init__(self, level: int) -> None:
         super().__init__(level)
@@ -45,7 +48,7 @@ class LimitedReader(RowReader):
         return self._requests[-1]
 
     def close(self) -> None:
-        """The load has ended, or was cancelled."""
+        """Release the memory and end all requests, after the load has ended or was cancelled."""
         self._charge.set(0)
         self._end_requests()
 

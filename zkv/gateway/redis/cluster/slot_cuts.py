@@ -1,4 +1,4 @@
-"""Orders the first cut of a hash slot that has outgrown its shard. The coordinator plans all further ones."""
+"""Asks for the first split within a hash slot that has outgrown its shard. The coordinator plans further splits."""
 
 import asyncio
 import logging
@@ -16,7 +16,7 @@ log = logging.getLogger("zkv")
 
 
 async def keep_cutting(client: AsyncClient) -> None:
-    """Cut until the task is cancelled. Any number of gateways can do it at the same time."""
+    """Look for such slots at intervals, until the task is cancelled. Any number of gateways can do it at once."""
     while True:
         await asyncio.sleep(limits.CUT_INTERVAL_S)
         try:
@@ -26,7 +26,7 @@ async def keep_cutting(client: AsyncClient) -> None:
 
 
 async def _cut_oversized(client: AsyncClient) -> None:
-    """The cut lies between the metadata rows of the slot and its pages."""
+    """Cut each slot that is too large between its metadata rows and its pages."""
     for table in [table.name for table in (await client.shard_map()).tables if table.name in TABLES]:
         for key in await run_async(client.ask, keys_to_cut_at(table, b"/")):
             await client.ask(admin.cut_group(table, r.pages_prefix(key, b"")))

@@ -1,6 +1,6 @@
 """Sends a commit with a few operations in one shard as one atomic batch, without the client's transactions.
 
-The shard gets the same batch as from a transaction. But a lone batch takes the client's short path, which saves a third
+The shard gets the same batch as from a transaction. But a single batch takes the client's shortcut, which saves a third
 of the work of a command such as LPUSH. The client retries it under the same sequence numbers (rule 12).
 """
 
@@ -22,7 +22,7 @@ class SmallCommits:
         self.divided: set[str] = set()
 
     def batch_of(self, commit: CommitRequest[None]) -> AtomicRequest[None] | None:
-        """The commit as one batch, which can end with SeveralShards. None: it needs a transaction."""
+        """Return the commit as one batch, or None if it needs a transaction. The batch can fail with SeveralShards."""
         if len(commit.items) > KEYS_MAX or commit.size > SMALL_WORK_BYTES:
             return None
         tables, operations = zip(*commit.items, strict=True)

@@ -36,13 +36,13 @@ class SubscriberReports:
         channels.on_change = self._is_due.set
 
     async def ask(self) -> None:
-        """Begin anew, and ask the other gateways for their counts. Raises ZkvError."""
+        """Forget the counts of the other gateways, and ask for all of them again. Raises ZkvError."""
         self._channels.others = OtherSubscribers()
         self._channels.report_all_again()  # of subscribers that are still expected
         await self._write([], is_first=True)
 
     def receive(self, report: Report) -> None:
-        """Take a report from the row."""
+        """Apply another gateway's report. If that gateway has just joined, report all counts to it."""
         if report.sender == self._name:
             return
         self._channels.others.add(report, machine.monotonic_s())
@@ -67,7 +67,10 @@ class SubscriberReports:
                 await asyncio.sleep(retry_s)
 
     async def report_changes(self) -> bool:
-        """Returns whether there are other gateways. Raises ZkvError; the changes are then reported again."""
+        """Send the changed counts, and return whether there are other gateways.
+
+        After a ZkvError, they are sent again.
+        """
         self._is_due.clear()
         changes, changed = self._channels.changes, self._channels.take_changed()
         try:
@@ -87,7 +90,7 @@ class SubscriberReports:
 
 
 def _parts(changed: Sequence[Subscription]) -> Iterator[Sequence[Subscription]]:
-    """At least one part. Each fits a row."""
+    """Divide the names into parts that each fit into a row. There is always at least one part."""
     start = size = 0
     for end, (_, name) in enumerate(changed):
         if size > limits.MESSAGE_ROW_BYTES:

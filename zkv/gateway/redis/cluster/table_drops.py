@@ -1,9 +1,11 @@
 """Flushes databases by dropping their tables.
 
-The cluster finishes the drop of one table, whatever happens to the gateway. Before a drop of several, the gateway
-writes a row that names them. If that row stays, another gateway claims it and drops the tables that are left. The first
-gateway reports success only if no other has claimed the row, so no table is dropped after that report. Each
-drop names the id of its table, so a gateway that was paused spares the next table of the database.
+The cluster finishes the drop of one table, whatever happens to the gateway. A flush of several tables must finish too,
+so the gateway first writes a row that names them. If that row stays, another gateway claims it and drops the tables
+that are left.
+
+The first gateway reports success only if no other has claimed the row, so no table is dropped after that reply. Each
+drop names the id of its table, so a gateway that was paused does not drop a later table of the same database.
 """
 
 import asyncio
@@ -44,7 +46,7 @@ class TableDrops:
         self._client = client
 
     async def drop(self, databases: Sequence[int]) -> None:
-        """Drop the tables of these databases, each once: also one that is created meanwhile. Raises ZkvError."""
+        """Drop the table of each database once, also a table that is created meanwhile. Raises ZkvError."""
         left, has_dropped = [table_name(database) for database in databases], False
         try:
             while tables := await self._present(left):
@@ -93,7 +95,7 @@ class TableDrops:
         )
 
     async def _present(self, names: Sequence[str]) -> list[_Table]:
-        """The tables of these names. They are read first, because the client's shard map can be outdated."""
+        """Return the existing tables with these names. A read of each first brings the shard map up to date."""
         await asyncio.gather(*[has_table(self._client, name) for name in names])
         return [table for table in await self._states() if table.name in names]
 

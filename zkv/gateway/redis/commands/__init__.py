@@ -1,4 +1,4 @@
-"""The handlers of the commands on keys, with one module for each group.
+"""The handlers of the commands on keys, with about one module for each data type.
 
 A handler is a function of a `Context` and its arguments, and returns a reply. It does no I/O, and the engine can call
 it several times for one command. Begin with `registry`, which has `@command` and `Context`, and take `strings` as the

@@ -1,4 +1,4 @@
-"""Imports all groups of commands, so that the table of commands is complete."""
+"""Imports all modules with handlers, so that the table of commands is complete."""
 
 from zkv.gateway.redis.commands import (
     bits,

@@ -66,7 +66,7 @@ def bitcount(c: Context, key: bytes, *words: bytes) -> Reply:
 
 
 def _bits(value: bytes | bytearray, first: int, count: int) -> int:
-    """Some bits of a string, which is followed by zeros, as a number."""
+    """Return `count` bits of a string from bit `first` on, as a number. Bits beyond its end are zeros."""
     start, stop = first // 8, (first + count + 7) // 8
     return (
         int.from_bytes(value[start:stop].ljust(stop - start, b"\0"), "big") >> -(first + count) % 8 & (1 << count) - 1

@@ -48,7 +48,7 @@ _OWN_NAMES: Final = {
 NAMES: Final[Mapping[str, Named]] = {
     command: (flag, name) for flag, some in _ALIASES.items() for name, own in some.items() for command in own.split()
 } | {command: (flag, command.replace("|", "-")) for flag, own in _OWN_NAMES.items() for command in own.split()}
-# With these, an event does not need a change of the elements.
+# These commands have an event even if they leave the elements unchanged.
 _ALWAYS: Final = frozenset(
     ("hset", "hmset", "hincrby", "hincrbyfloat", "lset", "ltrim", "xsetid", "xgroup|create", "xgroup|setid")
 )
@@ -62,9 +62,10 @@ _COUNT_AT: Final = {"lmpop": 0, "zmpop": 0, "blmpop": 1, "bzmpop": 1}  # the num
 def add_events(
     log: EventLog, name: str, arguments: Words, used: Mapping[Entry, KeyState], database: int, own: Sequence[str]
 ) -> None:
-    """Add the events of a command in `database` that has succeeded. `used`: its keys, as they were before.
+    """Add the events of a command that has succeeded in `database`.
 
-    `own`: see Context.add_event.
+    `used` has the keys that it has used, as they were before it. `own` has the events that its handler has named
+    through Context.add_event.
     """
     for entry, before in each(used.items()):
         after, address = entry.state(), entry.address
@@ -84,7 +85,7 @@ def add_events(
 
 
 def _events(name: str, arguments: Words, before: KeyState, after: KeyState, *, is_first: bool) -> Iterator[Named]:
-    """Those between `new` and `del`. `is_first`: the key is the first argument."""
+    """Yield a command's events for one key, except `new` and `del`. `is_first`: the key is its first argument."""
     if name in _LIST_MOVES:
         sides = [word.upper() for word in arguments[2:4]] if name.endswith("move") else [b"RIGHT", b"LEFT"]
         if not is_first or arguments[0] == arguments[1]:

@@ -1,4 +1,4 @@
-"""The flags of a command. They are plain integers, because each command tests some and `enum.Flag` is slow."""
+"""The flags of a command. They are integers, because each command tests some and `enum.Flag` is slow."""
 
 from typing import Final
 

@@ -26,7 +26,7 @@ _DETAILS: Final = ("WITHDIST", "WITHHASH", "WITHCOORD")
 
 
 class Place(NamedTuple):
-    """Degrees."""
+    """A position on the earth, in degrees."""
 
     longitude: float
     latitude: float
@@ -128,7 +128,10 @@ def _standard_hash(place: Place) -> bytes:
 
 
 class Area(NamedTuple):
-    """A box, or a circle: then `width_m` is the radius and `height_m` is None. `unit_m`: of the replies."""
+    """The area of a search: a box, or a circle whose radius is `width_m` and whose `height_m` is None.
+
+    `unit_m` is the unit of the distances in the reply.
+    """
 
     width_m: float
     height_m: float | None
@@ -145,7 +148,10 @@ class Area(NamedTuple):
 
 
 class Search(NamedTuple):
-    """Where to search, and what to do with the members. `limit` 0: all. `flags`: the options without a value."""
+    """Where to search, and what to do with the members.
+
+    `limit` 0 means all members. `flags` has the options without a value, and `target` is the key of STORE.
+    """
 
     centre: Place
     area: Area

@@ -23,14 +23,14 @@ _NO_FIELDS: Final = "ERR Mandatory argument FIELDS is missing or not at the righ
 
 
 class _Arguments(NamedTuple):
-    """`options`: with the value of each unit of time."""
+    """The parsed words of a command. `options` has the value of each option, which is empty except for times."""
 
     fields: Sequence[bytes]
     options: Mapping[str, bytes]
 
 
 def _parse(words: Sequence[bytes], *choices: Collection[str], width: int = 1) -> _Arguments:
-    """`FIELDS count ...` with `width` words for each field, and at most one option of each choice, in any order."""
+    """Parse `FIELDS count ...`, with `width` words for each field, and at most one option of each of `choices`."""
     rest, options = Options(words), dict[str, bytes]()
     fields: Sequence[bytes] = ()
     while rest:
@@ -115,7 +115,7 @@ def hpersist(c: Context, key: bytes, *words: bytes) -> Reply:
 def _set_expiries(
     c: Context, key: bytes, fields: Sequence[bytes], expires_ms: int, conditions: Collection[str] = ()
 ) -> list[int]:
-    """`expires_ms` 0: remove the TTLs."""
+    """Set the expiry time of fields, and return the code for each. `expires_ms` 0 removes their TTLs."""
     value = c.read(key, HashValue)
     if value is None:
         return [_NO_FIELD] * len(fields)
@@ -127,7 +127,7 @@ def _set_expiries(
 
 
 def _is_past(c: Context, value: HashValue, expires_ms: int) -> bool:
-    """Also if only the clock of another gateway has passed that time."""
+    """Whether an expiry time has passed, by this gateway's clock or by what the hash records from another's."""
     return 0 < expires_ms <= max(c.fields_ms, value.times.expired_ms)
 
 
@@ -172,7 +172,7 @@ def hpexpiretime(c: Context, key: bytes, *words: bytes) -> Reply:
 
 
 def _times(c: Context, key: bytes, words: Sequence[bytes], unit_ms: int, base_ms: int) -> Reply:
-    """The expiry times less `base_ms`, rounded up."""
+    """Return the expiry time of each field minus `base_ms`, rounded up to `unit_ms`."""
     value = c.read(key, HashValue)
 
     def time(field: bytes) -> int:

@@ -1,7 +1,8 @@
-"""Blocking pops that keep a copy of their elements until the client has acknowledged them.
+"""Blocking pops on job lists, which keep a copy of their elements until the client has acknowledged them.
 
-The commit of the pop moves the elements to a hash in the slot of the list. Each field begins with the time at which its
-element is due, so a later pop finds the due ones first, and returns them to the list. That needs no living gateway.
+The commit of the pop moves the elements to a hash in the slot of the list. Each field of that hash begins with the time
+at which its element is due for redelivery. A later pop returns the due elements to the list. So redelivery works even
+if the first gateway has crashed.
 """
 
 from collections.abc import Callable, Sequence
@@ -23,7 +24,7 @@ _POPS: Final = ("blpop", "brpop", "blmpop")
 
 
 class Held(NamedTuple):
-    """The copies of one pop: fields of the hash `key`. The pop leaves it in `Context.memory`, under this class."""
+    """The copies that one pop has made: `fields` of the hash `key`. The pop stores it as `Context.memory[Held]`."""
 
     database: int
     key: bytes
@@ -31,7 +32,7 @@ class Held(NamedTuple):
 
 
 def held_key(key: bytes) -> bytes:
-    """The hash with the copies of a list. No two lists have the same."""
+    """Return the name of the hash that holds the copies of a list's elements. Each list has its own."""
     return b"{%b}zkv-held" % key if hash_tag(key) is None else key + b":zkv-held"
 
 

@@ -105,7 +105,7 @@ def _merged(c: Context, keys: Iterable[bytes]) -> bytes:
 
 
 def _maxima(one: int, other: int) -> int:
-    """The larger of each two registers. A subtraction clears the carry above those in which `other` is larger."""
+    """Return the larger of each pair of registers. One subtraction clears the carry bit where `other` is larger."""
     carries = (one | _CARRIES) - other & _CARRIES
     return other ^ (one ^ other) & carries - (carries >> 6)
 

@@ -63,7 +63,7 @@ def flushall(c: Context, *mode: bytes) -> Reply:
 
 
 def check_flush_mode(words: Sequence[bytes]) -> None:
-    """Raise RedisError for other arguments than those of FLUSHDB."""
+    """Raise RedisError unless the arguments are those of FLUSHDB: none, SYNC or ASYNC."""
     if len(words) > 1 or any(word.upper() not in (b"SYNC", b"ASYNC") for word in words):
         raise RedisError(SYNTAX_ERROR)
 

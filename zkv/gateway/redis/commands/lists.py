@@ -111,7 +111,7 @@ def lrange(c: Context, key: bytes, start: bytes, stop: bytes) -> Reply:
 
 
 def bounds(first: int, last: int, length: int) -> tuple[int, int]:
-    """[start, stop) for two indexes that both count, and that count from the end if they are negative."""
+    """Convert the inclusive indexes of Redis to [start, stop). Negative indexes count from the end."""
     first = max(first + length, 0) if first < 0 else first
     last = last + length if last < 0 else last
     return first, max(min(last + 1, length), 0)
@@ -147,7 +147,7 @@ def linsert(c: Context, key: bytes, where: bytes, pivot: bytes, element: bytes) 
 
 
 def _places(c: Context, value: ListValue, word: bytes, *, is_reversed: bool, longest: int = 0) -> Iterator[int]:
-    """The indexes of an element among the first or last `longest` ones; 0: all."""
+    """Yield the indexes at which a list has an element. Only `longest` elements are compared, or all with 0."""
     length, (element,) = len(value), c.elements([word])
     is_large = len(element) > loaded_bytes_max()
     count = min(longest or length, length)
@@ -252,7 +252,7 @@ def _lmpop(c: Context, words: Sequence[bytes]) -> tuple[Sequence[bytes], Reply]:
 
 
 def popped_count(options: Options) -> int:
-    """The number after COUNT, which must be the last words; without them 1."""
+    """Parse an optional `COUNT number` at the end of a command. The default is 1."""
     if not options:
         return 1
     if options.word() != "COUNT":
@@ -343,5 +343,5 @@ def has_waited(c: Context) -> bool:
 
 
 def read_awaited(c: Context, key: bytes, kind: type[C]) -> C | None:
-    """As `c.read`. A key that has got another type while the command has waited counts as absent."""
+    """Read a key as `c.read` does. Once the command has waited, a key of another type counts as absent."""
     return None if has_waited(c) and type(c.find(key)) is not kind else c.read(key, kind)

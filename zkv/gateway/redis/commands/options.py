@@ -7,7 +7,7 @@ from zkv.gateway.redis.protocol.replies import SYNTAX_ERROR, RedisError
 
 
 class Options:
-    """The words after the positional arguments."""
+    """A cursor over the words that follow a command's positional arguments. Reading past them is a syntax error."""
 
     def __init__(self, words: Sequence[bytes]) -> None:
         self._words = words
@@ -33,7 +33,7 @@ class Options:
         return self._words[self._at - count : self._at]
 
     def peek(self) -> str:
-        """The next word in upper case, which stays."""
+        """Return the next word in upper case, without consuming it."""
         return self._words[self._at].decode("latin-1").upper()
 
     def integer(self) -> int:

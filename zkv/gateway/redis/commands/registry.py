@@ -27,7 +27,8 @@ KeyFinder = Callable[[Sequence[bytes]], Sequence[bytes]]  # arguments without th
 class Message(NamedTuple):
     """A message for the subscribers of a channel.
 
-    `is_sharded`: it is of SPUBLISH, not of PUBLISH. None: a gateway of release 0.2.0, which does not tell, has sent it.
+    `is_sharded` is True for SPUBLISH and False for PUBLISH. It is None for a message from a gateway of release 0.2.0,
+    which does not tell them apart.
     """
 
     channel: bytes
@@ -44,7 +45,7 @@ class Rights(DatabaseRights, Protocol):
 
     @property
     def owner(self) -> str:
-        """The user that owns what the client leaves in the gateway; "": the client has not logged in."""
+        """The user that owns the client's scripts and other state in the gateway; empty without a login."""
 
     def may_manage(self) -> bool:
         """Whether the client is an administrator."""
@@ -57,13 +58,17 @@ class Rights(DatabaseRights, Protocol):
 
 
 class Context(Keys):
-    """What a command can use besides its arguments.
+    """What a handler can use besides its arguments: the keys of its database, the time, and the client's settings.
 
-    `random` returns a number in [0, 1), `subscribers` the number of clients that will get a message.
+    The engine can run a handler several times, so all effects must go through the context. Changes of keys stay in the
+    working set, and `messages` are published only after the commit.
+
+    `random` returns a number in [0, 1), and `subscribers` the number of clients that will get a message.
     """
 
     _events: list[str] | None = None
-    reads: dict[RowAddress, KeyRead] | None = None  # gets the keys of commands that only read
+    # If set, it collects the keys that reading commands use, for tracking.
+    reads: dict[RowAddress, KeyRead] | None = None
 
     def __init__(
         self,
@@ -80,7 +85,7 @@ class Context(Keys):
         self._subscribers = subscribers
         self.version = version  # of the protocol, for the few replies that differ in more than their types
         self.rights = rights  # None: all
-        self.is_last_attempt = False  # of a blocking command: its time has passed
+        self.is_last_attempt = False  # a blocking command must reply now, and may not wait
         self.is_cluster = False  # the connection is in cluster mode
         self.may_stream = False  # replies can have a LargeString
         self.may_write = False  # a command of the execution can delete the rows of a reply
@@ -94,13 +99,13 @@ class Context(Keys):
 
     @property
     def fields_ms(self) -> int:
-        """The same for the TTLs of fields. It can be that of an earlier attempt."""
+        """The time that counts as now for the TTLs of fields. It can be that of an earlier attempt."""
         return self._working_set.fields_ms
 
     def call(self, command: "Command", arguments: Sequence[bytes]) -> Reply:
         """Run a command, and note its events or its lookups. Raises RedisError."""
         working_set = self._working_set
-        if command.flags & RUNS_SCRIPT:  # its commands come here, too
+        if command.flags & RUNS_SCRIPT:  # the commands of the script are counted when they come here
             return command.run(self, *arguments)
         if not command.writes:
             reply = command.run(self, *arguments) if self.reads is None else self._read(command, arguments, self.reads)
@@ -131,7 +136,7 @@ class Context(Keys):
 
     @contextmanager
     def without_events(self) -> Iterator[None]:
-        """What the block changes has no keyspace events."""
+        """Suppress the keyspace events of all changes within the `with` block."""
         watched, self._working_set.watched_entries = self._working_set.watched_entries, None
         try:
             yield
@@ -139,12 +144,12 @@ class Context(Keys):
             self._working_set.watched_entries = watched
 
     def add_event(self, name: str) -> None:
-        """Name an event of the command's hash that does not follow from the name of the command."""
+        """Add a keyspace event for the command's hash, where the event does not follow from the command's name."""
         if self._events is not None:
             self._events.append(name)
 
     def elements(self, words: Sequence[bytes]) -> Sequence[Any]:
-        """The elements that arguments stand for."""
+        """Convert arguments to elements. An argument that was uploaded becomes a LargeElement."""
         if Received not in map(type, words):
             return words
         self._working_set.has_large_elements = True
@@ -155,13 +160,13 @@ class Context(Keys):
         return len(one) == len(other) and self._working_set.digest(one) == self._working_set.digest(other)
 
     def shown(self, string: String | None) -> Reply:
-        """The reply with a string, or with null."""
+        """Return a string, or None, as a reply. A large string is loaded, or is streamed later."""
         if not isinstance(string, LargeString):
             return string
         return self._working_set.shown(string, may_stream=self.may_stream and not self.may_write)
 
     def other_database(self, database: int) -> Keys:
-        """The keys of a database that the command changes, or of the scripts. Raises RedisError."""
+        """Return the keys of another database, for a change, or of the database of scripts. Raises RedisError."""
         if database != SYSTEM_DATABASE:
             reachable("Another database", database, is_cluster=self.is_cluster)
             if self.rights is not None:
@@ -183,10 +188,13 @@ F = TypeVar("F", bound=Run)
 
 @dataclass(slots=True)
 class Command:
-    """`arity`: the number of words with the name; negative: at least so many. `flags`: see flags.py.
+    """The declaration of one command.
 
-    `run` executes it on a working set, also in a transaction or a script. `run_in_session` gets the session and the
-    arguments. A command with both uses the latter outside transactions and scripts.
+    `arity` is the number of words including the name; a negative one means at least so many. `keys` finds the keys
+    among the arguments, and `flags` has those of `flags.py`.
+
+    `run` executes the command on a working set, also in a transaction or a script. `run_in_session` gets the session
+    and the arguments. A command that has both uses `run_in_session` outside transactions and scripts.
     """
 
     name: str
@@ -197,8 +205,8 @@ class Command:
     flags: int
     run: Run
     run_in_session: Callable[[Any, Sequence[bytes]], Awaitable[Reply]] | None = None
-    values: range = range(0)  # the places of the arguments that can be `Received`
-    elements: range = range(0)  # the same for elements of the first key; see `Context.elements`
+    values: range = range(0)  # the indexes of the arguments that are strings and can be uploaded
+    elements: range = range(0)  # the indexes of elements that can be uploaded; see `Context.elements`
     writes: bool = field(init=False)  # it can change keys
 
     def __post_init__(self) -> None:
@@ -206,7 +214,7 @@ class Command:
 
     @property
     def needs_session(self) -> bool:
-        """Whether it cannot run on a working set."""
+        """Whether the command has only a handler for a session, and so cannot run on a working set."""
         return self.run is without_session
 
     def accepts(self, arguments: Sequence[bytes]) -> bool:
@@ -273,7 +281,7 @@ def find_command(words: Sequence[bytes]) -> tuple[Command | None, Sequence[bytes
 
 
 def without_session(c: Context, *arguments: bytes) -> Reply:
-    """In place of `Command.run`, for a command that uses the state of a connection."""
+    """Refuse the call. This is the `Command.run` of a command that needs the state of a connection."""
     raise RedisError("ERR This command is not allowed in a transaction or a script")
 
 
@@ -296,7 +304,7 @@ def wrong_arity(name: str) -> str:
 
 
 def from_place(first: int, step: int = 1) -> range:
-    """The places of all arguments from one on."""
+    """Return the indexes of the arguments from `first` on, for the `values` or `elements` of a command."""
     return range(first, limits.COMMAND_WORDS_MAX, step)
 
 

@@ -7,7 +7,7 @@ from zkv.gateway.redis.model.tables import CHANNELS_TABLE, DATABASES, SYSTEM_DAT
 
 
 class Need(NamedTuple):
-    """A right on each of some tables. `tables` None: on the table of the connection's database."""
+    """The right that a command needs on each of `tables`. None stands for the table of the connection's database."""
 
     right: Right
     tables: tuple[str, ...] | None = None

@@ -42,7 +42,7 @@ def sample(items: PagedList[T] | list[T] | None, count: int, random: Callable[[]
 
 
 def sample_live(value: Collection, count: int, random: Callable[[], float]) -> list[Any]:
-    """As `sample`, without the expired items that a value still stores."""
+    """Pick items as `sample` does, but skip the expired fields that a hash still stores."""
     items, drawn = value.scanned, count
     if len(value) == len(items):
         return sample(items, count, random)
@@ -87,7 +87,10 @@ def scan_page(
     words: Sequence[bytes],
     shown: Callable[[Any], Sequence[bytes]],
 ) -> Reply:
-    """Return whole leaves with at least COUNT items. `shown`: the reply for an item, which begins with its member."""
+    """Return one reply of HSCAN, SSCAN or ZSCAN: whole leaves with at least COUNT items, filtered by MATCH.
+
+    `shown` converts an item to its part of the reply, which begins with the member.
+    """
     start, pattern, count, _ = scan_options(cursor, words)
     if value is None:
         return [b"0", []]

@@ -1,4 +1,4 @@
-"""EVAL and its kin, and the libraries of functions. SCRIPT LOAD and FUNCTION LOAD store the text for all gateways."""
+"""The commands for Lua scripts and libraries of functions. Those that load one store its text for all gateways."""
 
 from collections.abc import Sequence
 from typing import Final
@@ -23,7 +23,7 @@ from zkv.net import machine
 
 _FUNCTIONS: Final = b"functions"  # the key of all libraries: name -> text
 _NO_WRITES: Final = b"no-writes"
-# The others permit what a gateway always permits, or concern a Redis Cluster.
+# Only `no-writes` has an effect. The other flags permit what a gateway always permits, or concern a Redis Cluster.
 _FLAGS: Final = (_NO_WRITES, b"allow-oom", b"allow-stale", b"no-cluster", b"allow-cross-slot-keys")
 _SHEBANG_BYTES: Final = 4_096  # more of the first line is not read
 
@@ -109,7 +109,7 @@ def _flags(source: bytes) -> list[bytes]:
 
 
 def named_scripts(name: str, arguments: Sequence[bytes]) -> Sequence[bytes] | None:
-    """The SHA-1s among the arguments of a command. None: it does not use `ScriptContext.scripts`."""
+    """Return the SHA-1s of the stored scripts that a command names, or None if it needs no known scripts at all."""
     if not name.startswith(("eval", "script|")) or name == "script|kill":
         return None
     count = len(arguments) if name == "script|exists" else name.startswith("evalsha")
@@ -179,7 +179,7 @@ def _store(c: Context, libraries: dict[bytes, bytes]) -> None:
 
 
 def _known_flags(function: Function) -> list[bytes]:
-    """A library that release 0.2.0 has stored can have others."""
+    """Return the valid flags of a function. A library that release 0.2.0 has stored can have unknown ones."""
     given = [flag.lower() for flag in function.flags]
     return [flag for flag in _FLAGS if flag in given]
 
@@ -200,9 +200,10 @@ def _library_name(source: bytes) -> bytes:
 
 
 async def _check_new(c: ScriptContext, name: bytes, source: bytes) -> None:
-    """Refuse options that would have no effect. Release 0.2.0 did not, so stored and restored libraries skip this.
+    """Refuse a new library with options that would have no effect.
 
-    Names can have any characters, because programs that were written against that release use them.
+    Release 0.2.0 accepted such options, so stored and restored libraries skip this check. Names can have any
+    characters, because programs that were written against that release use them.
     """
     for word in _shebang(source)[1:]:
         if not word.startswith(b"name="):

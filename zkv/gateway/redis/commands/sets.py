@@ -117,7 +117,7 @@ def _combined(c: Context, how: str, keys: Sequence[bytes], limit: int = 0) -> li
 
 
 def scores_of(value: SetValue | SortedSet, members: Collection[bytes]) -> dict[bytes, float]:
-    """The scores of at least these members, as far as the value has them. Those of a set are 1."""
+    """Return the scores of those `members` that the value has, and perhaps of others. Members of a set have 1."""
     if len(value) <= len(members):
         return dict.fromkeys(value, 1.0) if isinstance(value, SetValue) else dict(value.lists[1])
     found = together(value.lists[-1].get, members)
@@ -129,7 +129,7 @@ def scores_of(value: SetValue | SortedSet, members: Collection[bytes]) -> dict[b
 
 
 def common_members(values: Sequence[SetValue | SortedSet], limit: int = 0) -> list[bytes]:
-    """The intersection in byte order, with the work of the smallest value. It can end after `limit` members."""
+    """Return the intersection in byte order, by going through the smallest value. It can stop after `limit`."""
     first, *others = sorted(values, key=len)
     common: list[bytes] = []
     start, count = 0, limit or len(first)

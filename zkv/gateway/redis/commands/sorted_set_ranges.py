@@ -22,7 +22,7 @@ _NOT_MEMBER = "ERR min or max not valid string range item"
 
 
 class Range(NamedTuple):
-    """`how`: RANK, BYSCORE or BYLEX. `first` and `last` are in the order of the reply."""
+    """A range of a sorted set. `how` is RANK, BYSCORE or BYLEX. `first` and `last` are in the order of the reply."""
 
     how: str
     first: bytes
@@ -100,7 +100,10 @@ def _member_limits(low: bytes, high: bytes, value: SortedSet | None) -> tuple[It
 
 
 def _mixed_limits(low: bytes, high: bytes, value: SortedSet) -> tuple[Item | None, Item | None]:
-    """The members have several scores, so the result is undefined. As Redis: from the first member that fits on."""
+    """Return the limits of a range by name in a set whose members have different scores.
+
+    Redis leaves the result undefined. Like Redis, this begins at the first member that is not below the range.
+    """
 
     def is_below(member: bytes) -> bool:
         return low == b"+" or (low != b"-" and (member < low[1:] or (low[:1] == b"(" and member == low[1:])))

@@ -207,7 +207,11 @@ def _history_start(text: bytes) -> EntryId | None:
 
 
 def _advance(stream: StreamValue, group: Group, delivered: EntryId) -> None:
-    """Count the next entry as read. The last one corrects the count, which release 0.2.0 began at 0 for any start."""
+    """Move a consumer group past a delivered entry, and count it as read.
+
+    The stream's last entry corrects the count, because release 0.2.0 began counting at 0 wherever a consumer group
+    started.
+    """
     last = EntryId(*group[0])
     is_counted = group[1] != _UNKNOWN and last >= first_id(stream) and not _has_gaps(stream, last)
     is_counted = is_counted and delivered != last_id(stream)
@@ -310,12 +314,12 @@ def xclaim(c: Context, key: bytes, name: bytes, consumer: bytes, idle: bytes, *w
 
 
 def _is_idle(c: Context, pending: Pending, least_ms: int) -> bool:
-    """A delivery through a gateway whose clock is ahead lies in the future; it has been idle for 0 ms."""
+    """Whether an entry was delivered at least `least_ms` ago. A time from a clock that is ahead counts as now."""
     return max(c.now_ms - pending[4], 0) >= least_ms
 
 
 class _Claim(NamedTuple):
-    """The options of XCLAIM. `deliveries` negative: they are counted."""
+    """The options of XCLAIM. `deliveries` is RETRYCOUNT; if it is negative, the claim counts as a delivery."""
 
     delivered_ms: int
     deliveries: int

@@ -142,9 +142,9 @@ def _new_id(ms: int | None, number: int | None, last: EntryId, now_ms: int) -> E
 
 
 class Trim(NamedTuple):
-    """Keep `length` entries, or those from `lowest` on. `limit`: the most entries that are removed; 0: all.
+    """A trim that keeps `length` entries, or those from `lowest` on. It removes at most `limit`; 0 means no limit.
 
-    An approximate trim ends where a hundred of the added entries ends, as in Redis.
+    An approximate trim removes only whole blocks of 100 added entries, as in Redis.
     """
 
     length: int

@@ -19,7 +19,7 @@ def check_passes(steps: int, elements: int) -> None:
 
 
 def check_repeated_keys(keys: Sequence[bytes], elements: Callable[[bytes], int]) -> None:
-    """The same for a command that goes through the elements of a key each time that it is named."""
+    """Apply `check_passes` to a command that goes through the elements of a key each time that it names the key."""
     if len(keys) > limits.PASSES_MAX:
         counts = {key: elements(key) for key in dict.fromkeys(keys)}
         check_passes(sum([counts[key] for key in keys]), sum(counts.values()))

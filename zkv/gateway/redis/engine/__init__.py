@@ -1,7 +1,9 @@
 """Executes the commands of all connections, and commits their writes.
 
-Begin with `execution`: a batch of commands waits for its keys in `key_queues`, and `attempts` then loads the rows, runs
-the handlers and commits, until no other client has interfered. `shortcut` serves the most frequent commands on strings
-without an execution. `blocked_clients`, `tracking` and `redelivery` keep what outlasts a command. `sweeper`
-deletes the rows that belong to no key.
+Begin with `executor`. A batch of commands first waits for its keys in `key_queues`. Then `attempts` loads the rows,
+runs the handlers on a working set and commits, and repeats that if another client has changed a row. Such a sequence of
+attempts is called an execution. `reserved_keys` and `key_backoff` help a write to succeed on a contended key.
+
+`shortcut` serves the most frequent commands on strings without an execution. `blocked_clients`, `tracking` and
+`redelivery` keep the state that outlasts a command. `sweeper` deletes the rows that belong to no key.
 """

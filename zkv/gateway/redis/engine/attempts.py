@@ -1,10 +1,11 @@
-"""Repeats the execution of commands until its result rests on rows of one moment.
+"""Loads rows, runs commands and commits their writes, and repeats that after a missing row or a conflict.
 
-Every result takes the same way out: replies, writes, and exceptions. A result that rests on a cached or guessed row is
-used only after a commit that required the version of that row, or a load that found it.
+A run of the commands can use rows from the gateway's cache, and can guess that a row is absent. Its result therefore
+counts only after a commit has required the versions of those rows, or a load has confirmed them. This holds for
+replies, writes and errors alike.
 
-A script waits for a worker, a long execution pauses, and the cache can change meanwhile. The rule still holds: a
-working set keeps each row as it first saw it, and the commit requires the versions of all rows from the cache.
+The cache can change during a run, because a script waits for a worker and a long run pauses. That does no harm: a
+working set keeps each row as it first saw it, and the commit requires those versions.
 """
 
 import asyncio
@@ -47,9 +48,9 @@ from zkv.limits import BATCH_OPERATIONS_MAX
 from zkv.net import machine
 
 T = TypeVar("T")
-_PAUSE_S: Final = 0.002  # after a conflict
-_SMALL_CONFLICT: Final = 0.25  # a read that has loaded its rows again at one moment still gets a level further
-_HASHES_MAX: Final = 16  # whose expired fields one execution records at the same time
+_PAUSE_S: Final = 0.002  # the longest random pause after a conflict
+_SMALL_CONFLICT: Final = 0.25  # the weight of a conflict after which the execution has still made progress
+_HASHES_MAX: Final = 16  # the hashes whose expired fields one execution records at the same time
 
 
 class _Run(Generic[T]):
@@ -62,23 +63,25 @@ class _Run(Generic[T]):
 
 
 class Attempts(Generic[T]):
-    """The attempts of one execution.
+    """The attempts of one execution. Each loads rows, runs the commands on a new working set, and commits.
 
-    Each loads the rows that are wanted, runs the commands on a new working set, and commits.
-
-    An attempt ends early if the commands miss a row, and its commit fails if another client has changed one. The next
+    An attempt ends early if the commands miss a row, and its commit fails if another client has changed a row. The next
     attempt then has more rows, or newer ones.
 
     Invariants:
-
     - at most one commit takes effect, and `result` returns the result of its run
     - a result or an error without writes counts only after its rows were checked to be of one moment (rules 40 and 41)
     - after a commit with an unknown effect, there is no further attempt
 
-    `run` executes the commands on a working set. `used` has the rows so far. `is_divisible`: the commands need not take
-    effect together. `is_shared`: they are of several clients. `long_executions` limits the runs that pause.
-    `has_watch`: see ReservedKeys. `written`: the rows of the commit, after `result` has returned. The caller calls
-    `release` in any case.
+    Arguments and fields:
+    - `run` executes the commands on a working set, and `used` has the rows that are known so far
+    - `long_executions` limits the number of runs that are paused at the same time
+    - `is_divisible`: the commands need not take effect together, so the caller can try them in halves
+    - `is_shared`: the commands are of several clients
+    - `has_watch`: the commands are a transaction with watched keys; see ReservedKeys
+    - `written` has the rows of the commit after `result` has returned
+
+    The caller calls `release` at the end, also after an error.
     """
 
     def __init__(
@@ -100,14 +103,16 @@ class Attempts(Generic[T]):
         self._long_executions = long_executions
         self._is_long = False
         self._is_divisible = is_divisible
-        self._may_have_parts = not (is_divisible or is_shared)  # smaller commits need no locks
+        # The commit may exceed one batch; other commands are halved instead, which needs no locks.
+        self._may_have_parts = not (is_divisible or is_shared)
         self._began_s = machine.monotonic_s()
-        self._generation = machine.token_bytes(8)  # see WorkingSet
+        self._generation = machine.token_bytes(8)  # the same for all attempts; see WorkingSet
         self._conflicts = 0.0
         self._has_watch = has_watch
         self._reserved: ReservedKeys | None = None  # None: no commit of loaded rows has failed
-        self._has_writes = False  # the last execution that has ended
-        self._may_only_read = used.has_reads  # otherwise a snapshot is of no use: the commit checks the versions
+        self._has_writes = False  # the last complete run had writes
+        # A snapshot helps only reads: the commit of a write checks the versions anyway.
+        self._may_only_read = used.has_reads
         self._snapshot_ms = 0  # when the snapshot began that has the loaded rows; 0: they are not of a snapshot
         self._working_set: WorkingSet | None = None
         self._copies: dict[RowAddress, tuple[LargeWrite, LargeValue]] = {}  # uploads that no commit has named
@@ -115,7 +120,7 @@ class Attempts(Generic[T]):
         self.written: dict[RowAddress, StoredRow | None] = {}
 
     async def result(self) -> T:
-        """The result of the execution that took effect.
+        """Make attempts until one takes effect, and return the result of its run.
 
         Raises RedisError if the commands cannot take effect together, and nothing was written. Raises ZkvError.
         """
@@ -133,7 +138,10 @@ class Attempts(Generic[T]):
                 self._reserved.release()
 
     def release(self, error: BaseException | None = None) -> None:
-        """The execution has ended. An `error` becomes a reply, so its traceback must not keep the rows in memory."""
+        """Free the memory of the execution, which has ended.
+
+        An `error` lives on as a reply. Its tracebacks are therefore removed, so that they keep no rows in memory.
+        """
         if self._used.charge.size:
             if self._working_set is not None:
                 self._working_set.close()
@@ -145,17 +153,17 @@ class Attempts(Generic[T]):
 
     @property
     def has_conflicted(self) -> bool:
-        """Whether a row was not as an attempt had seen it."""
+        """Whether the execution has had to discard its rows and load them again."""
         return self._used.has_restarted
 
     @property
     def lookups(self) -> tuple[int, int]:
-        """The hits and misses of the last execution."""
+        """How many keys the last run has found, and how many it has missed."""
         return (0, 0) if self._working_set is None else (self._working_set.hits, self._working_set.misses)
 
     @property
     def is_streamed(self) -> bool:
-        """Whether a reply of the last execution has a LargeString."""
+        """Whether a reply of the last run has a LargeString, which the connection must send in pieces."""
         return self._working_set is not None and self._working_set.is_streamed
 
     def version(self, address: RowAddress, *, after_commit: bool) -> int:
@@ -175,7 +183,8 @@ class Attempts(Generic[T]):
     async def _load(self) -> None:
         """Load the wanted rows. Commands that only read take a snapshot instead, after too many conflicts."""
         used, self._snapshot_ms = self._used, 0
-        self._may_only_read |= len(used.loaded) + len(used.wanted) > limits.LOAD_ROWS_MAX  # it may never end to tell
+        # With so many rows, no run may get far enough to show that it only reads.
+        self._may_only_read |= len(used.loaded) + len(used.wanted) > limits.LOAD_ROWS_MAX
         if self._has_writes or not self._may_only_read or self._conflicts < limits.READ_CONFLICTS_MAX:
             load = await (
                 self._load_rows(used.next_load()) if self._reserved is None else self._load_again(self._reserved)
@@ -191,6 +200,7 @@ class Attempts(Generic[T]):
             self._snapshot_ms = began_ms
 
     async def _load_again(self, reserved: ReservedKeys) -> Loaded:
+        """Load the wanted rows after a failed commit. Their keys are reserved first if `reserved` decides so."""
         addresses = self._used.next_load()
         await reserved.reserve(addresses)
         self._used.is_reserved = reserved.is_held
@@ -199,12 +209,15 @@ class Attempts(Generic[T]):
         return load
 
     def _release_keys(self) -> None:
-        """Call it before a write that is not the commit, which would wait for the reservation."""
+        """End the reservation. A write other than the commit needs this first, or it would wait for the reservation."""
         if self._reserved is not None:
             self._reserved.release()
 
     def _load_rows(self, addresses: Sequence[RowAddress]) -> Coroutine[Any, Any, Loaded]:
-        """A read of one key is worth its content, because the read cache can then answer the next one."""
+        """Choose the kind of load. Commands that need no content of strings load the rows without it.
+
+        A read of a single key loads the content anyway, because the read cache can then answer the next read.
+        """
         used = self._used
         if used.only_keys and (len(addresses) > 1 or not used.only_reads):
             return self._rows.load_keys(addresses)
@@ -213,7 +226,10 @@ class Attempts(Generic[T]):
     # Run ------------------------------------------------------------------------------------------------------------
 
     async def _run(self) -> _Run[T] | None:
-        """Run the commands on a new working set. None: they must run again. Raises RedisError if they are refused."""
+        """Run the commands on a new working set.
+
+        Returns None if they must run again, such as after a missing row. Raises RedisError if they are refused.
+        """
         working_set = self._working_set = WorkingSet(
             self._used,
             self._snapshot_ms or now_ms(),
@@ -267,7 +283,7 @@ class Attempts(Generic[T]):
         elif isinstance(missing, MissingNames):
             await missing.load(self._rows)
             used.names_loaded()
-        elif self._snapshot_ms:  # it has all pages that exist
+        elif self._snapshot_ms:  # a snapshot has all pages that exist, so these do not exist
             used.loaded |= dict.fromkeys(missing.addresses)
         else:
             used.wanted = [*dict.fromkeys((*missing.addresses, *missing.ahead, *working_set.guessed))]
@@ -288,7 +304,10 @@ class Attempts(Generic[T]):
     # Commit ---------------------------------------------------------------------------------------------------------
 
     async def _commit(self, run: _Run[T]) -> bool:
-        """Let a run take effect. False: the commands must run again. Raises RedisError if the commit is too large."""
+        """Let a run take effect.
+
+        Returns False if the commands must run again. Raises RedisError if the commit is too large.
+        """
         try:
             return await self._confirm(run.working_set, run.writes)
         except (TooLarge, NotPossible) as error:
@@ -302,9 +321,10 @@ class Attempts(Generic[T]):
         return False
 
     async def _confirm(self, working_set: WorkingSet, writes: Sequence[Placed] | None) -> bool:
-        """Write if the rows are still as the working set has them, or without writes only check that.
+        """Commit the writes if the rows are still as the run has seen them. Without writes, only check the rows.
 
-        False: they are not.
+        Returns False if the commands must run again: a row has changed, a guessed row must be loaded, or an expired key
+        had to be deleted first.
         """
         used, self._has_writes = self._used, writes is not None
         if not await on_rows(
@@ -333,17 +353,20 @@ class Attempts(Generic[T]):
         return False
 
     async def _confirm_refusal(self, working_set: WorkingSet) -> bool:
-        """Whether an error that replaces all replies rests on current rows."""
+        """Check that a run which has ended with an error saw current rows. Only then may the error be the reply."""
         working_set.copied.clear()
         return await self._confirm(working_set, None)
 
     async def _delete_expired(self, working_set: WorkingSet) -> None:
-        """Delete keys before a reply treats them as expired, so that no gateway with an earlier time uses them."""
+        """Delete expired keys before a reply treats them as absent.
+
+        Otherwise a gateway whose clock is behind could show such a key again.
+        """
         self._release_keys()
         try:
             await delete_expired(self._rows, working_set.expired)
         except ZkvError as error:
-            raise error.with_effect("none") from None  # of the commands
+            raise error.with_effect("none") from None  # the client's commands have had no effect
 
     async def _expire_fields(self, working_set: WorkingSet) -> None:
         """Record the expiry of fields before a reply hides them, in all hashes that were loaded."""
@@ -354,10 +377,12 @@ class Attempts(Generic[T]):
         used.restart()
         for start in range(0, len(hashes), _HASHES_MAX):
             some = [
-                expire_fields(self._rows, self._recent, one, used.fields_ms) for one in hashes[start:][:_HASHES_MAX]
+                expire_fields(self._rows, self._recent, address, used.fields_ms)
+                for address in hashes[start:][:_HASHES_MAX]
             ]
             for result in await asyncio.gather(*some, return_exceptions=True):
-                if is_full_disk(result) and not had_full_disk:  # a second time, WATCH needs the record
+                # If it recurs, WATCH needs the record, so the error is raised.
+                if is_full_disk(result) and not had_full_disk:
                     used.has_full_disk = True
                 elif isinstance(result, BaseException):
                     raise result.with_effect("none") if isinstance(result, ZkvError) else result
@@ -372,6 +397,7 @@ class Attempts(Generic[T]):
         return True
 
     async def _holds(self, working_set: WorkingSet) -> bool:
+        """Whether the rows of a run without writes were all current at one moment."""
         try:
             return self._used.is_one_moment or await self._rows.hold(working_set.required)
         except (TooLarge, NotPossible):  # only a snapshot helps
@@ -379,6 +405,7 @@ class Attempts(Generic[T]):
             return False
 
     async def _write(self, working_set: WorkingSet, writes: Sequence[Placed]) -> bool:
+        """Upload large values, commit the writes and update the cache of rows. Returns False after a conflict."""
         if working_set.large_writes or self._copies:
             self._used.fields_ms = working_set.fields_ms
             try:
@@ -401,18 +428,21 @@ class Attempts(Generic[T]):
             if some.start:
                 await asyncio.sleep(0)
             written = {
-                RowAddress(database, one.key): None if isinstance(one, Delete) else StoredRow(one.value, version)
-                for (database, one), version in zip(writes[some], versions[some], strict=True)
-                if isinstance(one, Delete | Put | PutWithTtl)
+                RowAddress(database, write.key): None if isinstance(write, Delete) else StoredRow(write.value, version)
+                for (database, write), version in zip(writes[some], versions[some], strict=True)
+                if isinstance(write, Delete | Put | PutWithTtl)
             }
             self.written |= written
             self._recent.written(written)
         if working_set.large_writes:  # with an unknown version, the cache forgets a row
-            self._recent.written({one.address: StoredRow(b"", 0) for one in working_set.large_writes})
+            self._recent.written({write.address: StoredRow(b"", 0) for write in working_set.large_writes})
         return True
 
     async def _note_failure(self, working_set: WorkingSet, writes: Sequence[Placed]) -> None:
-        """An outdated cache or guess shows no contention."""
+        """Count a failed commit toward a reservation.
+
+        A commit that used cached or guessed rows is not counted, because it can fail without any contention.
+        """
         if self._used.assumed:
             return
         if self._reserved is None:
@@ -422,7 +452,10 @@ class Attempts(Generic[T]):
         )
 
     async def _uploaded(self, writes: Sequence[LargeWrite]) -> list[Placed]:
-        """Uploads of an earlier attempt are used again. Otherwise a busy key would change during each of them."""
+        """Upload the large values, and return the writes that name them.
+
+        Uploads of an earlier attempt are used again. Otherwise a busy key could change during each new upload.
+        """
         large, copies = self._rows.large, self._copies
         reused = {one.address: _reused(one, *copies[one.address]) for one in writes if one.address in copies}
         for address in [one for one in copies if reused.get(one) is None]:
@@ -436,6 +469,7 @@ class Attempts(Generic[T]):
         return placed
 
     def _count_conflict(self, weight: float = 1) -> None:
+        """Count a conflict. Raises RedisError if the execution must give up, or be divided into halves."""
         self._conflicts += weight
         lost = 0 if self._reserved is None else self._reserved.lost
         has_tried = self._conflicts >= limits.CONFLICTS_MAX or lost >= limits.RESERVED_CONFLICTS_MAX
@@ -446,11 +480,10 @@ class Attempts(Generic[T]):
 
 
 async def expire_fields(rows: Rows, recent: RecentRows, address: RowAddress, until_ms: int, count: int = 0) -> bool:
-    """Record in a metadata row that fields have expired, unless it has all up to a time.
+    """Record in the metadata row of a hash that its fields have expired up to `until_ms`.
 
-    Returns whether it has written.
-
-    `count`: in any case, delete so many expired fields if there are some. Raises as `Attempts.result`.
+    Returns whether it has written; it does not if the row has that record already. With `count`, it deletes so many
+    expired fields, also if their expiry was recorded before. It raises the errors of `Attempts.result`.
     """
 
     def run(working_set: WorkingSet) -> bool:
@@ -470,7 +503,7 @@ async def expire_fields(rows: Rows, recent: RecentRows, address: RowAddress, unt
 
 
 def is_full_disk(error: object) -> bool:
-    """Whether it is the error of a write for which a disk has no space."""
+    """Whether the error says that a disk has no space for a write."""
     return isinstance(error, StorageError) or (isinstance(error, Overloaded) and "disk" in error.what)
 
 
@@ -480,7 +513,10 @@ def lacks_room(error: ZkvError) -> bool:
 
 
 def _reused(write: LargeWrite, before: LargeWrite, row: LargeValue) -> LargeValue | None:
-    """The row of a write, if it differs from an upload only in its first bytes: an expiry time, or an id."""
+    """Return the row for a write that can use the earlier upload `row`, or None if it needs a new upload.
+
+    The upload fits if the value differs only in its first bytes, which hold an expiry time or the id of an entry.
+    """
     new, old = write.string.parts, before.string.parts
     if new == old:
         return replace(row, first=write.header + row.first[len(write.header) :])
@@ -491,7 +527,7 @@ def _reused(write: LargeWrite, before: LargeWrite, row: LargeValue) -> LargeValu
 
 
 def _refusal(error: Exception) -> RedisError:
-    """The reply for an exception of an execution whose rows were current."""
+    """Return the error reply for an exception of a run whose rows were current."""
     if isinstance(error, RedisError | Abandoned):
         return RedisError(str(error))
     if isinstance(error, MissingPage):

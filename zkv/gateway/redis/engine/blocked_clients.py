@@ -1,7 +1,8 @@
-"""The clients of one gateway whose command waits for a key.
+"""The clients of one gateway whose blocking command, such as BLPOP, waits for a key.
 
-The cluster wakes each of them after a change of its keys. A change through this gateway also wakes the pop that has
-waited longest, and later commands on its keys wait for its attempt. So they cannot take its element, as in Redis.
+Normally the cluster wakes each of them after a change of its keys. A write through this gateway also wakes the pop that
+has waited longest, and later commands on its keys wait for that pop's next attempt. So they cannot take its element,
+which matches Redis.
 """
 
 import asyncio
@@ -17,9 +18,10 @@ from zkv.net import machine
 
 
 class BlockedCommand:
-    """`woken`: it must be executed again, unless it has an `interruption` as its reply.
+    """A blocking command that waits for a change of the rows in `awaited`.
 
-    `deadline`: by the loop's time. `is_interrupted`: it has ended with that reply.
+    `woken` is set when the command must be executed again. CLIENT UNBLOCK instead gives it an `interruption` as its
+    reply, and `is_interrupted` says that it has ended with that reply. `deadline` is by the clock of the event loop.
     """
 
     def __init__(self, batch: CommandBatch, timeout_s: float) -> None:
@@ -34,19 +36,23 @@ class BlockedCommand:
 
 
 class BlockedClients:
-    """`ready`: the pops whose key has changed, each with the end of its next attempt."""
+    """All blocked commands of a gateway. It lets the longest waiting pop run before later commands on its keys.
+
+    `by_key` has the commands that wait for each key, oldest first. `ready` has the pops whose key has changed, each
+    with an event that is set when its next attempt has ended.
+    """
 
     def __init__(self) -> None:
         self.ready: dict[BlockedCommand, asyncio.Event] = {}
         self.by_key: dict[RowAddress, dict[BlockedCommand, None]] = {}
         self._by_session: dict[int, BlockedCommand] = {}
-        self._first_attempts: dict[int, asyncio.Event] = {}  # their ends, by session
+        self._first_attempts: dict[int, asyncio.Event] = {}  # by session; set when the attempt has ended
 
     def __len__(self) -> int:
         return len(self._by_session)
 
     def statistics(self) -> dict[str, int]:
-        """The fields of INFO. Only XREADGROUP also ends when its key is deleted."""
+        """Return the fields of INFO. Those "on nokey" count XREADGROUP, which also ends when its key is deleted."""
         streams = [one.awaited for one in self._by_session.values() if one.name == "xreadgroup"]
         return {
             "blocked_clients": len(self),
@@ -56,7 +62,7 @@ class BlockedClients:
 
     @contextmanager
     def first_attempt(self, session: int) -> Iterator[None]:
-        """During the block, the command of a session finds out whether it must wait."""
+        """Mark the first attempt of a session's command, which finds out whether it must wait. `unblock` awaits it."""
         self._first_attempts[session] = asyncio.Event()
         try:
             yield
@@ -65,7 +71,7 @@ class BlockedClients:
 
     @contextmanager
     def waiting(self, session: int, batch: CommandBatch, timeout_s: float) -> Iterator[BlockedCommand]:
-        """The command of a session is blocked during the block. `timeout_s` 0: without a limit."""
+        """Register the command of a session as blocked while the `with` block runs. `timeout_s` 0 means no limit."""
         command = self._by_session[session] = BlockedCommand(batch, timeout_s)
         for key in command.awaited:
             self.by_key.setdefault(key, {})[command] = None
@@ -82,7 +88,7 @@ class BlockedClients:
             command.ended.set()
 
     def changed(self, written: Mapping[RowAddress, StoredRow | None], batches: Sequence[CommandBatch]) -> None:
-        """These batches have written these rows."""
+        """Wake the oldest waiting pop of each row that `batches` have written. Pops among `batches` are skipped."""
         for key in [key for key in written if key in self.by_key and written[key] is not None]:
             pops = (one for one in self.by_key[key] if one.batch not in batches and not one.name.startswith("xread"))
             if (first := next(pops, None)) is not None:
@@ -90,7 +96,7 @@ class BlockedClients:
                 first.woken.set()
 
     def attempted(self, command: BlockedCommand) -> None:
-        """An attempt has ended. It does not count if the command was woken after its beginning."""
+        """Let later commands go on after an attempt of a ready pop, unless the pop was woken again meanwhile."""
         if not command.woken.is_set() and command in self.ready:
             self.ready.pop(command).set()
 
@@ -104,7 +110,10 @@ class BlockedClients:
                 return
 
     async def unblock(self, session: int, reply: Reply) -> bool:
-        """End the command of a session with this reply. False: there was none, or it has got its own reply first."""
+        """End the blocked command of a session with this reply, for CLIENT UNBLOCK.
+
+        Returns False if the session had no blocked command, or if the command got its own reply first.
+        """
         if session in self._first_attempts:
             await self._first_attempts[session].wait()
         command = self._by_session.get(session)

@@ -22,10 +22,16 @@ class Call(NamedTuple):
 
 
 class CommandBatch:
-    """Commands of one client. `watched`: versions that metadata rows must have, or the reply is a null array.
+    """Commands of one client that the executor gets together: one command, a part of a pipeline, or a transaction.
 
-    `rights`: what their client may do; None: everything. `is_last_attempt`: a blocking command does not wait.
-    `is_transaction`: they take effect together. Otherwise they take effect in order, and usually together.
+    The commands of a transaction (`is_transaction`) take effect together. Others take effect in order, and usually
+    together too. The session fills in the request, and the executor adds what it has found out, such as `is_refused`.
+
+    Fields:
+    - `version` is that of the protocol, 2 or 3
+    - `rights` says what the client may do; None means everything
+    - `watched` has the versions that metadata rows must still have, or else the reply is a null array
+    - `is_last_attempt`: a blocking command replies at once in place of waiting
     """
 
     def __init__(
@@ -38,7 +44,9 @@ class CommandBatch:
         is_transaction: bool = False,
     ) -> None:
         self.calls = calls
-        self.writes, self.flags, self.arguments = False, 0, 0  # of all commands together
+        self.writes = False  # one of the commands can change keys
+        self.flags = 0  # the union of the flags of the commands
+        self.arguments = 0  # the number of arguments of all commands
         for command, arguments, _ in calls:
             self.writes |= command.writes
             self.flags |= command.flags
@@ -53,11 +61,11 @@ class CommandBatch:
         self.reply_bytes = 0  # about the size of the replies
         self.is_cluster = False  # the connection is in cluster mode
         self.may_stream = False  # the connection can send replies with a LargeString
-        self.is_streamed = False  # one has
+        self.is_streamed = False  # a reply has a LargeString
         self.outage: ZkvError | None = None  # the cluster did not reply
         self.memory: dict[object, object] = {}  # see Context.memory
         self.reads: dict[RowAddress, KeyRead] | None = None  # see Context.reads
-        self.runners: Sequence[Runner] = ()  # of each command, if one has the flag RUNS_SCRIPT
+        self.runners: Sequence[Runner] = ()  # one for each command, if any command has the flag RUNS_SCRIPT
         self.awaited: Versions = {}  # a blocked command waits until one of these rows has another version
 
     def list_keys(self) -> None:
@@ -72,11 +80,11 @@ class CommandBatch:
 
     @property
     def is_divisible(self) -> bool:
-        """Whether `halves` can be executed instead."""
+        """Whether the commands may be committed in two `halves`, because they are several and no transaction."""
         return len(self.calls) > 1 and not self.is_transaction
 
     def halves(self) -> "list[CommandBatch]":
-        """Two batches with the same commands."""
+        """Divide the commands into two batches, to be executed one after the other."""
         middle = len(self.calls) // 2
         parts = (slice(middle), slice(middle, None))
         halves = [CommandBatch(self.calls[part], version=self.version, rights=self.rights) for part in parts]
@@ -87,6 +95,6 @@ class CommandBatch:
         return halves
 
     def refuse(self, error: RedisError) -> list[Reply]:
-        """Return the replies for an error of all commands."""
+        """Mark the batch as refused. Returns the error once for a transaction, and otherwise once for each command."""
         self.is_refused = True
         return [error] if self.is_transaction else [error] * len(self.calls)

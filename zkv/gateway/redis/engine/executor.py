@@ -1,10 +1,14 @@
 """Executes commands: loads the keys that they use, runs them in memory, and commits what they have changed.
 
-Commands that write wait for their keys in queues. Transactions and commands with several keys first wait in a queue of
-exactly these keys, in which they share commits: the workers of a job queue all send the same ones.
+A read waits in no queue. A command that writes first waits until no other command of this gateway
+changes its keys, and the commands that wait for the same key then share one commit.
 
-The scripts of a user share commits if their first key is the same, since the others often name one job. They then wait
-in queues of their user, so that the queue of all commands has at most one commit with scripts of a user for each key.
+Transactions and commands with several keys first wait in a queue for exactly that set of keys, where they can share
+commits. This helps job queues, whose workers all name the same keys.
+
+The scripts of one user share commits if their first key is the same, since their other keys often name a single job.
+They then wait for their keys in queues of that user. So the common queue of a key has at most one commit with scripts
+of each user.
 """
 
 import asyncio
@@ -50,7 +54,7 @@ C = TypeVar("C", bound=Context)
 
 
 class _Outcome(NamedTuple):
-    """Of one execution of a batch. `messages`: to publish after the commit, by the place of their command."""
+    """The result of one run of a batch. `messages` are published after the commit; their keys are command indexes."""
 
     replies: list[Reply]
     messages: dict[int, list[Message]]
@@ -65,12 +69,20 @@ _Execution = Callable[[WorkingSet], list[_Outcome] | Coroutine[object, object, l
 class Executor:
     """Executes the commands of all connections of a gateway.
 
-    `execute` lets a batch wait for its keys, and `_commit` then gives one or more batches to an `Attempts`, which runs
-    `_outcomes` until a commit succeeds. The queues only avoid conflicts: each commit checks the versions of its rows.
+    `execute` lets a batch wait for its keys. `_commit` then gives one or more batches to an `Attempts`, which runs
+    `_outcomes` until a commit succeeds.
 
-    `rows`: the tables. `recent` and `new_keys`: hints that save a load. `queues`: the commands that wait for a key.
-    `blocked` and `tracked` learn of each commit. `relay` sends the messages of commands after their commit, and
-    `subscribers` returns the number of clients that get a message.
+    Invariants:
+    - each commit checks the versions of the rows that it has read, so the queues only avoid conflicts
+    - a batch takes its keys in sorted order, so two batches cannot wait for each other
+    - messages are published only after the commit of their commands
+
+    Fields:
+    - `rows` reads and writes the tables
+    - `recent` and `new_keys` are hints that save a load
+    - `queues` has the commands that wait for a key
+    - `blocked` and `tracked` learn of each commit, to wake blocked clients and to send invalidations
+    - `relay` sends published messages, and `subscribers` returns the number of clients that get a message
     """
 
     def __init__(self, rows: Rows, relay: Relay, subscribers: Callable[[Message], int], lua: Lua) -> None:
@@ -103,10 +115,12 @@ class Executor:
         self.tracked.lose(databases)
 
     async def execute(self, batch: CommandBatch) -> list[Reply]:
-        """Return the replies. An error of the store is a reply, too. Raises RedisError if a key is too long.
+        """Execute a batch and return its replies.
 
-        The commands of a pipeline after PIPELINE_REPLY_BYTES of replies, or after PIPELINE_SCRIPTS_S of scripts, are
-        not executed, and have no reply.
+        An error of the cluster becomes a reply too. Raises RedisError if a key is too long.
+
+        A pipeline can get fewer replies than it has commands. It stops after PIPELINE_REPLY_BYTES of replies or after
+        PIPELINE_SCRIPTS_S of scripts, and the remaining commands are not executed.
         """
         if batch.arguments > BATCH_OPERATIONS_MAX:
             await in_slices(CommandBatch.list_keys, batch)
@@ -122,7 +136,9 @@ class Executor:
             if batch.writes and (len(keys) > 1 or (keys and batch.is_transaction)) and not batch.watched:
                 return await self._wait_for_keys(self._key_set_queues, [tuple(keys)], batch)
             return await self._wait_for_keys(self.queues, keys, batch)
-        named = [one for call in batch.calls if (one := named_scripts(call.command.name, call.arguments)) is not None]
+        named = [
+            digests for call in batch.calls if (digests := named_scripts(call.command.name, call.arguments)) is not None
+        ]
         try:
             scripts = await self._scripts.current(chain.from_iterable(named)) if named else Scripts()
         except ZkvError as error:
@@ -145,11 +161,11 @@ class Executor:
             return (await _commit_locked(queues, keys, [batch]))[0]
         try:
             return await queues.join(keys[0], batch)
-        except Unavailable as error:  # of the commands that had the key before
+        except Unavailable as error:  # the commands that held the key before got no reply from the cluster
             return _refuse_all([batch], error)[0]
 
     async def _commit_with_keys(self, batches: Sequence[CommandBatch]) -> list[list[Reply]]:
-        """Commit batches that have the same keys when no other command changes these."""
+        """Commit batches that all name the same keys, as soon as no other command changes those keys."""
         return await _commit_locked(self.queues, _lock_order(batches[0].keys), batches)
 
     async def _commit_scripts_of_user(self, batches: Sequence[CommandBatch]) -> list[list[Reply]]:
@@ -163,15 +179,15 @@ class Executor:
         try:
             await locks.lock()
             return await self._commit(batches, locks)
-        except Unavailable as error:  # of the commands that had the key before
+        except Unavailable as error:  # the commands that held the key before got no reply from the cluster
             return _refuse_all(batches, error)
         finally:
             locks.release(batches[-1].outage)
 
     async def _commit(self, batches: Sequence[CommandBatch], locks: ScriptLocks | None = None) -> list[list[Reply]]:
-        """Execute batches with one commit. If that is refused, execute parts of them, one after the other.
+        """Execute batches with one commit. If that commit is refused, execute smaller parts one after the other.
 
-        `locks`: the batches have scripts.
+        `locks` is given if the batches have scripts.
         """
         is_divisible = len(batches) == 1 and batches[0].is_divisible
         key = next(iter(batches[0].keys), None) if batches[0].writes else None
@@ -212,7 +228,8 @@ class Executor:
     ) -> None:
         """Tell the batches, the tracking clients and the blocked clients what a commit has done."""
         self.statistics.add_lookups(*attempts.lookups)
-        is_last = True  # otherwise the commit can have an element that the blocked command has not seen
+        # All later batches are blocked too. Otherwise the commit can have an element that the blocked one has not seen.
+        is_last = True
         for batch, outcome in zip(reversed(batches), reversed(outcomes), strict=True):
             batch.memory, batch.is_refused = outcome.memory, outcome.is_refused
             batch.reply_bytes = outcome.reply_bytes
@@ -230,12 +247,16 @@ class Executor:
     async def _after_refusal(
         self, batches: Sequence[CommandBatch], locks: ScriptLocks | None, error: RedisError | ZkvError
     ) -> list[list[Reply]]:
-        """Reply with the error, or commit smaller parts: a full table or disk accepts their reads and deletions."""
+        """Handle a refused commit: try smaller parts where that can help, and otherwise reply with the error.
+
+        Parts can help after a limit or a conflict. They also help with a full table or disk, which still accepts reads
+        and deletions.
+        """
         is_divisible = len(batches) == 1 and batches[0].is_divisible
         if isinstance(error, ZkvError) and not (lacks_room(error) and (len(batches) > 1 or is_divisible)):
             return _refuse_all(batches, error)
         if isinstance(ended := error.__cause__, ScriptEnded) and ended.runner is not None:
-            ended.runner.ending = ended  # it does not run again with each half
+            ended.runner.ending = ended  # so that the killed script does not run again with each half
         if len(batches) > 1:
             middle = len(batches) // 2
             return [*await self._commit(batches[:middle], locks), *await self._commit(batches[middle:], locks)]
@@ -244,9 +265,10 @@ class Executor:
         return [await self._commit_halves(batches[0], locks)]
 
     async def _commit_halves(self, batch: CommandBatch, locks: ScriptLocks | None) -> list[Reply]:
-        """After a streamed reply, the second half is left for later: it can replace the string.
+        """Commit the halves of a batch one after the other. The second half can be left for a later execution.
 
-        The same holds for tracked reads: `reads` has only one version of a key.
+        It is left after large replies. It is also left after a streamed reply, because it could replace the string
+        before that is sent. And it is left if reads are tracked, because `reads` holds only one version of a key.
         """
         first, second = batch.halves()
         replies, room = (await self._commit([first], locks))[0], limits.PIPELINE_REPLY_BYTES
@@ -261,7 +283,7 @@ class Executor:
         """Send the messages. If that fails, an error replaces the reply of each command that has published."""
         try:
             await self._relay.publish(
-                [one for outcome in outcomes for sent in outcome.messages.values() for one in sent]
+                [message for outcome in outcomes for sent in outcome.messages.values() for message in sent]
             )
         except ZkvError as error:
             for batch, outcome in zip(batches, outcomes, strict=True):
@@ -274,6 +296,10 @@ class Executor:
                     outcome.replies[place] = reply
 
     async def _used_rows(self, batches: Sequence[CommandBatch]) -> UsedRows:
+        """Prepare the rows of an execution.
+
+        The keys that the commands name are wanted, unless a blind write needs none.
+        """
         calls = batches[0].calls if len(batches) == 1 else [call for batch in batches for call in batch.calls]
         if not batches[0].writes:  # only batches that write share a commit
             used = UsedRows(None, self.new_keys, ("", 0))
@@ -293,6 +319,7 @@ class Executor:
         return used
 
     def _outcomes(self, batches: Sequence[CommandBatch], working_set: WorkingSet) -> list[_Outcome]:
+        """Run the handlers of all batches on one working set."""
         return together(partial(self._outcome, working_set), batches)
 
     def _outcome(self, working_set: WorkingSet, batch: CommandBatch) -> _Outcome:
@@ -316,9 +343,10 @@ class Executor:
         misses: Iterator[int],
         working_set: WorkingSet,
     ) -> list[_Outcome]:
-        """Run the scripts on one working set. A conflict or a missing page of one makes the others run again.
+        """Run batches with scripts on one working set.
 
-        So they are executed in halves after several missing pages, and until a slow script has its own commit.
+        A conflict or a missing page of one script makes all of them run again. So this raises Abandoned, which makes
+        the caller try halves, after several missing pages or if a slow script shares the commit.
         """
         used, may_halve = WorkingSetMemory(working_set), len(batches) > 1 or batches[0].is_divisible
         if may_halve and any(runner.is_slow for batch in batches for runner in batch.runners):
@@ -335,7 +363,7 @@ class Executor:
         return outcomes
 
     async def _script_outcome(self, working_set: WorkingSet, batch: CommandBatch, used: WorkingSetMemory) -> _Outcome:
-        """As `_outcome`. The handler of a command with the flag RUNS_SCRIPT can be a coroutine function."""
+        """Run one batch with scripts. Unlike in `_outcome`, a handler can be a coroutine that waits for a worker."""
         if _has_changed(working_set, batch.watched):
             return _Outcome([NULL_ARRAY], {}, {}, is_refused=True)
         for runner in set(batch.runners):
@@ -389,13 +417,14 @@ class Executor:
 async def _commit_locked(
     queues: KeyQueues, keys: Sequence[Hashable], batches: Sequence[CommandBatch]
 ) -> list[list[Reply]]:
+    """Take the keys in the given order, commit the batches, and release the keys."""
     locked: list[Hashable] = []
     try:
         for key in keys:
             await queues.lock(key)
             locked.append(key)
         return await queues.commit(batches)
-    except Unavailable as error:  # of the commands that had the key before
+    except Unavailable as error:  # the commands that held the key before got no reply from the cluster
         return _refuse_all(batches, error)
     finally:
         for key in locked:
@@ -403,7 +432,7 @@ async def _commit_locked(
 
 
 def _calls_with_room(working_set: WorkingSet, batch: CommandBatch, outcome: _Outcome) -> Iterator[Call]:
-    """The commands of a batch. Those of a pipeline end when the replies so far are too large."""
+    """Yield the commands of a batch. A pipeline ends early when its replies so far are too large."""
     for call in batch.calls:
         if working_set.reply_bytes > limits.PIPELINE_REPLY_BYTES and not batch.is_transaction and outcome.replies:
             return
@@ -411,12 +440,16 @@ def _calls_with_room(working_set: WorkingSet, batch: CommandBatch, outcome: _Out
 
 
 def _lock_order(keys: Collection[RowAddress]) -> list[RowAddress]:
-    """The keys to wait for. With more than one batch can have, the versions alone order the commit."""
+    """Return the keys to wait for, in order.
+
+    A command with more than BATCH_OPERATIONS_MAX keys waits for none, and relies on the versions that its commit
+    checks.
+    """
     return sorted(keys) if len(keys) <= BATCH_OPERATIONS_MAX else []
 
 
 def _written_keys(batches: Sequence[CommandBatch]) -> list[RowAddress]:
-    return _lock_order({key for one in batches if one.writes for key in one.keys})
+    return _lock_order({key for batch in batches if batch.writes for key in batch.keys})
 
 
 def _has_changed(working_set: WorkingSet, watched: Versions) -> bool:
@@ -440,7 +473,11 @@ def _is_blind(calls: Sequence[Call]) -> bool:
 
 
 def error_reply(error: ZkvError) -> RedisError:
-    """The reply for an error of the store. Clients repeat a command after LOADING, but not after UNKNOWN."""
+    """Return the error reply for an error of the cluster.
+
+    LOADING says that the command has had no effect, so clients may repeat it. UNKNOWN says that a write may have been
+    done. OOM says that a quota or a disk is full.
+    """
     if error.effect != "none":
         return RedisError(f"UNKNOWN zkv: {error.what}; the write may have been done")
     if isinstance(error, QuotaExceeded):

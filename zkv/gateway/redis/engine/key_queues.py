@@ -1,8 +1,8 @@
-"""Queues of the commands that change a key.
+"""Queues in which the commands of one gateway wait for the keys that they change.
 
-Commands on one key that arrive during a commit wait, and then run together and are committed together. So a queue that
-many clients use costs one commit for a round trip, not one for each client. The queues only avoid conflicts: each
-commit checks the versions of its rows.
+Commands that arrive during a commit on their key wait, and then run and commit together. So a key that many clients
+write costs one commit for each round trip, not one for each client. The queues only avoid conflicts: each commit still
+checks the versions of its rows.
 """
 
 import asyncio
@@ -19,7 +19,11 @@ from zkv.net import machine
 
 
 class _Waiter(NamedTuple):
-    """A client that waits for a key. `batch`: it is executed with others; None: the client executes its commands."""
+    """A client that waits for a key.
+
+    With a `batch`, the queue executes it together with other batches. With None, the client gets the key as a lock, and
+    executes its commands itself.
+    """
 
     batch: CommandBatch | None
     result: asyncio.Future[list[Reply]]
@@ -27,7 +31,14 @@ class _Waiter(NamedTuple):
 
 
 class KeyQueues:
-    """`commit` executes batches with one commit. `waiting` has the keys that are in use."""
+    """One queue for each key that a command of this gateway is changing.
+
+    Invariants:
+    - a key is in `waiting` exactly while one holder has it: a client, or a task that commits several batches
+    - the waiters of a key get it in the order of their arrival
+
+    `commit` executes several batches with one commit, and returns the replies of each.
+    """
 
     def __init__(self, commit: Callable[[Sequence[CommandBatch]], Awaitable[list[list[Reply]]]]) -> None:
         self.commit = commit
@@ -60,7 +71,11 @@ class KeyQueues:
             raise
 
     def release(self, key: Hashable, outage: ZkvError | None) -> None:
-        """The key is free: let the next ones have it. `outage`: the last commands got no reply of the cluster."""
+        """Pass the key on: to the next client that locks it, or to one commit of the next waiting batches.
+
+        `outage` says that the last holder got no reply from the cluster. Commands that have waited longer than QUEUED_S
+        then fail too, so that they do not each wait for a time-out of their own.
+        """
         waiting = self.waiting[key]
         while outage is not None and waiting and machine.monotonic_s() - waiting[0].since_s > limits.QUEUED_S:
             result = waiting.popleft().result
@@ -109,9 +124,10 @@ def _further_keys(first: CommandBatch | None, other: CommandBatch | None) -> int
 
 
 class ScriptLocks:
-    """The keys of scripts, in the queues of all commands. A script that takes long releases them while it runs.
+    """The keys that a commit with scripts holds in the queues of all commands.
 
-    Other commands can then cause a conflict. So a script that has ended late keeps its keys longer in its next run.
+    Scripts that run longer than `hold_s` release the keys, so that they do not block other clients. Those clients can
+    then cause a conflict. So `hold_s` grows after each such run, and the next run keeps the keys longer.
     """
 
     def __init__(self, queues: KeyQueues, keys: Sequence[Hashable]) -> None:
@@ -135,7 +151,7 @@ class ScriptLocks:
             self._queues.release(key, outage)
 
     def __enter__(self) -> None:
-        """The scripts run, or wait for a worker."""
+        """Start the timer that releases the keys, while the scripts run or wait for a worker."""
         self._began_s = machine.monotonic_s()
         self._timer = asyncio.get_running_loop().call_later(self.hold_s, self.release) if self._locked else None
 
@@ -144,7 +160,7 @@ class ScriptLocks:
             self._timer.cancel()
 
     async def ended(self) -> None:
-        """The scripts have returned. Wait for the keys if they were released."""
+        """Take the keys again for the commit, if they were released while the scripts ran."""
         if len(self._locked) < len(self._keys):
             took_s = max(machine.monotonic_s() - self._began_s, self.hold_s)
             self.hold_s = min(2 * took_s, limits.SCRIPT_S_MAX + limits.SCRIPT_COMMANDS_S_MAX)

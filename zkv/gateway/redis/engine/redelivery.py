@@ -1,8 +1,9 @@
-"""Delivers the elements of job lists at least once; see `held_elements`.
+"""Decides when a client has acknowledged an element that it has popped from a job list.
 
-Only the client can tell that a reply has arrived, and a worker needs a further command to register its job. So a
-command that begins after all replies acknowledges an element, and so does a connection that stays open. The rest of a
-pipeline does not. In each case, the client's host must have received the reply.
+A job list is a list that `--redeliver` names. A blocking pop keeps a copy of its elements until the client has
+acknowledged them; see `held_elements`. Redis has no command for this, so two signs count as an acknowledgement: the
+client begins a new command after all its replies, or its connection stays open for a while. Further commands of the
+same pipeline do not count. In both cases, the client's host must have received the reply of the pop.
 """
 
 import asyncio
@@ -22,12 +23,15 @@ from zkv.net import machine
 
 
 class Redelivery:
-    """Of one gateway. `pops`: see `holding_pops`; empty: there are no job lists."""
+    """Deletes the copies of acknowledged elements, for all connections of a gateway.
+
+    `pops` has the commands that replace the blocking pops; see `holding_pops`. It is empty without job lists.
+    """
 
     def __init__(self, executor: Executor) -> None:
         self.pops: Mapping[str, Command] = {}
         self._executor = executor
-        self._acknowledged: dict[tuple[int, bytes], list[bytes]] = {}  # fields, by the hash that has them
+        self._acknowledged: dict[tuple[int, bytes], list[bytes]] = {}  # the fields to delete, by their hash of copies
         self._tasks: set[asyncio.Task[None]] = set()  # one for each of these hashes
 
     def use_for(self, patterns: Sequence[bytes]) -> None:
@@ -50,13 +54,17 @@ class Redelivery:
         self._acknowledged[database, key] += fields
 
     async def stop(self) -> None:
-        """Finish the deletions, if that is quick."""
+        """Wait a short time for the deletions in progress, and then cancel them."""
         if self._tasks:
             for task in (await asyncio.wait(self._tasks, timeout=limits.RELEASE_STOP_S))[1]:
                 task.cancel()
 
     async def _release_all(self, database: int, key: bytes) -> None:
-        """It gives up when the elements are due anyway. After an error it takes fewer, because they can be large."""
+        """Delete the acknowledged copies in one hash.
+
+        After an error it deletes fewer at once, because they can be large. It gives up after HELD_S without success,
+        since the elements are due for redelivery by then.
+        """
         fields, succeeded_s = self._acknowledged[database, key], machine.monotonic_s()
         count = limits.RELEASED_FIELDS_MAX
         try:
@@ -76,7 +84,11 @@ class Redelivery:
 
 @dataclass(slots=True)
 class _Sent:
-    """`end`: the bytes of all replies up to that of the pop. `checks`: those that have found it received."""
+    """The elements of a pop whose reply is written.
+
+    `end` is the position of the end of that reply in the connection's output. `checks` counts the checks that have
+    found the reply received and the connection open.
+    """
 
     held: Held
     end: int
@@ -84,7 +96,10 @@ class _Sent:
 
 
 class Deliveries:
-    """The elements that one connection has popped. `taken`: their reply is not written yet. `sent`: it is."""
+    """The elements that one connection has popped from job lists and not yet acknowledged.
+
+    `taken` has those whose reply is not written yet, and `sent` has the others.
+    """
 
     def __init__(self, redelivery: Redelivery) -> None:
         self.pops = redelivery.pops
@@ -93,19 +108,19 @@ class Deliveries:
         self._redelivery = redelivery
 
     def written(self, written_bytes: int) -> None:
-        """The replies so far are written, and have this size."""
+        """Note that the replies of `taken` are written. `written_bytes` is the connection's whole output so far."""
         self.sent += [_Sent(held, written_bytes) for held in self.taken]
         self.taken = []
 
     def acknowledge(self, received_bytes: int) -> None:
-        """The client has read what its host has received."""
+        """Acknowledge the elements whose replies are within the `received_bytes` that the client's host has got."""
         while self.sent and self.sent[0].end <= received_bytes:
             self._redelivery.acknowledge(self.sent.popleft().held)
 
     def stayed_open(self, received_bytes: int) -> None:
-        """One more check has found the connection open.
+        """Count a check that has found the connection open, and acknowledge elements after IDLE_CHECKS of them.
 
-        They are counted, not timed: after a pause, a gateway may not have noticed yet that the client has left.
+        Checks are counted, not timed: a gateway that was paused may not have noticed yet that the client has left.
         """
         for one in self.sent:
             one.checks += one.end <= received_bytes

@@ -1,4 +1,7 @@
-"""Copies of large elements that a write returns. A pop deletes the row of its element before the client has read it."""
+"""Copies the large elements that a write returns.
+
+A pop deletes the row of its element before the client has read the reply. So the reply is streamed from a copy.
+"""
 
 from collections.abc import Sequence
 
@@ -9,9 +12,10 @@ from zkv.gateway.redis.model.large_strings import CopiedString, Part, Span, stor
 
 
 class ReplyCopies:
-    """Uploads that no row names, for all attempts of one execution.
+    """The copies for the replies of one execution. They are uploads that no row names, and all attempts share them.
 
-    The sender of a reply discards its copies. So each string has its own, also if two clients get the same element.
+    The sender of a reply discards its copies. So each string has its own copy, also if two clients get the same
+    element.
     """
 
     def __init__(self, large: LargeContent) -> None:
@@ -19,7 +23,7 @@ class ReplyCopies:
         self._copies: dict[tuple[int, tuple[Part, ...]], list[Part]] = {}  # by the place and parts of the string
 
     async def make(self, strings: Sequence[CopiedString]) -> None:
-        """Give the strings the parts of copies, and discard those of other strings. Raises ZkvError."""
+        """Copy each string, and point it at its copy. Discard the copies that are no longer needed. Raises ZkvError."""
         wanted = {(place, tuple(one.parts)): one for place, one in enumerate(strings)}
         for name in [one for one in self._copies if one not in wanted]:
             await self._large.discard_parts(self._copies.pop(name))

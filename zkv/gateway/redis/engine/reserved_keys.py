@@ -20,10 +20,13 @@ _NAME_BYTES: Final = 200  # of a key in a message
 
 
 class ReservedKeys:
-    """The failed commits of one execution, which began at `began_s`.
+    """Counts the failed commits of one execution, and decides when its next attempts reserve their keys.
 
-    `has_watch`: the attempt after the first failure reserves nothing, because it mostly ends without a commit.
-    `reservation`: that of the present attempt. `lost`: the commits that have failed although they had one.
+    They do so after UNRESERVED_CONFLICTS failures, or after a failure once the execution has taken UNRESERVED_S since
+    `began_s`. With `has_watch`, the first failure is never enough: the next attempt mostly finds a watched key changed,
+    and ends without a commit.
+
+    `reservation` is that of the present attempt. `lost` counts the commits that have failed in spite of a reservation.
     """
 
     def __init__(self, rows: Rows, began_s: float, *, has_watch: bool) -> None:
@@ -40,19 +43,19 @@ class ReservedKeys:
 
     @property
     def is_held(self) -> bool:
-        """Whether the present attempt has got all that it has asked for."""
+        """Whether the present attempt has got all reservations that it has asked for."""
         return self.reservation is not None and self.reservation.is_held
 
     @property
     def name(self) -> str:
-        """A key that another client has changed, for a message."""
+        """The text that names a contended key in an error message."""
         address = self._changed or next(iter(self._required), None)
         if address is None:
             return "the keys"
         return f"the key {key_of(address.key)[:_NAME_BYTES].decode(errors='replace')!r}"
 
     def note_failure(self, required: Versions, writes: Sequence[Placed]) -> None:
-        """The commit of loaded rows has failed."""
+        """Count a commit that has failed although its rows were freshly loaded, and decide whether to reserve."""
         self._failures += 1
         is_slow = machine.monotonic_s() - self._began_s >= limits.UNRESERVED_S and self._failures > self._has_watch
         self._reserves = is_slow or self._failures >= limits.UNRESERVED_CONFLICTS
@@ -61,14 +64,18 @@ class ReservedKeys:
         self._written |= {RowAddress(database, cast(Put, one).key) for database, one in each(writes)}
 
     def note_load(self, rows: RowsByAddress) -> None:
-        """Find a key that has caused the failure."""
+        """Find among newly loaded rows a key that has changed since the failed commit, for `name`."""
         versions = each(self._required.items())
         self._changed = next(
-            (one for one, old in versions if one in rows and version_of(rows[one]) != old), self._changed
+            (address for address, old in versions if address in rows and version_of(rows[address]) != old),
+            self._changed,
         )
 
     async def reserve(self, addresses: Collection[RowAddress]) -> None:
-        """These rows are loaded next. The wait for other holders ends with the time for a reply."""
+        """Reserve the keys that are loaded next, if that was decided.
+
+        It waits for other holders only while the command has time left for its reply.
+        """
         if not self._reserves:
             return
         if self.reservation is None:
@@ -76,11 +83,11 @@ class ReservedKeys:
             self.reservation = Reservation(age_s, max(limits.REQUEST_S - age_s, _WAIT_S_MIN))
         if self.reservation.is_held:
             await self._rows.reserve(
-                self.reservation, [one for one in addresses if is_metadata(one.key)], self._written
+                self.reservation, [address for address in addresses if is_metadata(address.key)], self._written
             )
 
     def release(self) -> None:
-        """The attempt has ended, or it writes its keys by another request than its commit."""
+        """End the reservation: the attempt has ended, or must write its keys by another request than its commit."""
         if self.reservation is not None:
             self._rows.release(self.reservation)
             self.reservation = None

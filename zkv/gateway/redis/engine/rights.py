@@ -16,9 +16,10 @@ WRONG_PASSWORD: Final = "WRONGPASS invalid username-password pair or user is dis
 
 
 class Rights:
-    """What the user of one connection may do. `login` None: the client has not logged in. `host`: its address.
+    """Checks what the user of one connection may do, by the present rules of the cluster.
 
-    `is_at_sentinel`: the connection has the channels of a Sentinel. They tell only what SENTINEL tells each user.
+    `login` is None until the client has logged in, and `host` is the client's address. At a Sentinel
+    (`is_at_sentinel`), each user may subscribe: its channels tell nothing that the command SENTINEL does not.
     """
 
     def __init__(self, access: Access, host: str, *, is_at_sentinel: bool = False) -> None:
@@ -44,7 +45,7 @@ class Rights:
 
     @property
     def owner(self) -> str:
-        """The user that owns what the client leaves in the gateway; "": the client has not logged in."""
+        """The user that owns the client's scripts and other state in the gateway; empty without a login."""
         return self.login.user if self.login is not None else ""
 
     async def log_in(self, user: bytes, password: bytes) -> None:
@@ -78,8 +79,8 @@ class Rights:
     def require_write(self, database: int, key: bytes = b"") -> None:
         """Check that the client may change a database, or this key of it. Raises RedisError.
 
-        The writers of any database may store and flush scripts: the name of a script follows from its text, and
-        clients send the text again after NOSCRIPT.
+        A user that may write any database may also store and flush scripts. That cannot harm others: the name of a
+        script follows from its text, and clients send the text again after NOSCRIPT.
         """
         if not self.access.has_users:
             return
@@ -128,7 +129,10 @@ class Rights:
             raise RedisError(f"ERR {self.access.logins.refusal}; {self.access.failure.advice}")
 
     def _require(self, right: Right, tables: tuple[str, ...], name: str = "") -> None:
-        """`name`: of the command that declares the right; empty: the data is opened now."""
+        """Raise RedisError unless the user has the right on each table.
+
+        `name` is the command that declares the right. It is empty if the check is for an access to the data.
+        """
         for table in tables:
             if not self.access.decide(self.login, right, (table,), self._host, name or "open"):
                 self._require_rules()

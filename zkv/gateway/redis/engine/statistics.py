@@ -16,14 +16,14 @@ _CODE_BYTES_MAX: Final = 32
 _WORDS_MAX: Final = 32  # of a command in the slow log, as in Redis
 _WORD_BYTES_MAX: Final = 128
 
-# So many commands of one name have had the same outcome: (name, reply, count). An empty name: they are unknown.
+# The outcome of several commands of one name: (name, reply, count). The name is empty for unknown commands.
 # Only an error matters in the reply, so it can be empty after a success.
 Tally = tuple[str, bytes, int]
 
 
 @dataclass(slots=True)
 class CommandCounts:
-    """`calls` includes the `failed` ones, but not the `rejected` ones."""
+    """The statistics of one command name. `calls` includes the `failed` calls, but not the `rejected` ones."""
 
     calls: int = 0
     seconds: float = 0.0
@@ -43,7 +43,10 @@ class SlowCommand(NamedTuple):
 
 
 class Statistics:
-    """The counts since the start or the last reset. A command that takes `slow_s` or longer goes to `slow`."""
+    """The counts of a gateway since its start or the last reset.
+
+    `slow` is the slow log, which gets each command that takes `slow_s` or longer.
+    """
 
     def __init__(self) -> None:
         self.slow: deque[SlowCommand] = deque(maxlen=128)
@@ -59,11 +62,11 @@ class Statistics:
         self.error_replies = self.hits = self.misses = self.connections = 0
 
     def set_threshold(self, microseconds: int) -> None:
-        """A negative one turns the slow log off."""
+        """Set the duration from which a command enters the slow log. A negative duration turns the log off."""
         self.slower_than_us, self.slow_s = microseconds, microseconds / 1e6 if microseconds >= 0 else float("inf")
 
     def add(self, name: str, reply: bytes, count: int, seconds: float) -> str:
-        """Count a Tally, whose commands have taken so long together. Returns their outcome for the metrics."""
+        """Count a Tally whose commands have taken `seconds` together. Returns "ok" or "error" for the metrics."""
         counts = self.commands[name]
         counts.calls += count
         counts.seconds += seconds
@@ -73,7 +76,7 @@ class Statistics:
         return "ok"
 
     def add_lookups(self, hits: int, misses: int) -> None:
-        """Commands have found so many keys, and missed so many."""
+        """Count keys that commands have found (`hits`) and not found (`misses`)."""
         self.hits += hits
         self.misses += misses
 

@@ -1,10 +1,14 @@
-"""Deletes rows that belong to no key, and expired fields.
+"""Deletes the pages that belong to no key any more, expired keys, and expired fields of hashes.
 
-A key that expires, or that a plain SET replaces, leaves the pages of its old value. New pages are written together with
-their metadata row, and no later value has their prefix. A rename writes their owner row in the same commit. So if no
-head row names the pages and their owner row has not changed since, none ever will. A trim leaves garbage rows. A
-restore sends pages and owner rows only after their metadata row is acknowledged, so its speed does not matter. Each
-deletion has conditions, so any number of gateways can sweep at the same time.
+A key that expires, or that a SET replaces without reading it, leaves the pages of its old value behind. A trim leaves
+garbage rows, which name the pages that it has cut off.
+
+Deleting pages is safe for this reason: new pages are written together with their metadata row, a rename writes their
+owner row in the same commit, and no later value has the same prefix. So if no metadata row names some pages, and their
+owner row has not changed since that check, no row will ever name them. A restore keeps this true by sending pages and
+owner rows only after their metadata row is acknowledged.
+
+Each deletion has conditions, so any number of gateways can sweep at the same time.
 """
 
 import asyncio
@@ -32,14 +36,16 @@ from zkv.net import machine
 
 log = logging.getLogger("zkv")
 
-_RESTORE_S: Final = 10.0  # the restore of release 0.3.0 sends a page together with its metadata row
+# A wait before deletions: the restore of release 0.3.0 sends a page together with its metadata row.
+_RESTORE_S: Final = 10.0
 _PARTS: Final = 3  # the most paged lists of a value
 
 
 class Sweeper:
     """Finds and deletes abandoned pages, expired keys and old markers of watched keys.
 
-    `rows`: those through which this gateway writes.
+    It works in two ways. `sweep_keys` often visits the keys that this gateway's own commits have announced through
+    `rows`. `sweep` rarely scans all databases, and finds the rest.
     """
 
     def __init__(self, client: AsyncClient, rows: ClusterRows | None = None) -> None:
@@ -58,13 +64,16 @@ class Sweeper:
                 pass_s = machine.monotonic_s()
 
     def _interval_s(self) -> float:
-        """The time between two passes. The gateway's own reports show a full disk, also if no client writes."""
+        """Return the time between two passes, which is shorter while a disk is full.
+
+        The failure of the gateway's own status reports shows a full disk even if no client writes.
+        """
         reporter = REPORTERS.get(self._client)
         is_full = reporter is not None and is_full_disk(reporter.failure)
         return min(limits.SWEEP_INTERVAL_S, limits.SWEEP_FULL_DISK_S) if is_full else limits.SWEEP_INTERVAL_S
 
     async def sweep_keys(self) -> None:
-        """Delete the pages that this gateway expects to be left by now. That needs no scan of a database."""
+        """Visit the keys in `to_sweep` whose time has come, and delete what they have left. This scans no database."""
         now_ms, to_sweep = r.now_ms(), self._rows.to_sweep
         for pages in [one for one, at_ms in to_sweep.items() if at_ms <= now_ms]:
             del to_sweep[pages]
@@ -88,7 +97,10 @@ class Sweeper:
         await self._sweep_pages(prefix, waits=False)
 
     async def _delete_fields(self, metadata: RowAddress, row: bytes) -> None:
-        """Delete expired fields if the metadata row has some. Each commit calls `sweep_at` for the further ones."""
+        """Delete the expired fields of a hash, in a bounded number of commits.
+
+        Each commit schedules the further ones.
+        """
         now_ms, count = r.now_ms(), limits.SWEEP_FIELDS_MAX
         for _ in range(limits.SWEEP_COMMITS_MAX if 0 < r.field_times(row).sweep_ms <= now_ms else 0):
             try:
@@ -97,7 +109,7 @@ class Sweeper:
             except RedisError:  # the fields are large, or clients have changed the hash
                 count //= 2
             except ZkvError as error:
-                if not is_full_disk(error):  # which accepts the other deletions of the pass, and needs them
+                if not is_full_disk(error):  # a full disk accepts the other deletions of the pass, and needs them
                     raise
                 return
 
@@ -119,7 +131,10 @@ class Sweeper:
         return deleted
 
     async def _scan(self, database: int) -> list[RowAddress]:
-        """Delete what has expired. Returns the prefixes with garbage rows, or without a metadata row in their slot."""
+        """Scan a database and delete what has expired. Returns the prefixes of pages that may be abandoned.
+
+        These are the prefixes that have garbage rows, or that no metadata row in their slot names.
+        """
         found: dict[bytes, None] = {}
         slot, prefixes = b"", set[bytes]()
         async for page in scan_pages(self._client, table_name(database)):
@@ -141,7 +156,7 @@ class Sweeper:
         return [RowAddress(database, prefix) for prefix in found]
 
     async def _sweep_pages(self, prefix: RowAddress, *, waits: bool) -> int:
-        """Delete all rows with a prefix, or only the garbage if a key has them. Returns their number."""
+        """Delete all rows under a prefix, or only the garbage if a key still owns the pages. Returns their number."""
         deleted = 0
         async for page in scan_pages(self._client, table_name(prefix.database), prefix=prefix.key):
             if page.rows and await self._has_key(prefix, waits=waits):  # after the scan, which has the versions
@@ -153,7 +168,8 @@ class Sweeper:
     async def _has_key(self, prefix: RowAddress, *, waits: bool) -> bool:
         """Whether a metadata row names the pages, or may have done so during this call.
 
-        `waits`: also if a program that copies the rows in the order of their keys may still write one.
+        With `waits`, the pages of a renamed key also count as owned for RENAMED_PAGES_S if its metadata row is missing
+        and sorts after them. A program that copies rows in the order of their keys may still write that row.
         """
         database, owner = prefix.database, (await self._rows.load([prefix])).rows[prefix]
         if owner is None:

@@ -1,4 +1,7 @@
-"""The values of keys that are not strings: lists, hashes, sets, sorted sets and streams, each of paged lists."""
+"""The values of keys that are not strings: lists, hashes, sets, sorted sets and streams.
+
+Each consists of one to three paged lists. A paged list is an ordered list of items in a tree of pages.
+"""
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from copy import deepcopy
@@ -15,14 +18,16 @@ Field = tuple[Any, ...]  # an item of a hash
 
 
 def whole_item(item: object) -> object:
-    """The sort key of a list that a value gets in addition to those of its `keys`."""
+    """Return the item as its own sort key. It orders a paged list that is added later: the expiry times of a hash."""
     return item
 
 
 class Collection:
-    """A value of several items. `keys`: for each of its paged lists, the sort key of an item, or None.
+    """A value that consists of items, which are kept in the paged lists of `lists`.
 
-    `extra` is stored with the metadata row. `origin`: where it was read; None: it is new.
+    Each subclass declares in `keys` the sort key of each of its lists; with None, the commands choose the position of
+    each item. `extra` is further state, which is stored in the metadata row. A command that changes it sets
+    `has_new_extra`. `origin` names the stored pages from which the value was read, and is None for a new value.
     """
 
     name: ClassVar[str]
@@ -41,7 +46,7 @@ class Collection:
 
     @property
     def is_empty(self) -> bool:
-        """Whether the key does not exist any more. Only an empty stream exists."""
+        """Whether the value has no items left, so that its key ceases to exist. Streams override this."""
         return not self.lists[0]
 
     @property
@@ -63,22 +68,22 @@ class Collection:
         return len(self.lists[0])
 
     def paged_list(self, part: int) -> PagedList[Any]:
-        """A list, which is added if it is the next one."""
+        """Return the paged list with this index. The index after the last list adds an empty list."""
         if part == len(self.lists):
             self.lists = [*self.lists, PagedList(whole_item)]
         return self.lists[part]
 
     @property
     def scanned(self) -> PagedList[Any]:
-        """The list in the order of the members."""
+        """The paged list that is ordered by member, which HSCAN, SSCAN and ZSCAN go through."""
         return self.lists[-1]
 
     def scanned_whole(self) -> list[Any]:
-        """The items of that list, in the order in which Redis scans a small value."""
+        """Return all items of `scanned`, in the order in which Redis scans a small value."""
         return [*self.scanned]
 
     def live(self, items: Iterable[Any]) -> list[Any]:
-        """Those of these items of that list that have not expired."""
+        """Return the given items of `scanned` without those that have expired."""
         return [*items]
 
     def copy(self) -> "Collection":
@@ -103,11 +108,14 @@ class ListValue(Collection):
 
 
 class HashValue(Collection):
-    """Items (field, value) or (field, value, expiry time), in the order of the fields.
+    """A hash. Its items are (field, value) or (field, value, expiry time), in the order of the fields.
 
-    From the first TTL on, a second list has the items (expiry time, field), and `extra` has the `times`. A field counts
-    as expired only when the metadata row says so (rule 72). Before that, its use raises UnrecordedExpiry. `now_ms`: the
-    time of the execution; 0: no further field expires. `to_delete`: see `expire`.
+    Once a field has got a TTL, a second list has the items (expiry time, field), and `extra` stores the `times`. A
+    field counts as expired only when the metadata row says so (rule 72). Using a field whose time has passed before
+    that raises UnrecordedExpiry.
+
+    `now_ms` is the time of the execution; with 0, no further field expires. `to_delete` is the number of expired fields
+    that the next write deletes at least.
     """
 
     name = "hash"
@@ -124,7 +132,7 @@ class HashValue(Collection):
 
     @property
     def is_empty(self) -> bool:
-        """Also if the fields that a change has left have all expired. Can raise Missing."""
+        """Whether no field is left, or a change has left only fields that have expired. Can raise Missing."""
         if len(self.lists) == 1 or not self.lists[0]:
             return not self.lists[0]
         return self.is_changed and 0 < self._last_ms() <= max(self.now_ms, self.times.expired_ms)
@@ -184,7 +192,7 @@ class HashValue(Collection):
         return old is not None and (len(old) == 2 or self._forget_expiry(old))
 
     def _forget_expiry(self, old: Field) -> bool:
-        """An item with a TTL has left the first list. Returns whether it was live."""
+        """Drop the expiry time of a field that was removed or replaced. Returns whether the field had not expired."""
         is_live = self.is_live(old)
         self.lists[1].remove((old[2], old[0]))
         if not is_live:
@@ -205,7 +213,7 @@ class HashValue(Collection):
         return result
 
     def count_expired(self) -> None:
-        """Let `times` have the fields that have expired by `now_ms`. That alone does not change the value."""
+        """Update `times` with the fields that have expired by `now_ms`. That alone causes no write."""
         if self.times.is_due(self.now_ms):
             expiries = self.lists[1]
             expired = expiries.find((self.now_ms + 1, b""))[0]
@@ -215,10 +223,10 @@ class HashValue(Collection):
         return self.lists[1][index][0] if index < len(self.lists[1]) else 0
 
     def expire(self, key_ms: int) -> None:
-        """Before a write of a hash with two lists: record which fields have expired, and delete some of them.
+        """Prepare the write of a hash with TTLs: record which fields have expired, and delete some of them.
 
-        Those are `to_delete` and one for each change of a TTL, so that they cannot pile up in a busy hash.
-        `key_ms`: the expiry time of the key.
+        It deletes `to_delete` fields and one more for each change of a TTL, so that expired fields cannot pile up in a
+        busy hash. `key_ms` is the expiry time of the key itself.
         """
         self.count_expired()
         (fields, expiries), (_, expired, expired_ms, _) = self.lists, self.times
@@ -231,7 +239,7 @@ class HashValue(Collection):
 
 
 class SetValue(Collection):
-    """Members in their order as bytes."""
+    """A set. Its items are the members, in the order of their bytes."""
 
     name = "set"
     keys = (lambda item: item,)
@@ -303,7 +311,10 @@ class SortedSet(Collection):
 
 
 class StreamValue(Collection):
-    """Entries in the order of their ids, and two lists of `pending_entries`. `extra`: see `streams`."""
+    """A stream. Its first list has the entries by id, and `pending_entries` explains the other two.
+
+    `extra` has the last id and the consumer groups; see `commands.streams.state_of`.
+    """
 
     name = "stream"
     keys = (itemgetter(0, 1), itemgetter(0, 1, 2), lambda item: item)

@@ -72,7 +72,7 @@ def _payload(body: bytes, version: int) -> bytes:
 
 @contextmanager
 def _opened(payload: bytes) -> Iterator[tuple[Reader, int]]:
-    """As `open_payload`, with the limits and the errors of a command."""
+    """Open a payload for a command: apply the limits, and convert the errors of reading it to RedisError."""
     if len(payload) > _BATCHES * BATCH_BYTES_MAX:
         raise above_limit("the value", BATCH_BYTES_MAX)
     try:

@@ -1,7 +1,8 @@
-"""The keyspace events of one execution, and their rows.
+"""The keyspace events of one execution, and the rows that carry them.
 
-A changefeed does not say which command has changed a row. So a commit also writes its events, to a row with a short TTL
-in the slot of their keys. The changefeed has each version of that row.
+A changefeed does not say which command has changed a row. So a commit also writes its events to an event row, which has
+a short TTL and lies in the slot of their keys. Gateways with subscribers read each version of that row from the
+changefeed.
 """
 
 from collections.abc import Iterator, Sequence
@@ -15,12 +16,12 @@ from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.model.row_store import Placed, RowAddress
 from zkv.gateway.redis.protocol import limits
 
-_KIND: Final = b"v"  # after the metadata rows and pages of a slot
+_KIND: Final = b"v"  # event rows sort after the metadata rows and pages of their slot
 _EVENT_BYTES: Final = 32  # besides the key
 
 
 class Event(NamedTuple):
-    """`flag`: the letter of its class."""
+    """A keyspace event. `flag` is the letter of its class in `notify-keyspace-events`."""
 
     flag: str
     name: str
@@ -32,20 +33,23 @@ _unpack = msgspec.msgpack.Decoder(tuple[str, list[Event]]).decode
 
 
 class EventLog:
-    """Keeps the events of the classes in `flags`."""
+    """Collects the events of one execution. It ignores the classes that are not in `flags`."""
 
     def __init__(self, flags: str) -> None:
         self.flags = flags
         self._by_slot: dict[tuple[int, bytes], list[Event]] = {}
 
     def add(self, address: RowAddress, flag: str, name: str) -> None:
-        """The key with this metadata row has had an event."""
+        """Record an event of the key whose metadata row has this address."""
         if flag in self.flags:
             event = Event(flag, name, key_of(address.key))
             self._by_slot.setdefault((address.database, address.key[: r.SLOT_BYTES]), []).append(event)
 
     def writes(self, expired: Sequence[RowAddress]) -> list[Placed]:
-        """The rows of the events. `expired`: metadata rows that had expired before, and that the commit removes."""
+        """Return the writes of the event rows.
+
+        `expired` has the metadata rows of expired keys that the commit removes. Their event `expired` comes first.
+        """
         first = EventLog(self.flags)
         for address in expired:
             first.add(address, "x", "expired")
@@ -63,7 +67,7 @@ class EventLog:
 
 
 def key_of(row_key: bytes) -> bytes:
-    """The key that has this metadata row."""
+    """Return the name of the Redis key whose metadata row has this row key."""
     return row_key[r.SLOT_BYTES + 1 :]
 
 
@@ -73,5 +77,5 @@ def is_event_row(row_key: bytes) -> bool:
 
 
 def decode_events(row: bytes) -> tuple[str, list[Event]]:
-    """(the flags of the writer, the events). Raises ValueError."""
+    """Return the flags that the writer of an event row has used, and its events. Raises ValueError."""
     return _unpack(row[r.HEADER_BYTES :])

@@ -10,13 +10,17 @@ _ALL: Final = "g$lshzxetd"  # what A stands for
 _ORDER: Final = _ALL + "nKE"
 UNKNOWN_FLAGS: Final = _ALL + "n?"  # all events are stored, and the gateways of the subscribers choose
 _OF_COMMANDS: Final = frozenset("g$lshztn")
-_OF_STRINGS: Final = frozenset("g$nx")  # the last: the string can replace an expired key
+# The classes that a write of a string can cause; x: it can replace an expired key.
+_OF_STRINGS: Final = frozenset("g$nx")
 
 
 class EventSetting:
-    """`flags`: as last read, without A. They hold until `known_until_s`, because CONFIG SET waits that long.
+    """A gateway's copy of `notify-keyspace-events`, which decides what events its commits store.
 
-    `is_possible`: whether the cluster can have the setting. `renewal` waits a short time for the next read.
+    `flags` is the value as it was last read, with A expanded. The copy is valid until `known_until_s`, because CONFIG
+    SET waits that long before it replies. Without a valid copy, commits store all events.
+
+    `is_possible` tells whether the cluster can have the setting at all. `renewal` waits a short time for the next read.
     """
 
     def __init__(self, is_possible: Callable[[], bool] = lambda: True) -> None:
@@ -28,13 +32,13 @@ class EventSetting:
         self._shortcut_until_s = inf
 
     def learn(self, flags: str, until_s: float) -> None:
-        """The setting was read."""
+        """Keep the flags that were just read. They are valid until `until_s`."""
         self.flags, self.known_until_s, self._sent = flags, until_s, sent_flags(flags)
         self._shortcut_until_s = until_s if _OF_STRINGS.isdisjoint(self._sent) else -inf
 
     @property
     def is_known(self) -> bool:
-        """Whether `flags` hold now."""
+        """Whether `flags` is still valid."""
         return machine.monotonic_s() < self.known_until_s
 
     def allows_shortcut_writes(self) -> bool:
@@ -53,12 +57,12 @@ def parse_flags(text: str) -> str | None:
 
 
 def shown_flags(flags: str) -> str:
-    """The reverse of `parse_flags`."""
+    """Return the flags as CONFIG GET shows them, with A for all classes."""
     return flags.replace(_ALL, "A")
 
 
 def sent_flags(flags: str) -> str:
-    """The flags, if they name a class of events and a kind of channel; else empty."""
+    """Return the flags if they cause messages, and otherwise an empty text. They need a class, and K or E."""
     return flags if flags.strip("KE") not in ("", flags) else ""
 
 

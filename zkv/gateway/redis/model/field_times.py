@@ -3,15 +3,15 @@
 import struct
 from typing import Final, NamedTuple
 
-_STORED: Final = struct.Struct(">4Q")  # of a fixed size, because a full table refuses a write that adds bytes
+_STORED: Final = struct.Struct(">4Q")  # the size is fixed, because a full table refuses a write that adds bytes
 
 
 class FieldTimes(NamedTuple):
-    """Times are in ms since the epoch; 0: none.
+    """The summary of the TTLs of a hash's fields. Times are in ms since the epoch, and 0 means none.
 
-    `key_ms`: the expiry time of the key itself. The header of the row has that of the last field if it is earlier.
-    `expired`: the number of stored fields that have expired for all gateways: those with times up to `expired_ms`.
-    `next_ms`: the earliest expiry time of the other fields.
+    `key_ms` is the expiry time of the key itself. The header of the row has an earlier time if all fields expire before
+    that. `expired` counts the stored fields that have expired for all gateways, which are those with times up to
+    `expired_ms`. `next_ms` is the earliest expiry time of the other fields.
     """
 
     key_ms: int = 0
@@ -25,11 +25,11 @@ class FieldTimes(NamedTuple):
 
     @property
     def sweep_ms(self) -> int:
-        """From when on there are fields to delete."""
+        """The time from which the hash has expired fields for the sweeper to delete; 0 means never."""
         return self.expired_ms or self.next_ms
 
     def encode(self) -> bytes:
-        """The `extra` of the hash."""
+        """Return the bytes that the hash stores as its `extra`."""
         return _STORED.pack(*self)
 
 

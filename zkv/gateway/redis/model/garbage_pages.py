@@ -14,7 +14,7 @@ from zkv.gateway.redis.protocol import limits
 
 
 class Garbage:
-    """One version of a garbage row."""
+    """Deletes the pages of one garbage row, as long as that row keeps its version."""
 
     def __init__(self, rows: Rows, address: RowAddress, version: int) -> None:
         self._rows = rows
@@ -29,7 +29,7 @@ class Garbage:
         return self._deleted
 
     async def _delete(self, names: Sequence[PageName]) -> bool:
-        """Returns False if the garbage row has changed."""
+        """Delete these pages and all pages below them. Returns False if the garbage row has changed."""
         for name in [one for one in names if one.has_pages]:
             address = self._page(name)
             row = (await self._rows.load([address])).rows[address]

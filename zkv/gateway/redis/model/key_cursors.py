@@ -1,14 +1,15 @@
-"""The cursors of SCAN. They work on any gateway, and stay exact as doubles.
+"""The cursors of SCAN. They work on any gateway, and are small enough to stay exact as doubles.
 
-The lowest 14 bits of a cursor are a hash slot. A reply usually ends with a slot, and then the other bits are 0. Within
-a slot of many keys, they have a digest of the key that comes next. A gateway remembers the keys of its recent cursors,
-and searches the slot for that of any other. If that key is gone, the pass begins the slot again. So does a gateway of
-release 0.3.0, which reads only the slot.
+The lowest 14 bits of a cursor are a hash slot. A reply usually ends with the last key of a slot, and then the other
+bits are 0. If a reply ends within a slot, they hold a digest of the next key. A gateway remembers the keys of its
+recent cursors, and searches the slot for the key of any other cursor. If that key is gone, the scan begins the slot
+again. So does a gateway of release 0.3.0, which reads only the slot from a cursor.
 
-A pass must also end in a slot whose keys come and go. So the replies for the rest of the slot grow each time that the
-pass begins it again, or gets beyond what was its last key. The cursor counts these setbacks. New keys can also keep
-coming before a last key that stays, as the jobs of a queue do. So the replies also grow slowly with the keys that the
-pass has returned from the slot, and by one key each time that the key of its cursor is gone.
+A scan must also end in a slot whose keys come and go, so its replies grow while it makes no headway. They grow steeply
+at each setback: when the scan begins the slot again, or finds keys beyond what was the slot's last key. The cursor
+counts these setbacks. New keys can also keep arriving before a last key that stays, as the jobs of a queue do. So
+replies also grow slowly with the number of keys that were returned from the slot, and by one key each time that the key
+of a cursor is gone.
 """
 
 from collections import OrderedDict
@@ -25,18 +26,20 @@ from zkv.net import machine
 if TYPE_CHECKING:
     from zkv.gateway.redis.model.row_store import Rows
 
-_LEAST_KEYS: Final = (0, 100, 1_000, 5_000)  # of a reply, by setbacks; after a further one, it has the rest of the slot
+# The least keys of a reply, by the number of setbacks; after one more, a reply has the rest of the slot.
+_LEAST_KEYS: Final = (0, 100, 1_000, 5_000)
 _DIGESTS: Final = 2**53 // (r.SLOTS * len(_LEAST_KEYS))
-_PASSED_PER_KEY: Final = 5_000  # a reply has at least one key for so many that the pass has returned from its slot
+_PASSED_PER_KEY: Final = 5_000  # replies grow by one key for so many keys that were returned from the slot
 _LATEST: Final = -1  # in place of a cursor: the last one of a slot
-_SAMPLED: Final = -2  # likewise: where the last sample of a slot has ended
+_SAMPLED: Final = -2  # in place of a cursor: where the last sample of a slot has ended
 
 
 class Place(NamedTuple):
-    """Where a pass continues.
+    """Where a scan continues, and how large its next reply must be.
 
-    `last`: the last row key that it has seen the slot to have; empty: unknown. `least`: keys of the next reply.
-    `passed`: the keys that it has returned from the slot, and _PASSED_PER_KEY for each cursor whose key was gone.
+    `last` is the last row key that the scan has seen in the slot; empty means unknown. `least` is the least number of
+    keys of the next reply. `passed` counts the keys that were returned from the slot, plus _PASSED_PER_KEY for each
+    cursor whose key was gone.
     """
 
     row_key: bytes
@@ -47,7 +50,7 @@ class Place(NamedTuple):
 
 
 class Places:
-    """The places of the recent cursors of one gateway. They only save searches."""
+    """Remembers where the recent cursors of one gateway continue. This only saves searches for their keys."""
 
     def __init__(self) -> None:
         self._places: OrderedDict[tuple[int, int, int], Place] = OrderedDict()
@@ -64,14 +67,14 @@ class Places:
             self._places.popitem(last=False)
 
     def returned(self, database: int, page: "KeyPage") -> None:
-        """A reply has the cursor of this page."""
+        """Remember the place of a cursor that a reply has returned, if it points into a slot."""
         if page.cursor >= r.SLOTS:
             self.add(database, page.cursor % r.SLOTS, page.cursor, page.following)
             self.add(database, page.cursor % r.SLOTS, _LATEST, page.following)
 
 
 class KeyPage(NamedTuple):
-    """The heads for one reply, and its cursor with the place that it stands for."""
+    """The keys of one reply of SCAN, its cursor, and the place at which that cursor continues."""
 
     listed: Sequence[ListedKey]
     cursor: int = 0
@@ -79,7 +82,7 @@ class KeyPage(NamedTuple):
 
 
 async def next_keys(rows: "Rows", database: int, cursor: int, names: Names, count: int) -> KeyPage:
-    """About `count` heads from a cursor on."""
+    """Read about `count` keys from a cursor on, for one reply of SCAN."""
     place = await find_place(rows, database, cursor, names)
     listed = await list_keys(rows, database, names, place.row_key, keys_needed(place, count), _reply_keys(place, count))
     page = cut_page(listed, place, names, count)
@@ -88,7 +91,10 @@ async def next_keys(rows: "Rows", database: int, cursor: int, names: Names, coun
 
 
 def keys_needed(place: Place, count: int) -> int:
-    """How many heads `cut_page` must get, unless no further ones follow, or a slot begins after those of a reply."""
+    """Return how many keys `cut_page` needs to find the end of a reply.
+
+    Fewer suffice if no further keys exist, or if a new slot begins after the keys of the reply.
+    """
     return _reply_keys(place, count) + limits.SCAN_EXTRA_KEYS + 1
 
 
@@ -97,7 +103,10 @@ def _reply_keys(place: Place, count: int) -> int:
 
 
 def cut_page(listed: Sequence[ListedKey], place: Place, names: Names, count: int) -> KeyPage:
-    """The page of the heads from a place on. It has some more than `count` if it then ends with a slot."""
+    """Cut one reply from the listed keys, and compute its cursor.
+
+    The reply gets a few more keys than `count` if it then ends with the last key of a slot.
+    """
     least = _reply_keys(place, count)
     ends = (
         at for at in range(least, len(listed)) if not is_same_redis_slot(listed[at - 1].row_key, listed[at].row_key)
@@ -127,7 +136,7 @@ def slot_place(cursor: int) -> Place | None:
 
 
 async def find_place(rows: "Rows", database: int, cursor: int, names: Names) -> Place:
-    """The place of any cursor."""
+    """Return the place at which a cursor continues. For an unknown cursor within a slot, search its key."""
     if (place := slot_place(cursor)) is not None:
         return place
     rest, slot = divmod(cursor, r.SLOTS)
@@ -144,7 +153,11 @@ async def find_place(rows: "Rows", database: int, cursor: int, names: Names) -> 
 
 
 async def _search(rows: "Rows", database: int, names: Names, slot: int, digest: int) -> Place | None:
-    """A pass that alternates between gateways is just beyond the last cursor of each, so the search begins there."""
+    """Find the key with this digest in a slot.
+
+    The search begins at this gateway's last cursor in the slot: a scan that alternates between gateways is just beyond
+    it.
+    """
     latest = rows.places.get(database, slot, _LATEST)
     for start in [*([latest] if latest else []), Place(b"")]:
         async for page in KeyListing(database, names, start.row_key).pages(rows):
@@ -156,7 +169,10 @@ async def _search(rows: "Rows", database: int, names: Names, slot: int, digest: 
 
 
 async def sample_keys(rows: "Rows", database: int) -> list[bytes]:
-    """Some keys from a random slot on, for RANDOMKEY. The samples of a slot with many keys go through it in turn."""
+    """Return some keys from a random slot on, for RANDOMKEY.
+
+    In a slot with many keys, each sample continues after the last one, so that each key can be picked.
+    """
     count, start = limits.SAMPLED_KEYS, r.slot_prefix(int(machine.random() * r.SLOTS))
     listed = await _read_around(rows, database, ALL_NAMES, start, count)
     if len(listed) == count and (slot := ALL_NAMES.slot_from(listed[-1].row_key)) is not None:
@@ -170,6 +186,6 @@ async def sample_keys(rows: "Rows", database: int) -> list[bytes]:
 
 
 async def _read_around(rows: "Rows", database: int, names: Names, start: bytes, count: int) -> list[ListedKey]:
-    """After the last of the names, their first ones follow."""
+    """List `count` keys from `start` on, and wrap around to the first keys after the last."""
     listed = await list_keys(rows, database, names, start, count)
     return listed + [one for one in await list_keys(rows, database, names, b"", count - len(listed)) if one[0] < start]

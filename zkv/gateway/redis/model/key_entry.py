@@ -8,7 +8,10 @@ from zkv.gateway.redis.model.row_store import RowAddress
 
 
 class KeyState(NamedTuple):
-    """What the events of a command depend on. `assignments` and `edits` count changes of the key and of its items."""
+    """A summary of a key. The keyspace events of a command follow from the summaries before and after it.
+
+    `assignments` counts the changes of the key as a whole, and `edits` those of its items.
+    """
 
     exists: bool
     expires_ms: int
@@ -20,9 +23,10 @@ class KeyState(NamedTuple):
 
 
 class KeyRead(NamedTuple):
-    """`version`: of the metadata row; 0: none.
+    """What a command has read of a key, for client tracking.
 
-    `changes_ms`: when the key or one of its fields expires next; 0: never.
+    `version` is that of the metadata row, or 0 without a row. `changes_ms` is when the key or one of its fields expires
+    next, or 0 for never.
     """
 
     version: int
@@ -30,7 +34,7 @@ class KeyRead(NamedTuple):
 
 
 class Entry:
-    """A key in a working set."""
+    """One key in a working set, as the commands so far have left it. `value` None means that it does not exist."""
 
     __slots__ = ("address", "assignments", "expires_ms", "made_bytes", "stored", "value")
 
@@ -39,8 +43,8 @@ class Entry:
         self.value: Value | None = None
         self.expires_ms = 0
         self.stored: Collection | None = None  # the collection that was read, also after the key has another value
-        self.assignments = 0  # of a value or an expiry time; deletions count
-        self.made_bytes = 0  # of a value that the execution has made
+        self.assignments = 0  # how often the key was given a value or an expiry time, or was deleted
+        self.made_bytes = 0  # the size of a new value, as far as the working set has counted it
 
     @property
     def key(self) -> bytes:

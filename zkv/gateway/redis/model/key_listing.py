@@ -1,7 +1,7 @@
 """Lists the keys of a database in the order of their metadata rows, without their values.
 
 That order is by hash slot, and within a slot by name. So the names with one prefix are one range in each slot, and a
-list passes over the rest of the slot. A prefix with a whole hash tag has only one slot.
+listing skips the rest of the slot. A prefix that contains a whole hash tag needs only one slot.
 """
 
 from bisect import bisect, bisect_left
@@ -17,11 +17,11 @@ from zkv.gateway.redis.protocol.patterns import Glob
 if TYPE_CHECKING:
     from zkv.gateway.redis.model.row_store import Rows
 
-_FIRST_ROWS: Final = 32  # of a search; each further request asks for twice as many
+_FIRST_ROWS: Final = 32  # the rows of a search's first request; each further request asks for twice as many
 
 
 class ListedKey(NamedTuple):
-    """A metadata row. `kind`: the name of the type; empty: the row is a marker, or its key has expired."""
+    """A key in a listing. `kind` is the name of its type, and is empty for a marker or an expired key."""
 
     row_key: bytes
     kind: str
@@ -33,7 +33,7 @@ class ListedKey(NamedTuple):
 
 
 class Names(NamedTuple):
-    """The names that a request can return: those with a prefix in some hash slots."""
+    """A set of key names: those that begin with `prefix` and belong to one of `slots`."""
 
     prefix: bytes = b""
     slots: range = range(r.SLOTS)
@@ -47,23 +47,23 @@ class Names(NamedTuple):
         return after_prefix(self.start_in(slot))
 
     def slot_from(self, row_key: bytes) -> int | None:
-        """The first slot that can have such a name at this row key or after it."""
+        """Return the first slot that can have one of these names at `row_key` or after it."""
         place = bisect(self.slots, row_key, key=r.SLOT_FORMAT.__mod__)  # `slot_prefix` would be a call in each step
         if place and row_key < self.end_in(self.slots[place - 1]):
             place -= 1
         return self.slots[place] if place < len(self.slots) else None
 
     def first_from(self, row_key: bytes) -> bytes | None:
-        """The lowest row key from this one on that such a name can have."""
+        """Return the lowest possible row key of these names that is not below `row_key`, or None."""
         slot = self.slot_from(row_key)
         return None if slot is None else max(row_key, self.start_in(slot))
 
     def within(self, slots: range) -> "Names":
-        """Those of these names that are in some slots."""
+        """Restrict these names to a range of slots."""
         return Names(self.prefix, range(max(self.slots.start, slots.start), min(self.slots.stop, slots.stop)))
 
     def in_slot(self, slot: int) -> "Names":
-        """Those of these names that are in one slot."""
+        """Restrict these names to one slot."""
         return self.within(range(slot, slot + 1))
 
 
@@ -78,9 +78,10 @@ def names_for(pattern: Glob) -> Names:
 
 
 class KeyListing:
-    """The metadata rows from `start` up to `end`: all of `names`, and some others.
+    """A listing of keys that is read step by step.
 
-    `end` None: no further ones follow.
+    `listed` has the keys from the row key `start` up to `end`: all that belong to `names`, and perhaps others. `end` is
+    None when no further keys follow.
     """
 
     def __init__(self, database: int, names: Names, start: bytes) -> None:
@@ -91,7 +92,10 @@ class KeyListing:
         self._database = database
 
     async def read(self, rows: "Rows", count: int, enough: int = 0) -> None:
-        """Add so many heads, or as many as there are. It can stop once a slot begins after the first `enough` heads."""
+        """Add `count` keys to `listed`, or as many as there are.
+
+        With `enough`, it can stop earlier, once a new slot begins after that many keys.
+        """
         listed, wanted = self.listed, len(self.listed) + count
         while self.end is not None and len(listed) < wanted:
             listed += await self._next_page(rows, wanted - len(listed), max(enough - len(listed), 0))
@@ -99,7 +103,7 @@ class KeyListing:
                 return
 
     async def pages(self, rows: "Rows") -> AsyncIterator[list[ListedKey]]:
-        """The remaining heads in growing pages, which the list does not keep."""
+        """Yield the remaining keys in pages of growing size, without adding them to `listed`."""
         count = _FIRST_ROWS
         while self.end is not None:
             yield await self._next_page(rows, count)
@@ -113,17 +117,17 @@ class KeyListing:
         return listed_keys(found)
 
     def reaches(self, row_key: bytes) -> bool:
-        """Whether the heads from this row key on are in the list, or are the next that it reads."""
+        """Whether the keys from this row key on are in `listed`, or are the next ones to be read."""
         return self.start <= row_key and (self.end is None or row_key <= self.end)
 
     def listed_from(self, row_key: bytes, count: int) -> list[ListedKey]:
-        """At most so many of the heads that were read."""
+        """Return at most `count` of the keys that were read, from a row key on."""
         first = bisect_left(self.listed, (row_key,))
         return self.listed[first : first + count]
 
 
 def listed_keys(rows: Iterable[tuple[bytes, bytes]]) -> list[ListedKey]:
-    """The heads for some metadata rows, as of now."""
+    """Convert metadata rows to listed keys. The present time decides which have expired."""
     now_ms = r.now_ms()
     return [ListedKey(key, r.kind_of(row, now_ms)) for key, row in rows]
 
@@ -131,14 +135,14 @@ def listed_keys(rows: Iterable[tuple[bytes, bytes]]) -> list[ListedKey]:
 async def list_keys(
     rows: "Rows", database: int, names: Names, start: bytes, count: int, enough: int = 0
 ) -> list[ListedKey]:
-    """So many heads from a row key on, or as many as there are. `enough`: see `KeyListing.read`."""
+    """List `count` keys from a row key on, or as many as there are. For `enough`, see `KeyListing.read`."""
     found = KeyListing(database, names, start)
     await found.read(rows, count, enough)
     return found.listed
 
 
 async def last_row_key(rows: "Rows", database: int, names: Names, slot: int) -> bytes:
-    """The row key of the last of some names in a slot. Without any, it is the lowest that they can have."""
+    """Return the row key of the last key of `names` in a slot. Without such a key, return the start of the range."""
     start = names.start_in(slot)
     end: bytes | None = names.end_in(slot)
     while end is not None:

@@ -1,4 +1,4 @@
-"""The keys of one database, opened for one client. Commands reach a working set only through them."""
+"""The keys of one database, opened for one client. Handlers reach a working set only through this interface."""
 
 from collections.abc import Iterable
 from typing import TypeVar, cast
@@ -18,9 +18,9 @@ C = TypeVar("C", bound=Collection)
 
 
 class Keys:
-    """The keys of one database. `rights` None: the client may do everything.
+    """Reads and changes the keys of one database in a working set, by name and with checks of their type.
 
-    The first use raises RedisError if the client may not read the database.
+    The first use raises RedisError if the client may not read the database. With `rights` None, it may do everything.
     """
 
     def __init__(self, working_set: WorkingSet, database: int, rights: DatabaseRights | None) -> None:
@@ -61,7 +61,7 @@ class Keys:
         return self.content(value) if isinstance(value, LargeString) else value
 
     def any_string(self, key: bytes) -> String | None:
-        """As `string`, but a large one is not loaded."""
+        """Return the string without loading a large one, or None. Raises RedisError for another type."""
         value = self.find(key)
         if value is not None and not isinstance(value, bytes) and not isinstance(value, LargeString):
             raise RedisError(WRONG_TYPE)

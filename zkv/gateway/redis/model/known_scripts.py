@@ -1,7 +1,7 @@
-"""The scripts that a gateway knows: those of its clients, and those that SCRIPT LOAD has stored.
+"""The scripts that a gateway knows: those that its clients have run, and those that SCRIPT LOAD has stored.
 
-SCRIPT FLUSH writes a row, and replies after SCRIPTS_KNOWN_S. A gateway uses its scripts for that long after it has read
-the row, and forgets them when the row has another version.
+SCRIPT FLUSH must reach all gateways. It writes a row, and replies only after SCRIPTS_KNOWN_S. A gateway trusts its
+scripts for that long after it has read the row, and forgets them when the row has another version.
 """
 
 import asyncio
@@ -20,7 +20,7 @@ _DIGEST_BYTES: Final = 40
 
 
 class Scripts:
-    """The sources that a command can use, by their SHA-1 in lower case. `known`: those of the gateway."""
+    """The scripts that one command can use, by their SHA-1 in lower case. `known` is the gateway's cache."""
 
     def __init__(self, known: SizedCache[bytes] | None = None) -> None:
         self._known = known or SizedCache()
@@ -40,7 +40,10 @@ class Scripts:
 
 
 class KnownScripts:
-    """`database`: has the stored scripts. The methods raise ZkvError."""
+    """A gateway's cache of scripts, and its check for SCRIPT FLUSH. The methods raise ZkvError.
+
+    `database` is the number of the database that has the stored scripts.
+    """
 
     def __init__(self, rows: Rows, database: int) -> None:
         self._rows = rows
@@ -50,9 +53,9 @@ class KnownScripts:
         self._read_s = float("-inf")  # when the read of that version began
 
     async def current(self, digests: Iterable[bytes]) -> Scripts:
-        """The scripts for a command that has begun before this call, with the stored ones among `digests`.
+        """Return the scripts that a command may use, after loading the stored ones among `digests`.
 
-        The command can add to them. After a flush, later commands get others.
+        The result reflects each SCRIPT FLUSH that had replied before this call. The command can add scripts to it.
         """
         began_s = machine.monotonic_s()
         if began_s - self._read_s >= limits.SCRIPTS_KNOWN_S:
@@ -74,7 +77,7 @@ class KnownScripts:
         return scripts
 
     async def flushed(self) -> None:
-        """SCRIPT FLUSH was committed. Return when no gateway uses the earlier scripts."""
+        """Wait after the commit of SCRIPT FLUSH until no gateway uses the earlier scripts."""
         await asyncio.sleep(limits.SCRIPTS_KNOWN_S * limits.CLOCK_MARGIN)
 
     def _address(self, key: bytes) -> RowAddress:

@@ -9,7 +9,7 @@ from zkv.gateway.redis.model.row_store import RowAddress
 
 
 class LargeContent(Protocol):
-    """The content of large strings in the cluster. The methods raise ZkvError, which has no effect."""
+    """Reads and uploads the content of large strings. The methods raise ZkvError, and then have had no effect."""
 
     async def read(self, span: Span) -> bytes:
         """The bytes of a span. Raises ValueReplaced."""
@@ -21,10 +21,10 @@ class LargeContent(Protocol):
         """See WorkingSet.digest. Raises ValueReplaced."""
 
     async def upload(self, address: RowAddress, header: bytes, parts: AsyncIterator[bytes]) -> StoredValue:
-        """Upload the row of a string, which no key has before a commit names it."""
+        """Upload a string for a row. The upload stays invisible until a commit writes the returned value."""
 
     async def row(self, address: RowAddress, header: bytes, string: LargeString) -> StoredValue:
-        """The row of a key with this string. The content is copied, unless the key has its pieces already."""
+        """Return the value to write so that a key has this string. It uploads a copy unless the key has the pieces."""
 
     async def discard(self, address: RowAddress, row: LargeValue) -> None:
         """Let the cluster delete an upload that no commit has named."""

@@ -1,7 +1,7 @@
-"""Elements above MEMBER_BYTES_MAX. Each is alone in a leaf, whose row is that of any other leaf.
+"""Elements of collections that are larger than MEMBER_BYTES_MAX, and so are not loaded as a whole.
 
-The row is read without such strings: each becomes a LargeElement, which names its bytes in the row. No sort key is that
-large, so the pages never compare one.
+Each is alone in a leaf, whose row has the usual format. The reader of that row skips such a string, and puts a
+LargeElement in its place, which names its bytes in the row. No sort key is that large, so searches never compare one.
 """
 
 from collections.abc import Callable
@@ -20,7 +20,7 @@ _NUMBERS: Final = {0xCA: 4, 0xCB: 8} | {0xCC + place: 1 << place % 4 for place i
 
 
 def loaded_bytes_max() -> int:
-    """The length above which an element passes in pieces."""
+    """Return the length above which an element is not loaded as a whole, but transferred in pieces."""
     return max(limits.MEMBER_BYTES_MAX, limits.PIECE_BYTES)
 
 
@@ -34,7 +34,7 @@ class LeafReader:
         self._start, self._piece = 0, row.row.first
 
     def value(self, depth: int = 0) -> Any:
-        """The next value; at first, the items. As in `decode_page`, an item of several parts is a tuple."""
+        """Decode the next value. The first call returns the list of all items, in the form of `decode_page`."""
         first = self._take(1)
         if first[0] in _ARRAYS:
             count = self._length(_ARRAYS[first[0]]) if _ARRAYS[first[0]] else first[0] & 0x0F
@@ -69,7 +69,10 @@ def unloaded_bytes(item: object) -> int:
 
 
 def with_large_elements(item: Any, part: int | None) -> Any:
-    """The item with a LargeElement for each long string of one part; None: of all. An execution does not count them."""
+    """Return the item with a LargeElement in place of each long string, so that no execution counts its memory.
+
+    `part` is the index of the item's field to convert. With None, all fields are converted.
+    """
     if isinstance(item, bytes):
         return LargeElement([item]) if len(item) > loaded_bytes_max() else item
     if part is None:

@@ -1,4 +1,4 @@
-"""Strings above the size of a row. Commands cut, join and move them without their content."""
+"""Strings that are too large for one row. Commands cut, join and move them without loading their content."""
 
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
@@ -38,7 +38,10 @@ Part = bytes | Span | Zeros
 
 
 class LargeString:
-    """A string as a sequence of parts. `size`: their memory."""
+    """A string that is described by its parts: bytes in memory, spans of stored rows, and runs of zeros.
+
+    `len` is the length of the string, and `size` is the memory of the parts.
+    """
 
     name: Final = "string"
     is_empty: Final = False
@@ -68,7 +71,7 @@ class LargeString:
         return LargeString(parts)
 
     def own_row(self, address: RowAddress) -> LargeValue | None:
-        """The row at this address whose whole string this is, if there is one."""
+        """Return the stored row at this address if the string is exactly its content, and otherwise None."""
         only = self.parts[0] if len(self.parts) == 1 else None
         return only.row if isinstance(only, Span) and only == _whole(address, only.row) else None
 
@@ -88,16 +91,16 @@ class LargeElement(LargeString):
 
 
 class CopiedString(LargeString):
-    """A string of a reply, which a commit can delete. Before that, `parts` are replaced by those of an upload."""
+    """A string in the reply of a write, whose commit can delete it. So `parts` is pointed at a copy beforehand."""
 
 
 String = bytes | LargeString
 
 
 class Received(bytes):
-    """An argument that was uploaded while it arrived. Its own bytes only describe it, for MONITOR.
+    """Stands for a large argument that was uploaded while it arrived. Its own bytes only describe it, for MONITOR.
 
-    `string` None: the upload has failed, and `refusal` is the reply of the command.
+    `string` is the uploaded value. It is None if the upload has failed, and then `refusal` is the reply of the command.
     """
 
     string: String | None = None
@@ -118,7 +121,7 @@ def string_of(argument: bytes) -> String:
 
 
 def joined(*strings: String | Zeros) -> String:
-    """The strings one after the other. A result that fits into a row is bytes, if all its content is at hand."""
+    """Concatenate strings. The result is bytes if it fits into a row and has no stored part."""
     parts: Sequence[Part] = [part for one in strings for part in (one.parts if isinstance(one, LargeString) else [one])]
     if sum(map(_length, parts)) > limits.PIECE_BYTES or any(isinstance(part, Span) for part in parts):
         return LargeString(parts)

@@ -1,7 +1,7 @@
-"""The names of keys that one transaction or script has loaded.
+"""The names of keys that one transaction or script has loaded, for KEYS, SCAN, DBSIZE and RANDOMKEY.
 
-The commands run again after each load. So a list of heads grows by a multiple of its length, and an execution that asks
-for many different lists gets all names in their place.
+The commands run again after each load, so loads must be few. A listing therefore grows by a multiple of its length, and
+an execution that asks for many different listings gets all names instead.
 """
 
 from collections.abc import Mapping, Sequence
@@ -20,9 +20,9 @@ _GROWTH: Final = 3
 
 
 class LoadedNames:
-    """The stored keys of one database. The methods raise MissingNames for what is not loaded yet.
+    """What one execution has loaded about the stored keys of one database.
 
-    `size`: the memory of the names, in bytes.
+    The methods raise MissingNames for what is not loaded yet. `size` is the memory of the names, in bytes.
     """
 
     def __init__(self, database: int) -> None:
@@ -36,7 +36,7 @@ class LoadedNames:
         self._counts: list[int | None] = []
 
     def kinds(self, names: Names) -> Mapping[bytes, str]:
-        """The keys at one moment, with their types: all of these names, and perhaps others."""
+        """Return the type of each key at one moment. The result has all keys of `names`, and perhaps others."""
         if names not in self._whole and (ALL_NAMES in self._whole or len(self._whole) == _LISTS_MAX):
             names = ALL_NAMES
         if names not in self._whole:
@@ -76,13 +76,13 @@ class LoadedNames:
         self._cursors[cursor] = await find_place(rows, self._database, cursor, names)
 
     def returned(self, page: KeyPage) -> None:
-        """A reply has the cursor of this page."""
+        """Remember the place of a cursor that a reply has returned."""
         self._cursors.setdefault(page.cursor, page.following)
         if self._places is not None:
             self._places.returned(self._database, page)
 
     def listed(self, names: Names, start: bytes, count: int) -> list[ListedKey]:
-        """So many heads from a row key on, or as many as there are."""
+        """Return `count` keys from a row key on, or as many as there are."""
         found = next((one for one in self._lists if one.names in (names, ALL_NAMES) and one.reaches(start)), None)
         if found is None and len(self._lists) <= _LISTS_MAX:
             is_last = len(self._lists) == _LISTS_MAX

@@ -1,4 +1,4 @@
-"""The exceptions by which an execution asks for rows, and how it asks for many in one round."""
+"""The exceptions by which a run of commands asks for rows, and `together`, which asks for many rows at once."""
 
 from collections.abc import Awaitable, Callable, Iterable
 from typing import TypeVar
@@ -12,7 +12,7 @@ R = TypeVar("R")
 
 
 class Missing(Exception):
-    """These pages must be loaded. `ahead`: further ones that may be needed next."""
+    """A run needs the pages at `addresses`, and is repeated after their load. `ahead` may be needed next."""
 
     def __init__(self, addresses: Iterable[RowAddress], ahead: Iterable[RowAddress] = ()) -> None:
         super().__init__()
@@ -41,11 +41,11 @@ class UnrecordedExpiry(Missing):
 
 
 class MissingIsUpgraded(Missing):
-    """The cluster must be asked whether it can have gateways of release 0.2.0."""
+    """A command needs a finished upgrade. The cluster must be asked again before the command is refused."""
 
 
 class MissingNames(Exception):
-    """Names of keys must be loaded, by awaiting `load`."""
+    """A run needs names of keys. The caller awaits `load`, and then repeats the run."""
 
     def __init__(self, load: Callable[[Rows], Awaitable[None]]) -> None:
         super().__init__()
@@ -65,10 +65,10 @@ class OutdatedPage(Exception):
 
 
 def together(step: Callable[[T], R], items: Iterable[T]) -> list[R]:
-    """The result of a step for each item. If steps lack pages, one `Missing` names those of all steps.
+    """Apply `step` to each item, and return the results. If steps miss pages, one `Missing` names all of those pages.
 
-    So the number of executions grows with the depth of a tree, and not with the items. The steps after the first that
-    lacks a page can meet a half-done change. That does no harm, because the working set is discarded.
+    So the number of runs grows with the depth of a tree, and not with the number of items. After a step has missed a
+    page, later steps can meet a half-done change. That does no harm, because the working set is discarded.
     """
     results: list[R] = []
     addresses: dict[RowAddress, None] = {}

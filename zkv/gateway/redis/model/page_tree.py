@@ -23,7 +23,7 @@ class Source(Protocol):
     """The stored pages of one paged list. The methods raise Missing."""
 
     def require(self, level: int, numbers: Sequence[int], ahead: Sequence[int] = ()) -> None:
-        """Check that these pages are loaded. `ahead`: others to load with them."""
+        """Raise Missing unless these pages are loaded. `ahead` names further pages to load with them."""
 
     def read(self, level: int, number: int) -> Sequence[Any] | None:
         """The items of a leaf or the columns of a branch. None: there is no such row."""
@@ -33,9 +33,14 @@ class Source(Protocol):
 
 
 class PageTree(Generic[T]):
-    """`key`: the items are sorted by this key, and each key occurs once.
+    """Reads an ordered list of items by index or by key, and asks its `source` only for the pages that it needs.
 
-    `separator_bytes` 0: the form of release 0.2.0, where the root has all leaves, each with its whole first key.
+    Invariants:
+    - each branch has the number of items below each child, so an index leads to its leaf without other pages
+    - with a `key`, the items are sorted by it, and each key occurs once
+
+    `separator_bytes` is the greatest length of a separator's text. With 0, the list has the form of release 0.2.0, in
+    which the root names all leaves, each with its whole first key.
     """
 
     def __init__(self, root: Branch, key: Key | None, source: Source | None, separator_bytes: int) -> None:
@@ -78,7 +83,7 @@ class PageTree(Generic[T]):
                     level.append((child, first))
 
     def walk(self, start: int, stop: int, *, is_reversed: bool = False) -> Iterator[T]:
-        """The items [start, stop) for a loop that can end early. The number that it asks for doubles."""
+        """Iterate over the items [start, stop), for a loop that can end early. It reads slices of doubling length."""
         start, stop, count = max(start, 0), min(stop, self._length), 1
         while start < stop:
             count = min(count, stop - start)
@@ -91,13 +96,13 @@ class PageTree(Generic[T]):
             count *= 2
 
     def leaf_at(self, index: int) -> tuple[int, int, int]:
-        """The number of the leaf with this item, and the indexes [start, stop) of its items. It is not read."""
+        """Return the number of the leaf with this index, and the [start, stop) of its items. The leaf is not read."""
         path, offset = self._path_to(index)
         branch, at = path[-1]
         return branch.numbers[at], index - offset, index - offset + branch.counts[at]
 
     def index_of_leaf(self, number: int) -> int | None:
-        """In a sorted list, where the items of this leaf begin. None: there is no such leaf any more."""
+        """Return the index of the first item of a leaf in a sorted list, or None if the leaf no longer exists."""
         items = self.leaves[number].items if number in self.leaves else self.source and self.source.read(0, number)
         return self.find(self._key_of(items[0]))[0] if items else None
 
@@ -118,7 +123,7 @@ class PageTree(Generic[T]):
         return cast(T, leaf.items[offset]) if is_found else None
 
     def first_key(self) -> Any:
-        """The lowest key of a list with items. One without a text is in the root."""
+        """Return the lowest key of a list that has items. A key without a text is in the root, and needs no page."""
         first = self.root.separators[0]
         return first if text_of(first) is None else self._first_key(self.root, 0)
 
@@ -136,7 +141,10 @@ class PageTree(Generic[T]):
         return path, page, offset, offset < len(page.items) and self._key_of(page.items[offset]) == key
 
     def _among_cut(self, branch: Branch, at: int, key: Any) -> int:
-        """The child for a key, if `at` is the last one whose separator, which is cut off, is not above it."""
+        """Choose the child for a key where separators were cut off, so that several children can have the same.
+
+        `at` is the last child whose separator is not above the key. The whole first keys of the children decide.
+        """
         separator = branch.separators[at]
         if cut(key, self.separator_bytes) != separator:
             return at
@@ -178,7 +186,10 @@ class PageTree(Generic[T]):
             branch, count = cast(Branch, self._child(branch, at)), counts[at]
 
     def _child(self, branch: Branch, at: int) -> Leaf | Branch:
-        """A child, read if necessary. Each use of a page comes here, so a long command can pause."""
+        """Return a child of a branch, and read it if necessary.
+
+        Each use of a page calls this, so long commands pause here.
+        """
         tick()
         number = branch.numbers[at]
         child = branch.children.get(number)
@@ -205,7 +216,10 @@ class PageTree(Generic[T]):
 
 
 def _overlapping(branch: Branch, first: int, start: int, stop: int) -> list[tuple[Branch, int, int]]:
-    """The children with items of [start, stop), each with the index of its first one. `first`: that of the branch."""
+    """Return the children that have items of [start, stop), as (branch, position, index of the first item).
+
+    `first` is the index of the branch's own first item.
+    """
     starts = list(accumulate(branch.counts, initial=first))
     places = range(max(bisect_right(starts, start) - 1, 0), min(bisect_left(starts, stop), len(branch.counts)))
     return [(branch, at, starts[at]) for at in places]

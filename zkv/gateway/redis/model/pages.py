@@ -1,8 +1,8 @@
-"""The pages of a paged list: leaves with the items, and branches that count them and separate their keys.
+"""The pages of a paged list: leaves hold the items, and branches count the items and separate the keys of children.
 
-All keys of a child are at least its separator, and those of the child before it are lower. The separator of a first
-child has no meaning. A separator's text has at most a fixed length. One of that length can be cut off, so that both
-children have keys that begin with it. Then the first key of the later child decides.
+A child's separator is at most its lowest key, and above all keys of the child before it. The separator of a first child
+has no meaning. The text of a separator is cut off at a fixed length, so both neighbours can have keys that begin with
+it. Then the first key of the later child decides.
 """
 
 from collections.abc import Sequence
@@ -16,7 +16,7 @@ _CHILD_BYTES: Final = 10  # of the number, the count and the size in a row
 
 
 class Leaf:
-    """Neighbouring items. `is_stored`: it has a row."""
+    """A page with neighbouring items. `size` is about their bytes, and `is_stored` says that the page has a row."""
 
     __slots__ = ("is_changed", "is_stored", "items", "number", "size")
     level: Final = 0
@@ -40,9 +40,10 @@ class Leaf:
 
 
 class Branch:
-    """Neighbouring pages of the level below; that of leaves is 0.
+    """A page that names neighbouring pages of the level below. Leaves have the level 0.
 
-    `columns`: the numbers, counts of items, sizes and separators of the children. `children` has those in memory.
+    The four `columns` have, for each child, its number, its count of items, its size and its separator. `children` has
+    only the children that are in memory.
     """
 
     __slots__ = ("children", "counts", "is_changed", "is_stored", "level", "number", "numbers", "separators", "sizes")
@@ -60,7 +61,7 @@ class Branch:
 
     @property
     def columns(self) -> tuple[list[Any], ...]:
-        """What the row has."""
+        """The four lists that the row of the branch stores."""
         return self.numbers, self.counts, self.sizes, self.separators
 
     @property
@@ -70,7 +71,7 @@ class Branch:
 
     @property
     def size(self) -> int:
-        """About the bytes of these items."""
+        """About the bytes of all items below the branch."""
         return sum(self.sizes)
 
     @property
@@ -86,7 +87,7 @@ class Branch:
         self.is_changed = True
 
     def measure(self, at: int) -> None:
-        """Note the count and the size of a child in memory."""
+        """Copy the count and the size of a child in memory into the columns."""
         child = self.children[self.numbers[at]]
         self.counts[at], self.sizes[at] = child.count, child.size
         self.is_changed = True
@@ -107,7 +108,7 @@ def no_children(number: int, level: int = 1) -> Branch:
 
 
 def text_of(key: Any) -> bytes | None:
-    """The text that a key is or ends with."""
+    """Return the bytes that a sort key is or ends with, or None if it has no such text."""
     last = key[-1] if isinstance(key, tuple) else key
     return last if isinstance(last, bytes) else None
 

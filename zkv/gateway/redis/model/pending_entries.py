@@ -1,7 +1,8 @@
-"""The entries of a stream that the consumers of a group have received and not acknowledged.
+"""The entries of a stream that the consumers of a consumer group have received and not acknowledged.
 
-The second paged list of a stream has those of all groups by id. If they become many, the third gets them by consumer,
-and keeps them until there is none. Without it, commands on one consumer go through all pending entries of the group.
+The second paged list of a stream has the pending entries of all consumer groups, by id. If they become many, the third
+list indexes them by consumer, until none is left. Without that index, a command on one consumer goes through all
+pending entries of its consumer group.
 """
 
 from collections import Counter
@@ -21,7 +22,10 @@ _FIRST: Id = (0, 0)
 
 
 class PendingEntries:
-    """Those of one group. `may_index`: no gateway of release 0.2.0 uses the stream."""
+    """The pending entries of one consumer group.
+
+    `may_index` allows the index by consumer, which gateways of release 0.2.0 cannot read.
+    """
 
     def __init__(self, stream: StreamValue, group: bytes, *, may_index: bool = False) -> None:
         self._by_id: PagedList[Pending] = stream.lists[1]
@@ -30,25 +34,25 @@ class PendingEntries:
         self._may_index = may_index
 
     def count(self) -> int:
-        """Their number."""
+        """Return the number of pending entries."""
         first, after = self._range(_FIRST)
         return after - first
 
     def get(self, entry: Id) -> Pending | None:
-        """The one with this id, or None."""
+        """Return the pending entry with this id, or None."""
         return self._by_id.get((self._group, *entry))
 
     def first(self, count: int, start: Id = _FIRST) -> list[Pending]:
-        """At most so many from an id on."""
+        """Return at most `count` pending entries from an id on."""
         first, after = self._range(start)
         return self._by_id.slice(first, min(first + count, after))
 
     def last(self) -> Pending:
-        """The one with the highest id. There must be one."""
+        """Return the pending entry with the highest id. There must be one."""
         return self._by_id[self._range(_FIRST)[1] - 1]
 
     def walk(self, start: Id = _FIRST, consumer: bytes | None = None) -> Iterator[Pending]:
-        """Those from an id on, of all consumers or of one, for a loop that can end early and changes none."""
+        """Iterate over the pending entries from an id on, of all consumers or of one. The loop must not change them."""
         if consumer is None or not self._by_consumer:
             return (one for one in self._by_id.walk(*self._range(start)) if consumer in (None, one[3]))
         return chain.from_iterable(self._runs(*self._range_of(consumer, start)))
@@ -60,14 +64,14 @@ class PendingEntries:
             first, count = first + count, 2 * count
 
     def counts(self, consumers: Collection[bytes]) -> Counter[bytes]:
-        """The number for each consumer that has any. `consumers`: all of the group."""
+        """Count the pending entries of each consumer that has any. `consumers` must be all of the consumer group."""
         if not self._by_consumer:
             return Counter([one[3] for one in self._by_id.slice(*self._range(_FIRST))])
         ranges = zip(consumers, together(self._range_of, consumers), strict=True)
         return Counter({consumer: after - first for consumer, (first, after) in ranges if first < after})
 
     def first_of_each(self, consumers: Collection[bytes], count: int) -> dict[bytes, list[Pending]]:
-        """At most so many for each consumer of the group."""
+        """Return the first `count` pending entries of each consumer."""
         if self._by_consumer:
             owned = together(lambda consumer: [*islice(self.walk(_FIRST, consumer), count)], consumers)
             return dict(zip(consumers, owned, strict=True))
@@ -77,7 +81,7 @@ class PendingEntries:
         return found
 
     def put(self, entry: Id, consumer: bytes, delivered_ms: int, deliveries: int) -> None:
-        """Add or replace one."""
+        """Add a pending entry, or replace the one with this id."""
         old = self._by_id.put((self._group, *entry, consumer, delivered_ms, deliveries))
         if self._by_consumer:
             self._by_consumer.put((self._group, consumer, *entry))
@@ -87,14 +91,14 @@ class PendingEntries:
             self._by_consumer.extend(by_consumer(self._by_id))
 
     def remove(self, entry: Id) -> bool:
-        """Remove the one with this id. Returns whether there was one."""
+        """Remove the pending entry with this id. Returns whether there was one."""
         old = self._by_id.remove((self._group, *entry))
         if old is not None:
             self._by_consumer.remove((self._group, old[3], *entry))
         return old is not None
 
     def clear(self) -> None:
-        """Remove all."""
+        """Remove all pending entries of the consumer group."""
         for items in (self._by_id, self._by_consumer):
             items.delete(*_between(items, (self._group,), (self._group + b"\0",)))
 
@@ -106,7 +110,7 @@ class PendingEntries:
 
 
 def by_consumer(pending: Iterable[Pending]) -> list[tuple[bytes, bytes, int, int]]:
-    """The items of the third paged list for those of the second."""
+    """Build the items of the index by consumer from pending entries."""
     return ordered([(one[0], one[3], one[1], one[2]) for one in pending])
 
 

@@ -1,7 +1,7 @@
-"""The rows that a gateway has used a short time ago.
+"""A gateway's cache of the rows that it has recently loaded or written. It saves a write the round trip of a load.
 
-They save the commands that write a round trip. Another gateway can have changed a row since, so the commit requires
-the versions. If it fails, or if there is nothing to write, the rows are loaded. The commands run again if one differs.
+Another gateway can have changed a cached row, so the commit requires the row's version. If the commit fails, or if
+there is nothing to write, the rows are loaded. The commands run again if a row differs.
 """
 
 from collections import OrderedDict
@@ -13,14 +13,14 @@ from zkv.gateway.redis.model.row_store import RowAddress, StoredRow
 from zkv.gateway.redis.protocol import limits
 
 _OVERHEAD_BYTES: Final = 300  # of an entry without its row
-_ABSENT_MIN: Final = 3  # loads in a row without a result
+_ABSENT_MIN: Final = 3  # after so many successive loads that found no row, a command's keys count as new
 _COMMANDS_MAX: Final = 10_000
 
 CommandKind = tuple[str, int]  # the name of a command, and a checksum of its script
 
 
 class _Entry:
-    """A row. `is_changed_elsewhere`: it is loaded for each command until it is as this gateway has left it."""
+    """A cached row. While `is_changed_elsewhere`, it is not used; that ends when a load finds its version unchanged."""
 
     __slots__ = ("is_changed_elsewhere", "row")
 
@@ -38,7 +38,11 @@ class _Entry:
 
 
 class RecentRows:
-    """Rows by address; None: there is no such row. The least recently used ones are dropped above CACHE_BYTES."""
+    """The cached rows, by address. A cached None says that the row does not exist.
+
+    Each row is only a hint (rule 40). A row that another gateway seems to write counts as not contained, so that
+    commands load it first. The least recently used rows are dropped above CACHE_BYTES.
+    """
 
     def __init__(self) -> None:
         self._bytes = 0
@@ -57,14 +61,14 @@ class RecentRows:
         return address in self._entries
 
     def loaded(self, rows: Mapping[RowAddress, StoredRow | None]) -> None:
-        """These rows were read from the cluster."""
+        """Cache rows that were read from the cluster, and note those that another gateway has changed."""
         for address, row in each(rows.items()):
             entry = self._entries.get(address)
             is_changed = entry is not None and entry.version != (0 if row is None else row.version)
             self._keep(address, row, is_changed_elsewhere=is_changed)
 
     def written(self, rows: Mapping[RowAddress, StoredRow | None]) -> None:
-        """This gateway has written these rows. A row with the version 0 has an unknown one."""
+        """Cache rows that this gateway has written. A row with the version 0, which means unknown, is dropped."""
         for address, row in rows.items():
             entry = self._entries.get(address)
             if row is not None and not row.version:
@@ -74,7 +78,7 @@ class RecentRows:
                 self._keep(address, row, is_changed_elsewhere=is_changed)
 
     def outdated(self, addresses: Iterable[RowAddress]) -> None:
-        """A commit has failed that required the versions of these rows."""
+        """Stop using these rows until they are loaded: a commit that required their versions has failed."""
         for address in addresses:
             if address in self._entries:
                 self._entries[address].is_changed_elsewhere = True
@@ -101,9 +105,10 @@ class RecentRows:
 
 
 class NewKeys:
-    """Which commands and scripts use keys that do not exist, such as those of a new job.
+    """Learns which commands and scripts usually name keys that do not exist yet, such as the keys of a new job.
 
-    After several such loads, the next unknown keys are taken as absent. The commit requires it.
+    After several loads of a command have found nothing, its next unknown keys are taken as absent without a load. The
+    commit then requires that they are absent.
     """
 
     def __init__(self) -> None:
@@ -114,7 +119,7 @@ class NewKeys:
         return self._counts.get(command, 0) >= _ABSENT_MIN
 
     def found(self, command: CommandKind, *, is_new: bool) -> None:
-        """Unknown keys of the command did not exist, or did."""
+        """Record whether the unknown keys of a command have turned out to be new."""
         if len(self._counts) > _COMMANDS_MAX:
             self._counts.clear()
         self._counts[command] = self._counts.get(command, 0) + 1 if is_new else 0

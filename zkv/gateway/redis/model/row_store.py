@@ -1,4 +1,4 @@
-"""What commands need from the tables of the databases."""
+"""The interface through which the engine reads and writes rows. `cluster.cluster_rows` implements it."""
 
 from collections.abc import Container, Mapping, Sequence
 from typing import TYPE_CHECKING, NamedTuple, Protocol
@@ -49,7 +49,7 @@ class Loaded(NamedTuple):
 
 
 class PagesOfKey(NamedTuple):
-    """The pages of one value of a key."""
+    """Names the pages of one value, by the address of the key's metadata row and the generation of the value."""
 
     metadata: RowAddress
     generation: bytes
@@ -75,19 +75,19 @@ class Rows(Protocol):
         """What this gateway remembers of the cursors of SCAN."""
 
     async def read_is_upgraded(self) -> None:
-        """Bring `is_upgraded` up to date."""
+        """Ask the cluster whether its upgrade is finished, and update `is_upgraded`."""
 
     async def load(self, addresses: Sequence[RowAddress]) -> Loaded:
         """Read rows. Raises RedisError if they are larger than what one execution may read."""
 
     async def load_cached(self, addresses: Sequence[RowAddress]) -> Loaded:
-        """As `load`, for commands that write nothing. It can use the read cache."""
+        """Read rows for commands that write nothing. Unlike `load`, it can use the read cache."""
 
     async def load_keys(self, addresses: Sequence[RowAddress]) -> Loaded:
-        """As `load`, but a string can be empty although the stored one is not."""
+        """Read rows for their version, type and expiry time. Unlike `load`, it can omit the content of strings."""
 
     async def snapshot(self, addresses: Sequence[RowAddress]) -> RowsByAddress | None:
-        """Read metadata rows and all their pages at one moment, whatever is written meanwhile. None: try again."""
+        """Read metadata rows and all their pages at one moment. Returns None if the caller must try again."""
 
     async def hold(self, versions: Versions) -> bool:
         """Whether rows that were loaded before all had these versions at one moment of this call.
@@ -98,10 +98,10 @@ class Rows(Protocol):
     async def reserve(
         self, reservation: Reservation, rows: Sequence[RowAddress], written: Container[RowAddress]
     ) -> None:
-        """Delay other writes of these rows until the commit or `release`. No other holder shares the `written` ones."""
+        """Delay other writes of these rows until the commit or `release`. The `written` rows are held exclusively."""
 
     def release(self, reservation: Reservation) -> None:
-        """End a reservation, without waiting for that."""
+        """End a reservation in the background."""
 
     async def commit(
         self,
@@ -111,17 +111,18 @@ class Rows(Protocol):
         in_parts: bool = False,
         reservation: Reservation | None = None,
     ) -> Sequence[int] | None:
-        """If the rows have the required versions, delete all keys of the `flushed` databases and then write.
+        """If the rows have the required versions, delete all keys of the `flushed` databases and then write,
+        atomically.
 
-        Returns the versions of the writes; 0: unknown. None: there was a conflict, and nothing was written.
-        Raises TooLarge above the limits of one batch; with `in_parts`, above those of a transaction.
+        Returns the new version of each write, or 0 where it is unknown. Returns None after a conflict, and then nothing
+        was written. Raises TooLarge above the limits of one batch; with `in_parts`, above those of a transaction.
         """
 
     async def delete(self, versions: Versions) -> None:
         """Delete each of these rows that still has its version."""
 
     def sweep_at(self, pages: Mapping[PagesOfKey, int]) -> None:
-        """These pages, or those that garbage rows name, probably belong to no key from these times on (ms)."""
+        """Tell the sweeper when (in ms) to visit each value, which will then probably have rows or fields to delete."""
 
     async def wait(self, address: RowAddress, version: int, timeout_s: float) -> bool:
         """Return True when the row has another version, or False after the timeout."""
@@ -129,20 +130,20 @@ class Rows(Protocol):
     async def metadata_rows(
         self, database: int, start: bytes, end: bytes, limit: int, *, reverse: bool = False, enough: int = 0
     ) -> tuple[list[tuple[bytes, bytes]], bytes | None]:
-        """The first metadata rows of a range, at most `limit`, each with at least its type and time of expiry.
+        """Read at most `limit` metadata rows from the start of a range, each with at least its type and expiry time.
 
-        With `enough`, they can end at the first row of a further hash slot after so many rows.
-        The second result is where the range continues, also if no row was found; None: it has ended.
+        With `enough`, the read can end at the first row of a new hash slot after that many rows. The second result is
+        the row key at which the range continues, also if no row was found. It is None at the end of the range.
         """
 
     async def names(self, database: int, names: "Names") -> list[tuple[bytes, str]]:
-        """The keys at one moment, with their types: all of these names, and perhaps others."""
+        """Return (name, type) of keys at one moment. The result has all keys of `names`, and perhaps others."""
 
     async def count(self, database: int) -> int:
-        """The number of keys: of a small database at one moment, and else as `key_counts`."""
+        """Count the keys. A small database is read at one moment, and a large one uses `key_counts`."""
 
     async def large_count(self, database: int) -> int | None:
-        """As `count`, if that need not read the keys."""
+        """Return the number of keys from `key_counts` if the database is large, and otherwise None."""
 
     async def databases(self) -> Sequence[int]:
         """The databases that have a table in the gateway's shard map."""
@@ -161,7 +162,7 @@ class Rows(Protocol):
 
 
 def stored_row(value: StoredValue, version: int) -> StoredRow:
-    """A row with a value or a header."""
+    """Make a StoredRow from a value as the client returns it, which can be the header of a large value."""
     return StoredRow(value.first, version, value) if isinstance(value, LargeValue) else StoredRow(value, version)
 
 

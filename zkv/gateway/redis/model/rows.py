@@ -1,22 +1,23 @@
-"""How keys lie in a zkv table, and the encoding of their rows.
+"""How Redis keys are stored in a zkv table, and the encoding of their rows.
 
-A key's metadata row has its type, its time of expiry and, if it is small, its whole value. Larger collections have a
-row for each page. All rows of a key begin with the hash slot of its name, as in Redis Cluster, and the delimiter of the
-table. So they are in one shard with all keys of the same hash tag, until the slot outgrows it (see `group_cuts`).
+Each key has a metadata row with its type, its expiry time and, if it is small, its whole value. A larger collection
+also has a row for each page. The keys of its pages contain a generation: 8 random bytes that distinguish them from the
+pages of any other value. All row keys begin with the hash slot of the Redis key, as in Redis Cluster, and the table's
+delimiter. So the keys of one hash tag are in one shard, until the slot outgrows it (see `slot_cuts`).
 
-A large key that is renamed keeps its pages in the slot where they are. Its metadata row then names that slot, and an
-owner row, whose key is the prefix of the pages, names the metadata row. Garbage rows name pages that a trim has cut
-off.
+A large key that is renamed leaves its pages in their slot. Its metadata row then names that slot. An owner row, whose
+key is the prefix of the pages, points back to the metadata row. A garbage row names pages that a trim has cut off, for
+the sweeper to delete.
 
-A string above the size of a row is a large value of zkv. Its type and time of expiry are read from the first bytes,
-which its header has. A new time of expiry changes only these. A page with a large element is a large value too.
+A string above the size of a row is a large value of zkv, which is stored in pieces. The header of such a value has its
+first bytes, and so the type and the expiry time. A new expiry time changes only the header. A page with a large element
+is a large value too.
 
-A hash whose fields all have a TTL has the expiry time of the last one in its metadata row, so it expires as any key
-does.
+If all fields of a hash have a TTL, its metadata row has the expiry time of the last field, and expires like any key.
 
 A watched key that does not exist has a marker in place of its metadata row. Each write of the key replaces or deletes
-the marker, so its version shows that the key has not existed since. The marker's time of expiry is for the sweeper
-only.
+the marker, so an unchanged version shows that the key has not existed since. The marker's expiry time only tells the
+sweeper when to delete it.
 """
 
 from binascii import crc_hqx
@@ -46,7 +47,7 @@ SLOT_FORMAT: Final = b"%04x/"
 SLOT_BYTES: Final = 5  # four hexadecimal digits and the delimiter
 # A key has at most this size. A command with a longer key is refused.
 KEY_BYTES_MAX: Final = ROW_KEY_BYTES_MAX - SLOT_BYTES - 1
-_RECENT_KEYS: Final = 2_000  # whose row keys are not computed again; at most 16 MiB
+_RECENT_KEYS: Final = 2_000  # the keys whose row keys are cached, in at most 16 MiB
 _STRING: Final = ord("s")
 _MARKER: Final = ord("w")
 _LASTING_STRING: Final = b"s" + bytes(8)  # the header of a string that does not expire
@@ -58,10 +59,11 @@ LIVE_COLLECTION: Final = 3
 _TYPES: Final = dict(zip(b"lhezx", KINDS, strict=True))
 _TYPE_BYTES: Final = {kind: byte for byte, kind in _TYPES.items()}
 _LONG_STRING: Final = b"\xc6"  # in msgpack, before a length of 4 bytes
-_COPIED_BYTES_MAX: Final = 2**16 - 1  # longer strings have that form
+_COPIED_BYTES_MAX: Final = 2**16 - 1  # msgpack begins longer strings with _LONG_STRING
 GENERATION_BYTES: Final = 8
-LARGE_PAGE_NUMBERS: Final = 1 << 50  # the first one; cursors have these numbers, and some clients keep them in doubles
-_BRANCH: Final = 0x40  # in the key of a page, with the number of the paged list
+# The lowest number of a large page; cursors contain page numbers, and some clients keep cursors in doubles.
+LARGE_PAGE_NUMBERS: Final = 1 << 50
+_BRANCH: Final = 0x40  # in the key of a page, this bit is added to the number of the paged list
 _GARBAGE: Final = 0x80
 _Item = bytes | tuple[Any, ...]
 _Columns = tuple[list[int], list[int], list[int], list[_Item | None]]
@@ -75,9 +77,10 @@ _unpack_directory = msgspec.msgpack.Decoder(list[tuple[int, int, int, _Item | No
 
 
 class Metadata(NamedTuple):
-    """A decoded metadata row. `generation` names the rows of the pages; empty: there are none.
+    """A decoded metadata row.
 
-    If they are not in the slot of the key, their slot follows its GENERATION_BYTES.
+    `generation` identifies the rows of the pages, and is empty for a string. If the pages are not in the slot of the
+    key, the prefix of their slot follows after the first GENERATION_BYTES.
     """
 
     value: Value
@@ -99,14 +102,14 @@ def hash_tag(key: bytes) -> bytes | None:
 
 @lru_cache(_RECENT_KEYS)
 def metadata_key(key: bytes) -> bytes:
-    """Return the row key of the head of a key. Raises RedisError if the key is too long."""
+    """Return the row key of a Redis key's metadata row. Raises RedisError if the key is too long."""
     if len(key) > KEY_BYTES_MAX:
         raise RedisError(f"ERR the key is larger than {KEY_BYTES_MAX} bytes, the maximum of zkv")
     return b"%04x/h%b" % (slot_of(key), key)
 
 
 def page_key(prefix: bytes, part: int, level: int, number: int) -> bytes:
-    """Return the row key of a page. `part`: which of the paged lists of the value."""
+    """Return the row key of a page. `part` is the index of its paged list in the collection."""
     return b"%b%c%b" % (prefix, part | _BRANCH if level else part, number.to_bytes(8 if number >> 32 else 4, "big"))
 
 
@@ -121,13 +124,13 @@ def garbage_prefix(prefix: bytes, part: int) -> bytes:
 
 
 def part_of_garbage(row_key: bytes) -> int | None:
-    """Return the number of the paged list, if this row under the prefix of some pages is a garbage row."""
+    """Return the index of the paged list to which a garbage row belongs, or None for a page or an owner row."""
     part = row_key[len(prefix_of_page(row_key)) :][:1]
     return part[0] ^ _GARBAGE if part and part[0] & _GARBAGE else None
 
 
 def large_page_number(secret: bytes, place: int) -> int:
-    """Return the number of a large page, which is above all counted ones. `secret`: 8 random bytes."""
+    """Return a number for a page that is stored in pieces, above those of other pages. `secret` is 8 random bytes."""
     return LARGE_PAGE_NUMBERS + (int.from_bytes(secret, "big") + place) % LARGE_PAGE_NUMBERS
 
 
@@ -142,23 +145,26 @@ def metadata_prefix(slot: bytes) -> bytes:
 
 
 def pages_prefix(row_key: bytes, generation: bytes) -> bytes:
-    """Return the prefix of the pages of one value, which is also the key of their owner row. `row_key`: of the head."""
+    """Return the prefix of the pages of one value, which is also the key of their owner row.
+
+    `row_key` is that of the metadata row.
+    """
     return b"%bp%b" % (generation[GENERATION_BYTES:] or row_key[:SLOT_BYTES], generation[:GENERATION_BYTES])
 
 
 def prefix_of_page(row_key: bytes) -> bytes:
-    """Return that prefix for a page, a garbage row or an owner row."""
+    """Return the prefix of the pages to which a page, a garbage row or an owner row belongs."""
     return row_key[: SLOT_BYTES + 1 + GENERATION_BYTES]
 
 
 def pages_prefix_of(row_key: bytes, row: bytes) -> bytes:
-    """Return that prefix for a metadata row; empty for a string or a marker."""
+    """Return the prefix of the pages that a metadata row names; empty for a string or a marker."""
     generation = generation_of(row)
     return generation and pages_prefix(row_key, generation)
 
 
 def generation_at(prefix: bytes, row_key: bytes) -> bytes:
-    """Return the generation by which this metadata row names the pages with a prefix."""
+    """Return the generation that the metadata row at `row_key` must store to name the pages with this prefix."""
     slot = prefix[:SLOT_BYTES]
     return prefix[SLOT_BYTES + 1 :] + (b"" if row_key.startswith(slot) else slot)
 
@@ -258,14 +264,17 @@ def is_string(row: bytes) -> bool:
 
 
 def decode_metadata(row: bytes, source: Callable[[bytes, int], Source]) -> Metadata:
-    """Decode a metadata row that is no marker. `source` gets the generation and the number of a paged list."""
+    """Decode a metadata row that is no marker.
+
+    `source` gets the generation and the index of a paged list, and returns the reader of that list's pages.
+    """
     expires_ms = expiry_of(row)
     if row[0] == _STRING:
         return Metadata(row[HEADER_BYTES:], expires_ms, b"")
     kind = _TYPES[row[0]]
     generation, lists, extra = _unpack_metadata(row[HEADER_BYTES:])
     keys = kind.keys if len(lists) <= len(kind.keys) else (*kind.keys, whole_item)
-    decoded = [_decode_list(one, source(generation, part), keys[part]) for part, one in enumerate(lists)]
+    decoded = [_decode_list(stored, source(generation, part), keys[part]) for part, stored in enumerate(lists)]
     decoded += [
         PagedList(key, 0, None, source(generation, part)) for part, key in enumerate(kind.keys) if part >= len(lists)
     ]
@@ -277,11 +286,12 @@ def decode_metadata(row: bytes, source: Callable[[bytes, int], Source]) -> Metad
 
 
 def encode_collection(value: Collection, expires_ms: int, generation: bytes) -> bytes:
-    """Return the metadata row of a collection. A third paged list is left out until it is used: 0.2.0 has none.
+    """Return the metadata row of a collection.
 
-    A gateway of 0.2.0 fails at such a list, and at the second one of a hash, before it uses or changes the value.
+    A third paged list is left out until it is used, because release 0.2.0 has none. A gateway of 0.2.0 fails at such a
+    list, and at the second list of a hash, before it uses or changes the value.
     """
-    lists = [_encode_list(one) for part, one in enumerate(value.lists) if part < 2 or one.next_number]
+    lists = [_encode_list(items) for part, items in enumerate(value.lists) if part < 2 or items.next_number]
     return (
         _TYPE_BYTES[type(value)].to_bytes(1, "big")
         + expires_ms.to_bytes(8, "big")
@@ -304,7 +314,10 @@ def encode_page(items: list[Any]) -> bytes:
 
 
 def reply_copy_key(row_key: bytes) -> bytes:
-    """The key for the pieces of a copy of this row. It never has a row, and a full table accepts its pieces."""
+    """Return the key under which a copy of this row is uploaded for a reply.
+
+    That key never has a row, and even a full table accepts its pieces.
+    """
     return row_key[:SLOT_BYTES] + b"r"
 
 
@@ -321,7 +334,10 @@ def encode_in_parts(value: object) -> list[Part]:
 
 
 def _encode_list(value: PagedList[Any]) -> tuple[object, ...]:
-    """A gateway of 0.2.0 fails at the third form before it uses or changes the value."""
+    """Encode a paged list for the metadata row: as its items, as a directory of leaves, or as the root of a tree.
+
+    A gateway of 0.2.0 knows only the first two forms. It fails at a tree before it uses or changes the value.
+    """
     if value.is_inline:
         return value.next_number, [*value]
     if not value.separator_bytes:

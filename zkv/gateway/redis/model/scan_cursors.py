@@ -1,9 +1,9 @@
-"""The cursors of HSCAN, SSCAN and ZSCAN. They work on any gateway, and stay exact as doubles.
+"""The cursors of HSCAN, SSCAN and ZSCAN. They work on any gateway, and are small enough to stay exact as doubles.
 
-A cursor names the leaf that comes next in the order of members, and the one before it. No item leaves a leaf for an
-earlier one while the leaf exists, so the scan misses none. If both are gone, the scan restarts with more leaves in each
-reply, so that it also ends on a busy key. The numbers are masked by the generation of the value: a cursor names no leaf
-of another value that has replaced it.
+A cursor has the numbers of two leaves: the next one in the order of members, and the one before it. While a leaf
+exists, its items never move to an earlier leaf, so the scan misses none. If both leaves are gone, the scan restarts
+with more leaves in each reply, so that it also ends on a busy key. The numbers are masked with the generation of the
+value. So after the key is replaced, an old cursor does not name a leaf of the new value.
 """
 
 from collections.abc import Sequence
@@ -14,7 +14,7 @@ from zkv.gateway.redis.model.rows import GENERATION_BYTES, LARGE_PAGE_NUMBERS
 from zkv.gateway.redis.model.tree_writes import PagedList
 from zkv.gateway.redis.protocol import limits
 
-_NUMBERS: Final = 1 << 23  # two lower numbers fit into a place
+_NUMBERS: Final = 1 << 23  # a cursor can hold two leaf numbers if both are below this
 _PAIRS: Final = _NUMBERS**2
 _MASKED: Final = 2 * _PAIRS  # the places of pairs and of single counted numbers; those of large pages follow
 _PLACES: Final = _MASKED + LARGE_PAGE_NUMBERS
@@ -39,12 +39,16 @@ def next_items(value: Collection, cursor: int, count: int) -> tuple[list[Any], i
 
 
 def _resumed(items: PagedList[Any], leaves: Sequence[int]) -> tuple[int, int, bool]:
-    """Where the next reply begins, from where on its items count, and whether that counts as a restart."""
+    """Find where a scan continues after a cursor with these leaves.
+
+    Returns the index of the reply's first item, the index from which items count as new, and whether this is a restart.
+    """
     for is_earlier, number in enumerate(leaves):
         if (start := items.index_of_leaf(number)) is None:
             continue
         found, _, stop = items.leaf_at(min(start, len(items) - 1))
-        return start, stop if is_earlier else start, found != number  # the row can be garbage, which shows its place
+        # A leaf that was cut off can still have its row, whose items show where it was.
+        return start, stop if is_earlier else start, found != number
     return 0, 0, True
 
 
@@ -56,7 +60,7 @@ def _place(following: int, last: int, mask: int) -> int:
 
 
 def _leaves(place: int, mask: int, next_number: int) -> Sequence[int]:
-    """The numbers in a place, the later leaf first; none if this value has never had one of them."""
+    """Decode the leaf numbers of a cursor, the later leaf first. Returns none if this value never had such leaves."""
     if place >= _MASKED:
         return (place - _MASKED + LARGE_PAGE_NUMBERS,)
     plain = (place - mask) % _MASKED

@@ -10,7 +10,7 @@ _ENTRY_BYTES: Final = 300
 
 
 class SizedCache(Generic[T]):
-    """Values by bytes. The least recently used ones are dropped above SCRIPTS_BYTES_MAX."""
+    """A cache with keys of bytes, for scripts. The least recently used values are dropped above SCRIPTS_BYTES_MAX."""
 
     def __init__(self) -> None:
         self._entries: OrderedDict[bytes, tuple[T, int]] = OrderedDict()

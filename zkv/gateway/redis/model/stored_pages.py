@@ -19,11 +19,12 @@ from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.replies import above_limit
 from zkv.limits import LARGE_VALUE_BYTES_MAX
 
-_SHORT_FIELD_BYTES: Final = 64  # do not count with their value, so that a hash can keep a copy of any list element
+# So many bytes of a field do not count toward the size of its item, so that a hash can keep a copy of any list element.
+_SHORT_FIELD_BYTES: Final = 64
 
 
 class PageRows(Protocol):
-    """The rows of an execution."""
+    """Where the rows of pages come from. A working set implements it."""
 
     def is_known(self, address: RowAddress) -> bool:
         """Whether the row is loaded or cached."""
@@ -33,7 +34,7 @@ class PageRows(Protocol):
 
 
 class StoredPages:
-    """The pages of one paged list of the key with this metadata row. See `Source`."""
+    """The `Source` of one paged list: it maps page numbers to row keys, and reads the rows from `rows`."""
 
     __slots__ = ("_generation", "_metadata", "_part", "_rows")
 
@@ -49,7 +50,7 @@ class StoredPages:
             raise Missing(missing, self._unknown(level, ahead))
 
     def _unknown(self, level: int, numbers: Iterable[int]) -> Iterator[RowAddress]:
-        """The pages that must be loaded. It looks at none before its iteration, which most errors never get."""
+        """Yield the pages that must be loaded. It is lazy, because most lists of pages ahead are never used."""
         for number in numbers:
             if not self._rows.is_known(address := self._address(level, number)):
                 yield address
@@ -78,9 +79,10 @@ class LargePage(NamedTuple):
 
 
 class PageWrites:
-    """The writes for the pages of a collection under this prefix. `secret`: 8 random bytes, the same in all attempts.
+    """Computes the writes for the changed and removed pages of one collection, whose row keys begin with `prefix`.
 
-    `has_garbage`: there is a row that names pages for the sweeper.
+    `operations` has the usual writes, and `large` the leaves that must be uploaded in pieces. `has_garbage` says that a
+    garbage row leaves pages to the sweeper. `secret` is 8 random bytes, the same in all attempts.
     """
 
     def __init__(self, value: Collection, prefix: bytes, secret: bytes) -> None:
@@ -90,13 +92,13 @@ class PageWrites:
         self._prefix = prefix
         self._secret = secret
         self._large_leaves = 0
-        for part, one in enumerate(value.lists):
-            if one.is_inline:
-                self._remove(part, one, one.stored_pages())
+        for part, items in enumerate(value.lists):
+            if items.is_inline:
+                self._remove(part, items, items.stored_pages())
                 continue
-            for parent, page in each([*one.changed_pages()]):
-                self._write(part, parent, page, one.key)
-            self._remove(part, one, one.removed)
+            for parent, page in each([*items.changed_pages()]):
+                self._write(part, parent, page, items.key)
+            self._remove(part, items, items.removed)
 
     def _write(self, part: int, parent: Branch, page: Leaf | Branch, sort_key: Key | None) -> None:
         key = r.page_key(self._prefix, part, page.level, page.number)
@@ -113,7 +115,11 @@ class PageWrites:
             self._put(r.page_key(self._prefix, part, 0, number), LargeString(r.encode_in_parts(page.items)))
 
     def _put(self, key: bytes, row: LargeString) -> None:
-        """A large leaf is not copied: the shorter an attempt is, the less often another gateway interferes."""
+        """Add the write of a leaf.
+
+        A large leaf stays in parts, without a copy: the shorter an attempt is, the less often another gateway
+        interferes.
+        """
         if len(row) <= limits.PIECE_BYTES:
             self.operations.append(Put(key, b"".join(cast(list[bytes], row.parts))))
         elif len(row) > LARGE_VALUE_BYTES_MAX:
@@ -123,10 +129,10 @@ class PageWrites:
 
     def _remove(self, part: int, value: PagedList[Any], names: Sequence[PageName]) -> None:
         """Delete a few pages, and name the others in rows for the sweeper."""
-        known = [one for one in names if not one.has_pages]
+        known = [name for name in names if not name.has_pages]
         deleted = known[: limits.DELETED_PAGES_MAX]
-        self.operations += [Delete(r.page_key(self._prefix, part, one.level, one.number)) for one in deleted]
-        left = [*known[len(deleted) :], *[one for one in names if one.has_pages]]
+        self.operations += [Delete(r.page_key(self._prefix, part, name.level, name.number)) for name in deleted]
+        left = [*known[len(deleted) :], *[name for name in names if name.has_pages]]
         for start in range(0, len(left), limits.SWEEP_ROWS_MAX):
             row = r.encode_page(left[start : start + limits.SWEEP_ROWS_MAX])
             self.operations.append(Put(r.garbage_key(self._prefix, part, value.next_number), row))

@@ -7,7 +7,7 @@ from zkv.gateway.redis.protocol.replies import Reply, encode
 
 
 def encode_parts(reply: Reply, version: int) -> Iterator[bytes | LargeString]:
-    """As `encode`, for a reply with large strings. Each stands for its content."""
+    """Encode a reply piece by piece. Each large string is yielded as it is, and the caller sends its content."""
     if isinstance(reply, LargeString):
         yield from (b"$%d\r\n" % len(reply), reply, b"\r\n")
     elif isinstance(reply, list | tuple | dict) and any(large_strings_of(reply)):  # no set or pairs have them
@@ -20,7 +20,7 @@ def encode_parts(reply: Reply, version: int) -> Iterator[bytes | LargeString]:
 
 
 def large_strings_of(reply: Reply) -> Iterator[LargeString]:
-    """The large strings of a reply. None is empty."""
+    """Yield the large strings of a reply. No such string is empty, so `any` tells whether there is one."""
     if isinstance(reply, LargeString):
         yield reply
     elif isinstance(reply, list | tuple | dict):

@@ -1,7 +1,8 @@
 """The tables of the Redis databases: their names, and how they are created and scanned.
 
-No commit can require that a table is absent. So before a gateway creates the table of a database, it marks the database
-as used, by a row that is never deleted. A flush that has found no table requires that there is no mark (rule 41).
+A flush in a transaction must be sure that a database without a table stays empty, but no commit can require that a
+table is absent. So before a gateway creates the table of a database, it marks the database as used, by a row that is
+never deleted. A flush that has found no table requires that there is no mark (rule 41).
 """
 
 import asyncio
@@ -41,7 +42,7 @@ async def create_table(client: AsyncClient, table: str) -> None:
                 await _mark_used(client, table)
         await _create(client, table)
     except ZkvError as error:
-        raise error.with_effect("none") from None  # of the command that needs the table
+        raise error.with_effect("none") from None  # the command that needs the table has had no effect
 
 
 async def _create(client: AsyncClient, table: str) -> None:
@@ -58,7 +59,7 @@ async def _mark_used(client: AsyncClient, table: str) -> None:
 
 
 async def _is_used(client: AsyncClient, table: str) -> bool:
-    """Creates the table of the marks if it is missing."""
+    """Whether a database is marked as used. It creates the table of the marks if that is missing."""
     try:
         return await client.get(_mark_of(table), table=gateways.TABLE, timeout_s=limits.REQUEST_S) is not None
     except NoSuchTable:
@@ -67,12 +68,12 @@ async def _is_used(client: AsyncClient, table: str) -> bool:
 
 
 def unused_checks(databases: Iterable[int]) -> list[tuple[str, AtomicOperation]]:
-    """The conditions of a commit that no gateway has begun to create the tables of these databases."""
+    """Return the conditions by which a commit requires that these databases are not marked as used."""
     return [(gateways.TABLE, CheckVersion(_mark_of(table_name(database)), 0)) for database in databases]
 
 
 async def create_used(client: AsyncClient, databases: Sequence[int]) -> None:
-    """Create the tables of those databases for which `unused_checks` fail: a gateway may be about to do so."""
+    """Create the tables of the databases that are marked as used. The gateway that marked one can have stopped."""
 
     async def create(table: str) -> None:
         if await _is_used(client, table):
@@ -87,9 +88,9 @@ async def create_used(client: AsyncClient, databases: Sequence[int]) -> None:
 async def scan_pages(
     client: AsyncClient, table: str, *, start: bytes = b"", prefix: bytes = b"", limit: int | None = None
 ) -> AsyncIterator[ScanPage]:
-    """Iterate over the pages of a scan. Each shows a range of one shard at one moment. Without a table, it ends.
+    """Iterate over the pages of a scan. Each shows a range of one shard at one moment. A missing table has no pages.
 
-    Of a large string, a page has only the first bytes. `start`: a key, or the position of a page.
+    A page has only the first bytes of a large string. `start` is a row key, or the position of an earlier page.
     """
     cursor = encode_cursor(start, reverse=False) if start else None
     scan = Scan(table, cursor=cursor, prefix=prefix, limit=limit, page_size=limits.SCAN_ROWS_MAX, headers=True)

@@ -1,8 +1,4 @@
-"""An ordered list of items in a tree of pages. A change writes one leaf and the branches above it.
-
-No two pages of a list ever have the same number. Items leave a leaf only for a later one, or together with the leaf, so
-the number of a leaf can be the cursor of a scan. A list with one small leaf is stored in the metadata row as a whole.
-"""
+"""Changes an ordered list of items in a tree of pages. A usual change writes one leaf and the branches above it."""
 
 from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple, TypeVar, cast
@@ -18,7 +14,7 @@ _SPLIT_CHILDREN_MIN: Final = 4
 
 
 class PageName(NamedTuple):
-    """A stored page. `has_pages`: it stands for the pages below it too, which were not read."""
+    """Names a stored page. With `has_pages`, it also stands for the pages below it, which were not read."""
 
     level: int
     number: int
@@ -26,9 +22,15 @@ class PageName(NamedTuple):
 
 
 class PagedList(PageTree[T]):
-    """A list of items. Without a `root`, it is a new one.
+    """An ordered list of items that can be changed, and that knows which pages a commit must write and delete.
 
-    `removed`: the stored pages that are no longer part of it. `needs_tree`: 0.2.0 could not read it as it is stored.
+    Invariants:
+    - no two pages of a list ever have the same number; `next_number` is the first unused one
+    - items leave a leaf only for a later leaf, or together with the whole leaf, so a leaf's number can be a cursor
+    - a list with a single small leaf is stored in the metadata row as a whole (`is_inline`)
+
+    Without a `root`, the list is new. `removed` has the stored pages that are no longer part of it. `needs_tree` says
+    that it is already stored as a tree, which release 0.2.0 cannot read.
     """
 
     def __init__(
@@ -43,7 +45,7 @@ class PagedList(PageTree[T]):
         self.next_number = next_number
         self.needs_tree = separator_bytes > 0
         self.removed: list[PageName] = []
-        self.edits = 0  # since it was read
+        self.edits = 0  # the number of changes since the list was read
 
     @property
     def is_changed(self) -> bool:
@@ -158,7 +160,10 @@ class PagedList(PageTree[T]):
             branch.is_changed = True
 
     def _keep_first_keys(self, path: Path) -> None:
-        """A separator stays the first key of its child if it has no text to shorten, or in the form of 0.2.0."""
+        """Update the separators on a path that must equal the first key of their child.
+
+        These are the separators of keys without a text, and all separators in the form of release 0.2.0.
+        """
         for branch, at in reversed(path):
             child = branch.children[branch.numbers[at]]
             first = self._key_of(child.items[0]) if isinstance(child, Leaf) else child.separators[0]
@@ -184,7 +189,11 @@ class PagedList(PageTree[T]):
         self._split_branches(path)
 
     def _split_leaf(self, path: Path, leaf: Leaf, offset: int) -> None:
-        """Split a leaf whose item `offset` has changed. At an end of the list, only that item moves, so leaves fill."""
+        """Split a leaf that has become too large through its item at `offset`.
+
+        Usually it is halved. At either end of the list, only that item is split off, so that pushes leave full leaves
+        behind.
+        """
         items, (branch, at) = leaf.items, path[-1]
         if item_bytes(items[offset]) > limits.VALUE_BYTES_MAX or leaf.size > limits.PIECE_BYTES:
             starts = [one for one in (offset + 1, offset) if 0 < one < len(items)]  # a large item stays alone
@@ -203,7 +212,7 @@ class PagedList(PageTree[T]):
         self._split_branches(path)
 
     def _split_branches(self, path: Path) -> None:
-        """The last branch of the path has got children."""
+        """Split the branches on a path that have become too large, after its last branch has got children."""
         for parent, at in reversed(path[:-1]):
             if not self._split_child(parent, at):
                 return
@@ -271,11 +280,14 @@ class PagedList(PageTree[T]):
     # Storage ---------------------------------------------------------------------------------------------------------
 
     def stored_pages(self) -> list[PageName]:
-        """All pages that have a row. It reads none."""
+        """Return all pages that have a row, without reading any. An unread branch stands for the pages below it."""
         return [*self.removed, *_stored_below(self.root)]
 
     def settle(self, *, is_upgraded: bool) -> None:
-        """Give the list the form in which it is stored. `is_upgraded`: no gateway of 0.2.0 can read it."""
+        """Give the list the form in which it is stored: inline, as a tree, or in the flat form of release 0.2.0.
+
+        A flat list becomes a tree only with `is_upgraded`, when no gateway of that release uses the cluster any more.
+        """
         root = self.root
         while root.level > 1 and len(root.numbers) == 1:
             root = self.root = cast(Branch, self._child(root, 0))
@@ -298,7 +310,7 @@ class PagedList(PageTree[T]):
         return not root.numbers or (root.level == len(root.numbers) == 1 and root.sizes[0] <= limits.PAGE_BYTES)
 
     def changed_pages(self) -> Iterator[tuple[Branch, Leaf | Branch]]:
-        """The pages to write, each with its parent, and before it."""
+        """Yield (parent, page) for each page to write. Children come before their parent."""
         return _changed_below(self.root)
 
 

@@ -1,4 +1,4 @@
-"""The rows that one execution of commands uses, and whether they show one moment.
+"""The rows that one execution uses, and whether they show one moment.
 
 Each change of a page also changes its metadata row. So a page belongs to a version of its metadata row if both were
 read at one moment, or if the metadata row had that version before and after the page was read.
@@ -22,16 +22,25 @@ ROW_BYTES: Final = 320  # the memory of a loaded row, besides its value
 
 
 class UsedRows:
-    """`recent`: rows that can be assumed to be unchanged; None: the commands only read. `command`: see NewKeys.
+    """The rows of one execution. They outlast its runs, each of which builds a new working set from them.
 
-    `assumed` has the rows that were not loaded. `is_one_moment`: the loaded rows need no check of their versions.
-    `only_keys`: the commands use no content of strings. Loaded rows can then lack it, so `recent` does not get them.
+    Invariants:
+    - `loaded` has the rows that this execution has read from the cluster
+    - `assumed` has the rows that it took from `recent`, or guessed to be absent; their versions must still be checked
+    - after `restart`, the execution uses `recent` no more
+
+    Other fields:
+    - `wanted` has the rows to load before the next run
+    - `recent` is the gateway's cache of rows, or None if the commands only read
+    - `is_one_moment`: all loaded rows were current at the same time, so a read needs no further check
+    - `only_keys`: the commands use no content of strings, so loaded rows can lack it and do not enter `recent`
+    - `command` names the command for NewKeys, and `charge` counts the memory in the budget of the process
     """
 
     def __init__(self, recent: RecentRows | None, new_keys: NewKeys, command: CommandKind) -> None:
         self.recent = recent
         self.only_reads = recent is None
-        self.has_reads = self.only_reads  # a command that only reads, or a script
+        self.has_reads = self.only_reads  # one of the commands only reads, or is a script
         self.only_keys = False
         self._new_keys = new_keys
         self._command = command
@@ -42,9 +51,10 @@ class UsedRows:
         self.loaded: dict[RowAddress, StoredRow | None] = {}
         self.assumed: dict[RowAddress, StoredRow | None] = {}
         self.names: dict[int, LoadedNames] = {}
-        self.content: dict[Span, bytes] = {}  # of large strings and pages, which never changes
+        self.content: dict[Span, bytes] = {}  # loaded pieces of large strings and pages; they never change
         self.digests: dict[tuple[Part, ...], bytes] = {}  # of large elements
-        self.fields_ms = 0  # the time for fields in later attempts, or else each could need a commit or an upload
+        # Fixes the time of field TTLs for later attempts; with a new time, each could need another commit or upload.
+        self.fields_ms = 0
         self.has_full_disk = False  # no expiry of fields can be recorded
         self.knows_is_upgraded = False  # see MissingIsUpgraded
         self.is_one_moment = True
@@ -64,12 +74,15 @@ class UsedRows:
         self.count(0)
 
     def expect(self, spans: Iterable[Span]) -> None:
-        """These parts of large strings are loaded next. Raises Overloaded."""
+        """Count the memory of pieces of large strings before they are loaded. Raises Overloaded."""
         self.content |= dict.fromkeys(spans, b"")
         self._measure()
 
     def pages_ahead(self, needed: RowAddress) -> list[Span]:
-        """Further large pages to load, with as many bytes as were loaded before. So a command needs few executions."""
+        """Choose further large pages to load with `needed`, up to the bytes loaded so far.
+
+        So a command needs few runs.
+        """
         room = min(sum(map(len, self.content.values())), limits.LOADED_STRINGS_BYTES)
         spans: list[Span] = []
         for address, row in self.loaded.items():
@@ -77,7 +90,9 @@ class UsedRows:
                 continue
             if row.large.size > min(room, loaded_bytes_max()):
                 continue
-            missing = [one for one in Span(address, row.large, 0, row.large.size).pieces() if one not in self.content]
+            missing = [
+                piece for piece in Span(address, row.large, 0, row.large.size).pieces() if piece not in self.content
+            ]
             spans += missing
             room -= row.large.size if missing else 0
         return spans
@@ -89,18 +104,24 @@ class UsedRows:
         return self.names[database]
 
     def names_loaded(self) -> None:
-        """Further names were loaded. Raises Overloaded."""
+        """Count the memory again after names of keys were loaded. Raises Overloaded."""
         self._measure()
 
     def want(self, addresses: Collection[RowAddress]) -> None:
-        """The execution needs these rows. Sets `wanted` to those that must be loaded."""
+        """Set `wanted` to these rows, except those that are cached or probably absent."""
         recent = self.recent
         self.wanted = [
-            one for one in each(addresses) if recent is None or (one not in recent and not self._is_new(one))
+            address
+            for address in each(addresses)
+            if recent is None or (address not in recent and not self._is_new(address))
         ]
 
     def accept(self, guessed: Collection[RowAddress], *, has_writes: bool) -> bool:
-        """Whether the result of an execution can be used that took these rows as absent. If not, they are wanted."""
+        """Decide whether a run counts although it took the rows in `guessed` as absent without loading them.
+
+        A write counts if the keys are probably new, because its commit checks that they are absent. Otherwise this
+        returns False, and the rows are wanted for the next run.
+        """
         if guessed and has_writes and all(map(self._is_new, each(guessed))):
             self.assumed |= dict.fromkeys(guessed)
             return True
@@ -114,9 +135,11 @@ class UsedRows:
         return is_metadata(address.key) and not self.recent.has_seen(address) and address not in self.assumed
 
     def next_load(self) -> Sequence[RowAddress]:
-        """The wanted rows. A command that only reads loads its metadata rows again with them, which saves their check.
+        """Return the rows to load next, which are normally those in `wanted`.
 
-        Once a metadata row has changed, it loads the pages again too, so that the load is of use after another change.
+        Commands that only read also load their metadata rows again, which saves a separate check of their versions.
+        Once a metadata row has changed, they load the earlier pages again too, so that the load is of use after a
+        further change.
         """
         if not self.only_reads or not self.loaded:
             return self.wanted
@@ -128,25 +151,31 @@ class UsedRows:
         return _metadata_among(dict.fromkeys((*self.loaded, *self.wanted)))
 
     def due_hashes(self, at_ms: int) -> list[RowAddress]:
-        """The metadata rows that do not record the expiry of a field by this time."""
+        """Return the hashes with a field that has expired by `at_ms`, if their metadata row does not record that."""
         rows = each((self.loaded | self.assumed).items())
-        return [one for one, row in rows if row and is_metadata(one.key) and field_times(row.value).is_due(at_ms)]
+        return [
+            address
+            for address, row in rows
+            if row and is_metadata(address.key) and field_times(row.value).is_due(at_ms)
+        ]
 
     def add(self, load: Loaded) -> bool:
-        """These rows were loaded. Returns False if a metadata row has changed, so that earlier loads are of no use."""
+        """Add the rows of a load. Returns False if a metadata row has changed; the earlier loads are then dropped."""
         rows, known = load.rows, _metadata_among(self.loaded)
-        has_changed = any(one in rows and version_of(rows[one]) != version_of(self.loaded[one]) for one in each(known))
+        has_changed = any(
+            address in rows and version_of(rows[address]) != version_of(self.loaded[address]) for address in each(known)
+        )
         if has_changed:
             self.loaded, self._has_changed = {}, True
         self.wanted = ()
         if not load.is_one_moment and not self.loaded and not self.assumed:  # a page can be older than its metadata row
-            self.wanted = [one for one in each(rows) if not is_metadata(one.key)]
-            rows = {one: rows[one] for one in each(_metadata_among(rows))}
+            self.wanted = [address for address in each(rows) if not is_metadata(address.key)]
+            rows = {address: rows[address] for address in each(_metadata_among(rows))}
         self.loaded.update(rows)
         self._unmeasured += load.size
         if self._unmeasured > SMALL_WORK_BYTES:
             self._measure()
-        self.is_one_moment = load.is_one_moment and all(one in rows for one in known)
+        self.is_one_moment = load.is_one_moment and all(address in rows for address in known)
         if self.recent is not None:
             self.recent.loaded({} if self.only_keys else rows)
             self._new_keys.found(self._command, is_new=not any(rows.values()))
@@ -155,7 +184,9 @@ class UsedRows:
     def has_loaded(self, rows: RowsByAddress) -> bool:
         """Whether all these rows were loaded, with the same versions."""
         loaded = self.loaded
-        return all(one in loaded and version_of(loaded[one]) == version_of(row) for one, row in each(rows.items()))
+        return all(
+            address in loaded and version_of(loaded[address]) == version_of(row) for address, row in each(rows.items())
+        )
 
     def replace(self, snapshot: RowsByAddress) -> None:
         """Use the rows of a snapshot, and no others."""
@@ -164,13 +195,16 @@ class UsedRows:
         self._measure()
 
     def conflict(self) -> None:
-        """The commit has failed, perhaps because a row was not as assumed."""
+        """Distrust the assumed rows in later executions, because a commit that required them has failed."""
         if self.recent is not None:
             self.recent.outdated(each(self.assumed))
             self._new_keys.found(self._command, is_new=False)
 
     def restart(self, *, keeps_content: bool = False) -> None:
-        """Load all rows again. `keeps_content`: except the pieces of these rows, so that the next attempt is short."""
+        """Drop all rows, and want them again.
+
+        With `keeps_content`, the loaded pieces of large rows are kept, so that the next attempt is short.
+        """
         rows = self.loaded | self.assumed if keeps_content and self.content else {}
         kept = {
             one: data for one, data in self.content.items() if (row := rows.get(one.address)) and row.large == one.row
@@ -183,4 +217,4 @@ class UsedRows:
 
 
 def _metadata_among(addresses: Collection[RowAddress]) -> list[RowAddress]:
-    return [one for one in each(addresses) if is_metadata(one.key)]
+    return [address for address in each(addresses) if is_metadata(address.key)]

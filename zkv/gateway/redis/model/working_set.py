@@ -1,8 +1,8 @@
-"""What one execution of commands has read and written. Commands work on it as if all keys were in memory.
+"""What one run of commands has read and written. Handlers work on it as if all keys were in memory.
 
-A key that is not loaded is taken as absent, so that one execution finds most of the keys that it needs. A page that is
-not loaded raises `Missing`. The caller loads the rows and executes the commands again, on a new working set. So a
-command must have no effect outside its working set.
+A key that is not loaded is taken as absent, so that one run finds most of the keys that it needs. A page that is not
+loaded raises `Missing`. In both cases the caller loads the rows, and runs the commands again on a new working set. So a
+handler must have no effect outside its working set.
 """
 
 from bisect import bisect_left, insort
@@ -49,14 +49,15 @@ from zkv.limits import (
 )
 
 _ENTRY_BYTES: Final = 512  # the memory of a key in a working set, besides its value
-_ITEM_BYTES: Final = 48  # and that of an item of a page
-_COPIED_BYTES_MAX: Final = TRANSACTION_BYTES_MAX  # of strings into the writes; no commit would take more
-_SAMPLES_MAX: Final = 5  # so many keys can RANDOMKEY pick from one sample
+_ITEM_BYTES: Final = 48  # the memory of an item of a page, besides its text
+# The strings that are copied into the writes; no commit would take more.
+_COPIED_BYTES_MAX: Final = TRANSACTION_BYTES_MAX
+_SAMPLES_MAX: Final = 5  # the RANDOMKEY commands of one run that share a sample
 NO_FIELD_TTLS: Final = features.unfinished_upgrade(features.FIELD_TTLS)
 
 
 class LargeWrite(NamedTuple):
-    """The write of a string or a page in pieces. `header`: the first bytes of its row. `ttl_ms` 0: no TTL."""
+    """The write of a string or page in pieces. `header` has the first bytes of its row. `ttl_ms` is 0 without a TTL."""
 
     address: RowAddress
     header: bytes
@@ -75,14 +76,20 @@ class DatabaseRights(Protocol):
 
 
 class WorkingSet:
-    """The keys of one execution. `generation`: 8 random bytes, the same in all attempts.
+    """The keys of one run of commands, with their uncommitted changes. `writes` converts the changes to rows.
 
-    Rows that were not loaded are taken from `used.recent`, and added to `used.assumed`.
-    `is_upgraded`: no gateway of release 0.2.0 uses the cluster. `event_flags`: see EventSetting.for_writes.
+    Invariants:
+    - `required` has the version of each metadata row and cached page that was read, for the commit to check
+    - a row that is neither loaded nor cached is taken as absent, and is listed in `guessed`
+    - after a limit is exceeded, `writes` raises the error again, so a half-done command is never committed
+
+    `used` has the loaded rows. A row from `used.recent` is added to `used.assumed`. `generation` is 8 random bytes, the
+    same in all attempts, from which new values get their generation. `is_upgraded` says that no gateway of release
+    0.2.0 uses the cluster. For `event_flags`, see EventSetting.for_writes.
     """
 
     _samples = 0
-    _sorted_addresses: list[RowAddress] | None = None  # of the entries, as of the last `scan`
+    _sorted_addresses: list[RowAddress] | None = None  # the entries in order, as of the last `scan`
 
     def __init__(
         self, used: UsedRows, now_ms: int, generation: bytes, *, is_upgraded: bool = True, event_flags: str = ""
@@ -90,24 +97,26 @@ class WorkingSet:
         self.now_ms = now_ms
         self.is_upgraded = is_upgraded
         self.events = EventLog(event_flags) if event_flags else None
-        self.watched_entries: dict[Entry, KeyState] | None = None  # as they were before the command with events
-        self.hits = self.misses = 0  # of the keys of commands that only read
+        # The keys of the present command, as they were before it.
+        self.watched_entries: dict[Entry, KeyState] | None = None
+        self.hits = 0  # the keys that reading commands have found
+        self.misses = 0
         self.guessed: dict[RowAddress, None] = {}  # metadata rows that were taken as absent
         self.required: dict[RowAddress, int] = {}  # the versions on which the result depends
-        self.expired: dict[RowAddress, int] = {}  # metadata rows that were taken as absent, and that no write replaces
+        self.expired: dict[RowAddress, int] = {}  # the rows of expired keys that no write replaces
         self.flushed: list[int] = []  # databases whose stored keys the commit deletes before the writes
         self.left_pages: dict[PagesOfKey, int] = {}  # see Rows.sweep_at
         self.assigned: list[Entry] = []  # the keys of all calls of `set`; scripts count their memory by it
         self.reply_bytes = ELEMENT_BYTES  # of the replies so far, as one array
-        self.large_writes: list[LargeWrite] = []  # of the commit, besides the result of `writes`
+        self.large_writes: list[LargeWrite] = []  # the commit must add these to the result of `writes`
         self.is_streamed = False  # a reply has a LargeString
         self.has_large_elements = False  # replies can have a LargeElement
-        self.copied: list[CopiedString] = []  # of the replies
+        self.copied: list[CopiedString] = []  # the strings of replies that must be copied before the commit
         self._shown_bytes = 0  # of the large strings that were loaded for replies
         self._bytes = 0  # of the values that were read and made
         self._written_keys = 0
-        self._counted = 0  # of these and the replies, for the process
-        self._refusal = ""  # not the error, whose traceback would keep this working set until a garbage collection
+        self._counted = 0  # the bytes of values and replies that the budget of the process has
+        self._refusal = ""  # the text of the error; an exception's traceback would keep the working set alive
         self._used = used
         self._generation = generation
         self._draws = 0
@@ -115,7 +124,7 @@ class WorkingSet:
         self._users: dict[int, dict[DatabaseRights, None]] = {}  # the clients that have opened each database
 
     def open(self, database: int, rights: DatabaseRights) -> None:
-        """Let a client read a database. Raises RedisError. `writes` checks its right to write."""
+        """Check that a client may read a database, and remember it: `writes` checks its right to write."""
         rights.require_read(database)
         self._users.setdefault(database, {})[rights] = None
 
@@ -127,7 +136,7 @@ class WorkingSet:
 
     @property
     def fields_ms(self) -> int:
-        """The time by which fields expire, and from which their TTLs count."""
+        """The time that counts as now for the TTLs of fields. It can be that of an earlier attempt."""
         return earliest(self._used.fields_ms, self.now_ms)
 
     def require_field_ttls(self) -> None:
@@ -141,13 +150,13 @@ class WorkingSet:
         return len(self._entries)
 
     def random(self) -> float:
-        """A number in [0, 1). Each attempt gets the same ones, so that it needs the pages that were loaded for it."""
+        """Return a number in [0, 1). Each attempt gets the same sequence, and so needs the pages that were loaded."""
         self._draws += 1
         digest = blake2b(b"%d" % self._draws, key=self._generation, digest_size=6).digest()
         return int.from_bytes(digest, "big") / 2**48
 
     def count_reply(self, reply: Reply) -> None:
-        """A command has this reply. Raises RedisError if the execution has exceeded a limit."""
+        """Count the size of a command's reply. Raises RedisError if the run has exceeded a limit."""
         self.reply_bytes += reply_bytes(reply, limits.REPLY_BYTES_MAX - self.reply_bytes)
         if self.reply_bytes > limits.REPLY_BYTES_MAX:
             raise above_limit("the reply", limits.REPLY_BYTES_MAX)
@@ -157,17 +166,20 @@ class WorkingSet:
             raise RedisError(self._refusal)
 
     def content(self, string: String) -> bytes:
-        """The bytes of a string. Raises MissingContent, and RedisError as `_count` does."""
+        """Return the bytes of a string.
+
+        Raises MissingContent if pieces must be loaded, and RedisError above a limit.
+        """
         if isinstance(string, bytes):
             return string
         self._count(len(string))
         pieces, loaded = [*string.pieces()], self._used.content
-        if missing := [one for one in pieces if isinstance(one, Span) and one not in loaded]:
+        if missing := [piece for piece in pieces if isinstance(piece, Span) and piece not in loaded]:
             raise MissingContent(missing)
-        return b"".join([loaded[one] if isinstance(one, Span) else one for one in pieces])
+        return b"".join([loaded[piece] if isinstance(piece, Span) else piece for piece in pieces])
 
     def digest(self, string: String) -> bytes:
-        """A hash of the bytes of a string, which needs no memory for them. Raises MissingDigest."""
+        """Return a hash of a string, without holding a large one in memory. Raises MissingDigest."""
         if isinstance(string, bytes):
             return blake2b(string).digest()
         if (parts := tuple(string.parts)) not in self._used.digests:
@@ -175,9 +187,10 @@ class WorkingSet:
         return self._used.digests[parts]
 
     def shown(self, string: LargeString, *, may_stream: bool, is_copied: bool = False) -> String:
-        """The string for a reply. Once it is loaded, no other client can make the reply fail by replacing the key.
+        """Return a large string for a reply: as bytes, or with `may_stream` unloaded once the replies are large.
 
-        `is_copied`: a streamed one is read from a copy, because the commit can delete it.
+        Bytes are safer, because another client can replace a key while its string is streamed. With `is_copied`, a
+        streamed string is read from a copy, because the commit can delete the original.
         """
         if may_stream and self._shown_bytes + len(string) > limits.LOADED_STRINGS_BYTES:
             self.is_streamed = True
@@ -191,13 +204,16 @@ class WorkingSet:
     def close(self) -> None:
         """Free the values at once.
 
-        Collections refer to their working set, so they would wait for a garbage collection.
+        They refer to this working set, and would otherwise wait for a garbage collection.
         """
         for entry in self._entries.values():
             entry.value = entry.stored = None
 
     def _count(self, size: int) -> None:
-        """Raises RedisError above the limit. That leaves a command half done, so `writes` raises it again."""
+        """Count memory.
+
+        Above a limit it raises RedisError, which `writes` raises again: a command is then half done.
+        """
         self._bytes += size
         if self._bytes > limits.EXECUTION_BYTES_MAX:
             self._refusal = str(too_much_data())
@@ -211,7 +227,7 @@ class WorkingSet:
             raise RedisError(self._refusal)
 
     def entry(self, database: int, key: bytes) -> Entry:
-        """The key with its stored value."""
+        """Return the entry of a key. Its first use decodes the stored value."""
         entry = self._entries.get((database, key))
         if entry is None:
             entry = self._unread(database, key)
@@ -224,7 +240,7 @@ class WorkingSet:
         return entry
 
     def count_lookups(self, database: int, keys: Sequence[bytes]) -> None:
-        """A command has read these keys, or the first ones."""
+        """Count the hits and misses among the keys of a reading command, as far as it has used them."""
         for key in keys:
             if (entry := self._entries.get((database, key))) is not None:
                 self.hits += entry.value is not None
@@ -236,7 +252,7 @@ class WorkingSet:
         return KeyRead(self.required.get(entry.address, 0), earliest(entry.expires_ms, field_ms))
 
     def replaced(self, database: int, key: bytes) -> Entry:
-        """The key, to be given a new value whatever the stored one is. It is read only for its events."""
+        """Return the entry of a key that is about to be overwritten. The old value is read only if events need it."""
         has_events = self.events is not None and (self.watched_entries is not None or "x" in self.events.flags)
         return self.entry(database, key) if has_events else self._unread(database, key)
 
@@ -267,7 +283,7 @@ class WorkingSet:
         entry.value, entry.expires_ms = None, 0
 
     def _will_write(self, entry: Entry) -> None:
-        """Raises RedisError, as `_count` does, when it is certain that the commit would be too large."""
+        """Count a change of a key. Raises RedisError if the commit would certainly have too many keys."""
         self._written_keys += not entry.assignments
         entry.assignments += 1
         if self._written_keys > TRANSACTION_OPERATIONS_MAX:
@@ -284,9 +300,9 @@ class WorkingSet:
                 entry.value, entry.expires_ms, entry.stored = None, 0, None
 
     def names(self, database: int, wanted: Names) -> dict[bytes, str]:
-        """The keys with their types: all wanted ones, and perhaps others.
+        """Return the type of each key, with this run's changes. The result has all `wanted` keys, and perhaps others.
 
-        Here and in the next three methods, the commit does not require that the keys stay so. They raise MissingNames.
+        This method, `count_keys`, `some_names` and `scan` raise MissingNames. The commit does not check their results.
         """
         names = {} if database in self.flushed else dict(self._used.names_of(database).kinds(wanted))
         for key in self._used_keys(database):
@@ -297,7 +313,7 @@ class WorkingSet:
         return names
 
     def count_keys(self, database: int) -> int:
-        """The number of keys. For that of a large database, the keys that were replaced without a read are read."""
+        """Return the number of keys with this run's changes. In a large database, it must read the overwritten keys."""
         count = None if database in self.flushed else self._used.names_of(database).count()
         if count is None:
             return len(self.names(database, ALL_NAMES))
@@ -307,16 +323,16 @@ class WorkingSet:
         return max(count, 0)
 
     def some_names(self, database: int) -> list[bytes]:
-        """Keys from which RANDOMKEY can pick one. An execution that picks many gets all."""
+        """Return keys from which RANDOMKEY can pick one: a sample, or all keys if the run picks many."""
         self._samples += 1
         if database not in self.flushed and self._samples <= _SAMPLES_MAX:
             sample, entries = self._used.names_of(database).sample(), self._entries
-            if names := [one for one in sample if (database, one) not in entries or self._kind(database, one)]:
+            if names := [name for name in sample if (database, name) not in entries or self._kind(database, name)]:
                 return names
         return [*self.names(database, ALL_NAMES)]
 
     def scan(self, database: int, cursor: int, wanted: Names, count: int) -> KeyPage:
-        """About `count` heads from a cursor on."""
+        """Return about `count` keys from a cursor on, with this run's changes."""
         loaded = self._used.names_of(database)
         place = loaded.place(cursor, wanted)
         start, needed = wanted.first_from(place.row_key), keys_needed(place, count)
@@ -358,10 +374,10 @@ class WorkingSet:
         return row.version
 
     def writes(self) -> list[Placed]:
-        """The writes of the commit. Can raise Missing.
+        """Convert the changes to the writes of the commit. Can raise Missing.
 
-        Raises RedisError if a client that has opened a changed database may not write it. The commands of different
-        clients are then executed apart.
+        Raises RedisError if a client that has opened a changed database may not write it. The executor then separates
+        the commands of different clients.
         """
         if self._refusal:
             raise RedisError(self._refusal)
@@ -409,7 +425,7 @@ class WorkingSet:
             value.expire(entry.expires_ms)
 
     def _old_pages(self, replaced: Sequence[Collection], room: int) -> list[Placed]:
-        """Delete the pages of values that no key has any more. The sweeper deletes those for which there is no room."""
+        """Delete the pages of replaced values, as far as `room` allows. The sweeper deletes the other pages."""
         kept = {one.value.origin for one in self._entries.values() if isinstance(one.value, Collection)}
         writes: list[Placed] = []
         for value in each([one for one in replaced if one.origin not in kept]):
@@ -506,6 +522,7 @@ class WorkingSet:
         return self._write_collection(entry, value)
 
     def _write_collection(self, entry: Entry, value: Collection) -> list[AtomicOperation]:
+        """Return the writes of a collection: its changed pages, an owner row after a rename, and its metadata row."""
         (database, metadata), origin = entry.address, value.origin
         expires_ms, sweep_ms = entry.expires_ms, 0
         if type(value) is HashValue and len(value.lists) > 1:

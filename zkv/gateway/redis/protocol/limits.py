@@ -15,14 +15,15 @@ INLINE_BYTES_MAX = 64 * 1024
 # The messages that a subscriber or a client of MONITOR has not read. Above it, its connection is closed.
 UNREAD_MESSAGES_BYTES_MAX = 32 * 1024 * 1024
 
-PAGE_BYTES = 4_096  # a page of a collection with more is split
+PAGE_BYTES = 4_096  # a larger page of a collection is split
 # A branch page stores this much of a member. Among members with a longer common prefix, a search reads more pages.
 SEPARATOR_BYTES = 200
-PAGES_AHEAD = 64  # loaded together with a page, if a command or script has needed several one by one
+PAGES_AHEAD = 64  # the pages that are loaded at once after a command or script has needed several one by one
 # The commit that deletes or trims a key deletes at most this many of its pages. The gateway deletes the others in the
 # background.
 DELETED_PAGES_MAX = 100
-RENAME_COPIED_BYTES = 256 * 1024  # a larger collection keeps its pages, perhaps in another shard than its head
+# RENAME copies a collection up to this size to its new slot; a larger one leaves its pages where they are.
+RENAME_COPIED_BYTES = 256 * 1024
 SCANNED_WHOLE_ITEMS = 128  # a scan returns so few items of a collection at once, as Redis does
 INDEXED_PENDING_MIN = 500  # a stream with so many pending entries also keeps them by consumer
 # A consumer group with 500 pending entries gets an index by consumer. If it was stored with more entries than this, it
@@ -33,8 +34,8 @@ UPGRADE_POLL_S = 5.0  # between two questions whether gateways of release 0.2.0 
 CACHE_BYTES = 32 * 1024 * 1024  # the size of the rows that a gateway keeps
 CACHED_ROW_BYTES_MAX = 64 * 1024  # A gateway does not cache a row that is larger than this.
 
-REQUEST_S = 4.0  # for a reply of the cluster; clients give up after 5 s and send the command again
-QUEUED_S = 0.5  # a command that has waited longer for one that got no reply of the cluster fails too
+REQUEST_S = 4.0  # the wait for a reply of the cluster; clients give up after 5 s and send the command again
+QUEUED_S = 0.5  # after a time-out, the commands that have waited longer than this for the same key fail too
 LOAD_ROWS_MAX = 1_000  # A gateway loads at most this many rows in one request.
 # Commands that found keys absent share one transaction that confirms it, for at most this many rows.
 CHECKED_ROWS_MAX = 1_000
@@ -79,8 +80,9 @@ UNSHARED_STREAKS = 5  # For a key that is not shared, a gateway pauses only afte
 # How long a job list of `--redeliver` keeps a popped element without an acknowledgement. Then the next blocking pop
 # returns it to the list.
 HELD_S = 30.0
-HELD_BYTES_PER_S = 256 * 1024  # a second longer for each so many bytes of the pop, which must reach the client first
-IDLE_CHECKS = 10  # one a second; a connection that stays open for so many has acknowledged its elements
+# An element is held a second longer for each so many bytes, which must reach the client first.
+HELD_BYTES_PER_S = 256 * 1024
+IDLE_CHECKS = 10  # a connection that stays open for so many checks, one a second, has acknowledged its elements
 # With `--redeliver`, one pop returns at most this many unacknowledged elements to their list.
 RETURNED_ELEMENTS_MAX = 100
 # With `--redeliver`, one pop returns at most this much of unacknowledged elements to their list, or one larger element.
@@ -151,7 +153,7 @@ SCRIPT_BUSY_S = 0.1  # SCRIPT KILL and FUNCTION KILL spare scripts that have run
 LUA_STATES = 8  # A worker keeps the Lua states of this many users.
 LUA_STATE_BYTES = 16 * 1024 * 1024  # a larger state is collected, and dropped if more than half of this remains
 SCRIPTS_KNOWN_S = 0.5  # how long scripts are used without a check; the same for all gateways of a cluster
-CLOCK_MARGIN = 1.1  # the clocks of two machines run at different rates
+CLOCK_MARGIN = 1.1  # a factor for waits and leases, because the clocks of two machines run at different rates
 
 MESSAGE_ROW_BYTES = 256 * 1024  # The published messages of different commands share a row up to this size.
 # A row that carries published messages between gateways has at most this size. A larger message is sent in parts.
@@ -236,9 +238,10 @@ SUBSCRIPTIONS_BYTES_MAX = 128 * 1024 * 1024
 # The keys that one connection tracks, each with 1,024 further bytes. Above it, all are invalidated.
 TRACKED_BYTES_MAX = 32 * 1024 * 1024
 
-PIPELINE_REPLY_BYTES = 16 * 1024 * 1024  # after so many, the next commands of a pipeline wait until they are sent
+# After so many bytes of replies, the rest of a pipeline waits until they are sent.
+PIPELINE_REPLY_BYTES = 16 * 1024 * 1024
 BRIEF_S = 0.01  # an execution that takes longer begins again, and pauses for other clients
-BRIEF_STEPS = 32  # between two checks of that time
+BRIEF_STEPS = 32  # the steps of a computation between two checks of BRIEF_S
 LONG_EXECUTIONS = 4  # This many executions can be paused at the same time, with their memory. Further ones wait.
 SCAN_KEYS = 10_000  # SCAN uses this number in place of a larger COUNT.
 SCAN_EXTRA_KEYS = 10  # SCAN returns this many keys beyond COUNT, if its reply then ends with a hash slot.

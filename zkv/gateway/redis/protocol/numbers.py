@@ -9,12 +9,13 @@ from typing import Final
 from zkv.gateway.redis.protocol.replies import RedisError
 
 _INTEGER: Final = re.compile(rb"0|-?[1-9][0-9]{0,18}")
-_FLOAT: Final = re.compile(rb"[+-]?((\d++\.?\d*+|\.\d++)(e[+-]?\d++)?|inf(inity)?)", re.IGNORECASE)  # `+`: no way back
+# Possessive: no backtracking.
+_FLOAT: Final = re.compile(rb"[+-]?((\d++\.?\d*+|\.\d++)(e[+-]?\d++)?|inf(inity)?)", re.IGNORECASE)
 _HEXADECIMAL: Final = re.compile(rb"[+-]?0x([0-9a-f]++\.?[0-9a-f]*+|\.[0-9a-f]++)(p[+-]?\d++)?", re.IGNORECASE)
 _COUNTERS: Final = Context(prec=34, traps=[])  # the digits of a C `long double` of 128 bits
-_COUNTER_EXPONENT_MAX: Final = 4_931  # and its range
+_COUNTER_EXPONENT_MAX: Final = 4_931  # the greatest exponent of such a `long double`
 _COUNTER_CHARACTERS: Final = 5_120  # Redis reads no longer text as a counter
-_UNSIGNED_DIGITS: Final = 127  # or as a stream ID, leading zeros included
+_UNSIGNED_DIGITS: Final = 127  # Redis reads no longer text as a stream ID, leading zeros included
 NOT_INTEGER: Final = "ERR value is not an integer or out of range"
 NOT_FLOAT: Final = "ERR value is not a valid float"
 NOT_POSITIVE: Final = "ERR value is out of range, must be positive"

@@ -1,6 +1,7 @@
 """Reads the commands of one connection from its bytes: arrays of bulk strings, and inline commands.
 
-hiredis is made for replies. It accepts all types, and allocates an array as soon as it has read its length.
+It does not use hiredis, which is made for replies: that accepts all types, and allocates an array as soon as it has
+read its length.
 """
 
 import re
@@ -15,8 +16,9 @@ from zkv.gateway.redis.protocol.replies import RedisError
 Words = Sequence[bytes]
 
 WORD_BYTES: Final = 96  # the memory of a word beside its content, with a share of its command's list
-_LINES: Final = {b"*%d" % count: 2 * count + 1 for count in range(1, 1024)}  # of a command, by its first one
-_HEADS: Final = [b"$%d" % length for length in range(4096)]
+# The number of lines of a command, by its first line.
+_LINES: Final = {b"*%d" % count: 2 * count + 1 for count in range(1, 1024)}
+_LENGTH_LINES: Final = [b"$%d" % length for length in range(4096)]
 _LENGTH: Final = re.compile(rb"(0|-?[1-9]\d{0,17})\r\n")
 _LENGTH_BYTES_MAX: Final = 22  # of a line with a length
 _INLINE_WORD: Final = re.compile(rb"""([^\s"']*+)(?:"((?:\\.|[^"])*+)"|'((?:\\'|[^'])*+)')?(?:\s+|\Z)""", re.DOTALL)
@@ -29,7 +31,7 @@ class SpeaksHttp(Exception):
 
 
 class LongWord:
-    """A word that is not kept. `before`: the earlier words of its command."""
+    """A large argument that passes through `incoming` in place of being kept. `before` has the earlier words."""
 
     def __init__(self, before: Words, length: int) -> None:
         self.before = before
@@ -48,9 +50,10 @@ class LongWord:
 
 
 class CommandParser:
-    """`feed` appends the complete commands to `commands`. `unfinished_bytes`: the memory of the one after them.
+    """Parses the input of one connection incrementally. `feed` appends each complete command to `commands`.
 
-    At a long word for which `takes_value` holds, it stops and sets `value`. It goes on after `end_value`.
+    `unfinished_bytes` is the memory of the incomplete command after them. At a large argument for which `takes_value`
+    is true, the parser stops and sets `value`, so that the caller can upload it. It goes on after `end_value`.
     """
 
     def __init__(
@@ -60,10 +63,10 @@ class CommandParser:
         self._takes_value = takes_value
         self.unfinished_bytes = 0
         self._commands = commands
-        self._rest = bytearray()  # the begin of a line or word
+        self._rest = bytearray()  # the start of an incomplete line or word
         self._needed = 0  # the size that `_rest` must have before it is read again
         self._words: list[bytes] = []  # of an array
-        self._missing = 0  # its further words
+        self._missing = 0  # the number of words that this array still lacks
         self._size = 0  # of the content of its words
         self._added_words = 0
 
@@ -92,9 +95,14 @@ class CommandParser:
         return max(before + size + WORD_BYTES * self._added_words - self.unfinished_bytes, 0)
 
     def only_command(self, data: bytes) -> Words | None:
-        """The words, if the data is exactly one usual command. None: `feed` it."""
+        """Return the words if the data is exactly one short command. With None, the caller must `feed` the data."""
         lines = data.split(b"\r\n")
-        if self.unfinished_bytes or len(data) >= len(_HEADS) or _LINES.get(lines[0]) != len(lines) - 1 or lines[-1]:
+        if (
+            self.unfinished_bytes
+            or len(data) >= len(_LENGTH_LINES)
+            or _LINES.get(lines[0]) != len(lines) - 1
+            or lines[-1]
+        ):
             return None
         words = lines[2::2]
         return words if _have_lengths(words, lines, 1) else None
@@ -111,14 +119,16 @@ class CommandParser:
         return after
 
     def _read_usual(self, data: bytes) -> bytes:
-        """Read the complete arrays of short words without line ends, for speed. Returns what follows them."""
+        """Quickly read complete commands whose words are short and contain no line end. Returns the remaining bytes."""
         lines, at, add = data.split(b"\r\n"), 0, self._commands.append
         count = len(lines)
         try:
             while (end := at + _LINES.get(lines[at], count)) < count:
                 if end - at == 5:  # as GET
                     words = [lines[at + 2], lines[at + 4]]
-                    is_right = lines[at + 1] == _HEADS[len(words[0])] and lines[at + 3] == _HEADS[len(words[1])]
+                    is_right = (
+                        lines[at + 1] == _LENGTH_LINES[len(words[0])] and lines[at + 3] == _LENGTH_LINES[len(words[1])]
+                    )
                 else:
                     words = lines[at + 2 : end : 2]
                     is_right = _have_lengths(words, lines, at + 1)
@@ -189,7 +199,7 @@ class CommandParser:
 
 def _have_lengths(words: Words, lines: Sequence[bytes], at: int) -> bool:
     for word in words:
-        if lines[at] != _HEADS[len(word)]:
+        if lines[at] != _LENGTH_LINES[len(word)]:
             return False
         at += 2
     return True

@@ -19,7 +19,10 @@ Piece = bytes | str  # literal bytes, or a regular expression for one byte
 
 
 class _Part:
-    """What a pattern has between stars. It matches `length` bytes. `regex` None: those of `text`."""
+    """The piece of a pattern between two stars.
+
+    It matches `length` bytes: by `regex`, or without one exactly `text`.
+    """
 
     def __init__(self, pieces: Sequence[Piece]) -> None:
         literals = [piece for piece in pieces if isinstance(piece, bytes)]
@@ -42,9 +45,10 @@ class _Part:
 
 
 class Glob:
-    """A compiled pattern. `cost`: about how many tests of a plain prefix one test of a channel takes at worst.
+    """A compiled pattern.
 
-    `prefix`: all names that it matches begin with these bytes. `is_literal`: it matches only the prefix itself.
+    All names that it matches begin with `prefix`, and with `is_literal` it matches only the prefix itself. `cost`
+    estimates the worst time of a match, in multiples of a simple test of a prefix.
     """
 
     def __init__(self, parts: Sequence[_Part]) -> None:

@@ -1,6 +1,6 @@
 """Replies of commands, and their encoding in versions 2 and 3 of the protocol.
 
-A command returns plain Python values. int, bytes, None, list, dict and float have their obvious types. A str is a
+A command returns ordinary Python values. int, bytes, None, list, dict and float have their obvious types. A str is a
 simple string such as OK. The classes below are the other types.
 """
 
@@ -36,21 +36,21 @@ class Push(list[Reply]):
     _encoded: tuple[int, bytes] = (0, b"")
 
     def encoded(self, version: int) -> bytes:
-        """Its bytes, which subscribers share."""
+        """Return the bytes of the message. They are cached, because many subscribers get the same ones."""
         if self._encoded[0] != version:
             self._encoded = version, encode(self, version)
         return self._encoded[1]
 
 
 class EventPush(Push):
-    """The message of a keyspace event. Not each subscriber may get it."""
+    """The message of a keyspace event. `database` and `key` decide which subscribers may get it."""
 
     database: int
     key: bytes
 
 
 class NullArray:
-    """No result of a command that returns an array. Version 3 has only one null."""
+    """The null reply of a command that otherwise returns an array. Only version 2 tells it from a null string."""
 
 
 class Verbatim(str):
@@ -72,9 +72,9 @@ def above_limit(what: str, limit: int, unit: str = "bytes") -> RedisError:
 
 
 def reply_bytes(reply: Reply, room: int, known: dict[int, int] | None = None) -> int:
-    """About the size of the encoded reply, which can repeat one value many times. It stops to count above `room`.
+    """Estimate the size of the encoded reply. It stops counting above `room`.
 
-    `known`: the sizes of large parts by their identity, so that a repeated one is measured once.
+    A reply can repeat one value many times. So `known` keeps the sizes of large parts by their identity.
     """
     if isinstance(reply, bytes):
         return len(reply) + ELEMENT_BYTES

@@ -1,7 +1,8 @@
-"""Lets long work give the event loop to the other clients.
+"""Divides long work into time slices, so that one client does not hold up the gateway's event loop.
 
-A coroutine uses `Turn`. Commands are plain functions, which report their steps to the meter: they run `briefly`, and if
-that does not suffice, again `in_slices`.
+A coroutine checks a `TimeSlice` and pauses. Handlers are ordinary functions that cannot await, so they report their
+steps to a meter instead. They first run `briefly`, without any pause. If that takes too long, they run again
+`in_slices`, where the meter can pause them.
 """
 
 import asyncio
@@ -21,7 +22,7 @@ _SLICE_ROWS: Final = 2_000
 
 
 class TimeSlice:
-    """The time for which a task has worked since other tasks could run."""
+    """The time for which a task may work before it lets other tasks run."""
 
     def __init__(self) -> None:
         self._end_s = machine.monotonic_s() + limits.TURN_S
@@ -31,13 +32,13 @@ class TimeSlice:
         return machine.monotonic_s() > self._end_s
 
     async def pause(self) -> None:
-        """Let other tasks run, and begin the next turn."""
+        """Let other tasks run, and begin the next time slice."""
         await asyncio.sleep(0)
         self._end_s = machine.monotonic_s() + limits.TURN_S
 
 
 async def in_time_slices(items: Iterable[T]) -> AsyncIterator[T]:
-    """Iterate over the items. Other tasks run whenever the caller has worked on them for one turn."""
+    """Iterate over the items. Other tasks run whenever the caller has worked on them for one time slice."""
     time_slice = TimeSlice()
     for item in items:
         if time_slice.is_over():
@@ -51,7 +52,7 @@ def slices_of(count: int) -> list[slice]:
 
 
 class _BriefMeter(Meter):
-    """Reads the clock after some steps, so a short command does not read it at all."""
+    """Ends a computation after BRIEF_S. It reads the clock only after some steps, so short commands never do."""
 
     _began_s: float | None = None
 
@@ -75,7 +76,7 @@ def briefly(compute: Callable[[Any], T], argument: object) -> T:
 
 
 async def in_slices(compute: Callable[[Any], T], argument: object) -> T:
-    """Compute in turns with other long computations. Other tasks can run at each step."""
+    """Compute in time slices that alternate with other long computations. Other tasks can run at each step."""
 
     def steps() -> Steps[T]:
         yield from ()
@@ -85,12 +86,12 @@ async def in_slices(compute: Callable[[Any], T], argument: object) -> T:
 
 
 async def on_rows(count: int, compute: Callable[[Any], T], argument: object) -> T:
-    """Do work on so many rows once: in slices if they are many."""
+    """Run a computation on `count` rows exactly once: at once if they are few, and otherwise in time slices."""
     return await in_slices(compute, argument) if count > _SLICE_ROWS else compute(argument)
 
 
 async def computed(compute: Callable[[Any], T], argument: object) -> T:
-    """Compute briefly, or else again in slices."""
+    """Run a computation briefly. If it takes too long, run it again in time slices; so it must be repeatable."""
     with suppress(NotBrief):
         return briefly(compute, argument)
     return await in_slices(compute, argument)

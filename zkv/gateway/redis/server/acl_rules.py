@@ -1,4 +1,4 @@
-"""The rules of ACL SETUSER as roles of zkv. A rule is refused if the nearest right of zkv would permit more."""
+"""Translates the rules of ACL SETUSER to roles of zkv. A rule is refused if the nearest right would permit more."""
 
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
@@ -15,7 +15,8 @@ ROLES: Final = {
     _ALL: {Grant(Right.ADMIN, table) for table in TABLES},
     _CHANNELS: {Grant(Right.WRITE, CHANNELS_TABLE)},
 }
-_OF_EACH_USER: Final = ("connection", "transaction", "scripting")  # they reach only what the other rights permit
+# Each user has these categories: they reach only what its other rights permit.
+_OF_EACH_USER: Final = ("connection", "transaction", "scripting")
 CATEGORIES: Final = ("read", "write", "pubsub", *_OF_EACH_USER)
 _OTHER_SPELLINGS: Final = {"allkeys": "~*", "%rw~*": "~*", "allchannels": "&*", "allcommands": "+@all"}
 _SUPPORTED: Final = f"zkv has on, >PASSWORD, <PASSWORD, ~*, &*, the resets, and +@all or +@{', +@'.join(CATEGORIES)}"
@@ -23,9 +24,10 @@ _SUPPORTED: Final = f"zkv has on, >PASSWORD, <PASSWORD, ~*, &*, the resets, and 
 
 @dataclass(slots=True)
 class Permissions:
-    """A user, as far as rules can describe it. `password` None: unchanged; empty: there is none.
+    """A user of zkv, as far as the rules of ACL SETUSER can describe it.
 
-    `added` and `removed`: changes of the passwords that the user has.
+    `password` is None to keep the user's passwords, and empty if there is none. `added` and `removed` are changes to
+    the passwords that are kept. `other_roles` has the roles that `zkv role` has defined.
     """
 
     is_on: bool = False
@@ -39,14 +41,14 @@ class Permissions:
 
     @classmethod
     def of_roles(cls, roles: Collection[str]) -> "Permissions":
-        """Those of an existing user."""
+        """Return the permissions of an existing user with these roles."""
         implied = {_READ: ["read"], _WRITE: ["read", "write"], _ALL: ["all"], _CHANNELS: ["pubsub"]}
         categories = {one for role in roles for one in implied.get(role, ())}
         others = [role for role in roles if role not in ROLES]
         return cls(True, None, bool(categories - {"pubsub"}), _CHANNELS in roles, categories, others)
 
     def apply(self, word: bytes) -> None:
-        """Apply one rule. Raises RedisError, whose text has no password."""
+        """Apply one rule. Raises RedisError, whose text never shows a password."""
         rule = word[:64].decode("latin-1").lower()
         rule = _OTHER_SPELLINGS.get(rule, rule)
         if rule.startswith((">", "<")):
@@ -105,7 +107,7 @@ def _refused(rule: str, why: str) -> RedisError:
 
 
 def described(rules: AccessRules, user: str) -> Sequence[str]:
-    """The keys, channels and commands that a user has in all databases."""
+    """Return the keys, channels and commands that a user has in all databases, in the notation of ACL rules."""
     held = {role for role, grants in ROLES.items() if all(rules.permits(user, one.right, one.tables) for one in grants)}
     names = [name for name, role in (("read", _READ), ("write", _WRITE), ("pubsub", _CHANNELS)) if role in held]
     commands = "+@all" if _ALL in held else " +@".join(["-@all", *names, *_OF_EACH_USER])

@@ -19,13 +19,13 @@ from zkv.gateway.request_metrics import RequestMetrics
 from zkv.net import machine
 from zkv.server.slow_log import SLOW_LOG
 
-_COMMANDS_MAX: Final = 1_000  # with more, or with more bytes, further input is not parsed yet
+_COMMANDS_MAX: Final = 1_000  # with more pending commands or bytes, further input is not parsed yet
 _BYTES_MAX: Final = 4 * 1024 * 1024
 _UNLIMITED: Final = 2**30  # commands
 
 
 class Client(Protocol):
-    """The connection of a queue. `can_write`: the client reads its replies."""
+    """What a queue needs from its connection. `can_write` is false while the client does not read its replies."""
 
     can_write: bool
 
@@ -33,7 +33,7 @@ class Client(Protocol):
         """Send bytes."""
 
     def go_on(self) -> None:
-        """The shortcut has answered its commands, or has given them back."""
+        """Continue with the next commands: the shortcut has answered its commands, or has given them back."""
 
     def log_slow(self, seconds: float, command: str, outcome: str, **about: str | int) -> None:
         """Log a command that has taken long."""
@@ -45,17 +45,19 @@ class Client(Protocol):
 class CommandQueue:
     """The parsed commands of one client that have no reply yet.
 
-    Those at the front either take the shortcut, or are executed through the session. Both ways end in `_answer`, which
-    alone replies to them and counts them. The connection starts neither while one is at work.
+    The commands at the front either take the shortcut, or are executed through the session. Both ways end in `_answer`,
+    which alone replies to them and counts them. The connection starts no commands while earlier ones are in progress.
 
     Invariants:
-
     - a command stays in `pending` until it has its reply, and replies have the order of their commands
     - commands that the shortcut has given back are executed before it is asked again
 
-    `pending`: the parser appends to it; an error stands for input that is no command, or is a KnownReply. `size`: the
-    memory of `pending`. `in_shortcut`: the number of commands that wait for the shortcut. `shortcut` None: each command
-    is executed.
+    Fields:
+    - `pending` is filled by the parser; an error in it stands for input that is no command, or is a KnownReply
+    - `size` is the memory of `pending`
+    - `in_shortcut` is the number of commands that wait for the shortcut
+
+    Without a `shortcut`, each command is executed.
     """
 
     _session: Session
@@ -69,13 +71,14 @@ class CommandQueue:
         self._metrics = metrics
         self._shortcut = shortcut
         self._began_s = 0.0  # of the commands in progress
-        self._sizes: deque[tuple[int, int]] = deque()  # for each slice: `_done` after its commands, and their memory
+        # For each parsed input: `_done` after its commands, and their memory.
+        self._sizes: deque[tuple[int, int]] = deque()
         self._done = 0  # commands that were answered
         self._to_execute = 0  # the commands at the front that the shortcut has given back
-        self._together_max = _UNLIMITED  # commands that are started together; few after large replies
+        self._together_max = _UNLIMITED  # the most commands that are started together; few after large replies
 
     def begin(self, session: Session) -> None:
-        """The connection is open, and has this session."""
+        """Attach the session of the connection, which has just opened."""
         self._session = session
         self._statistics = session.info.statistics
 
@@ -85,13 +88,13 @@ class CommandQueue:
         return len(self.pending) < _COMMANDS_MAX and self.size < _BYTES_MAX
 
     def parsed(self, size: int) -> None:
-        """The parser has appended commands of so many bytes."""
+        """Count the memory of the commands that the parser has just appended."""
         if self.pending and size:
             self._sizes.append((self._done + len(self.pending), size))
             self.size += size
 
     def remove(self, count: int) -> None:
-        """The commands at the front have their replies, or need none."""
+        """Remove commands from the front, which have their replies or need none."""
         pending, sizes = self.pending, self._sizes
         if count >= len(pending):
             pending.clear()
@@ -105,7 +108,7 @@ class CommandQueue:
             self.size -= sizes.popleft()[1]
 
     def take_shortcut(self) -> bool:
-        """Offer the pending commands to the shortcut. False: the first one needs an execution."""
+        """Offer the pending commands to the shortcut. Returns False if the first one needs an execution."""
         if self._shortcut is None or self._to_execute or not self._client.can_write:
             return False
         self._began_s = machine.monotonic_s()
@@ -147,7 +150,7 @@ class CommandQueue:
         self._to_execute = max(self._to_execute - len(replies), 0)
 
     async def _replies_of_next(self) -> list[bytes]:
-        """A bug in a command becomes the reply of all that were executed with it."""
+        """Execute the next commands. An unexpected exception becomes the error reply of all of them."""
         words, session, count = self.pending[0], self._session, 1
         if isinstance(words, RedisError):
             return [words.reply if isinstance(words, KnownReply) else encode(words, session.version)]
@@ -177,7 +180,8 @@ class CommandQueue:
         """Send the replies of the commands at the front, and count the commands.
 
         In the statistics, the commands share their time, without the `blocked_s` that they have waited for a key. The
-        work here follows the tallies, not the commands: at a timeout, the requests of all connections end together.
+        counting is done for each tally, not for each command. That keeps it cheap at a time-out, when the requests of
+        all connections end together.
         """
         statistics, answered = self._statistics, len(replies)
         seconds = machine.monotonic_s() - self._began_s
@@ -201,14 +205,14 @@ class CommandQueue:
                     )
 
     def _limit_together(self, answered: int, size: int) -> None:
-        """After large replies, fewer commands are started together. After small ones, twice as many."""
+        """Adapt how many commands start together: fewer after large replies, twice as many after small ones."""
         if not answered or size > limits.SHORTCUT_REPLY_BYTES:
             self._together_max = max(answered * limits.SHORTCUT_REPLY_BYTES // (size + 1), 1)
         elif 2 * size <= limits.SHORTCUT_REPLY_BYTES:
             self._together_max = 2 * self._together_max if self._together_max < _COMMANDS_MAX else _UNLIMITED
 
     def _add_slow(self, count: int, seconds: float) -> None:
-        """Add the known ones of the first commands to SLOWLOG."""
+        """Add the first `count` pending commands to SLOWLOG, except those with an unknown name."""
         session = self._session
         for words in islice(self.pending, count if session.rights.is_admitted else 0):
             if not isinstance(words, RedisError) and (command := find_command(words)[0]) is not None:

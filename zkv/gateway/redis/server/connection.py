@@ -33,8 +33,8 @@ class RedisConnection(Connection):
     `_task`, which executes them. At most one of the two is at work. This class inherits from a class of asyncio and
     cannot be compiled, so the work for each command belongs in the queue.
 
-    `new_session` makes the state of the connection. `shortcut` None: each command is executed. `deliveries` None: the
-    gateway has no job lists.
+    `new_session` makes the state of the connection. Without a `shortcut`, each command is executed. `deliveries` is
+    None if the gateway has no job lists.
     """
 
     _session: Session
@@ -82,7 +82,7 @@ class RedisConnection(Connection):
         self._queue.begin(self._session)
 
     def _push(self, message: bytes) -> None:
-        """Send a message that the client has not asked for, and so cannot hold back."""
+        """Send a message that the client has not asked for. A client with too many unread messages is evicted."""
         if not self.can_write and self.unsent_bytes > limits.UNREAD_MESSAGES_BYTES_MAX:
             self.evict(f"it has not read {limits.UNREAD_MESSAGES_BYTES_MAX} bytes of messages")
         self.write(message)
@@ -143,7 +143,7 @@ class RedisConnection(Connection):
     # Input ----------------------------------------------------------------------------------------------------------
 
     def data_received(self, data: bytes) -> None:
-        """A small command of an idle connection begins at once, and needs no share of the budget."""
+        """Take input. A single small command of an idle connection begins at once, without the memory budget."""
         is_idle = self._has_input and self.can_write and not (self._pending or self._unread or self._task)
         if self._deliveries is not None and self._deliveries.sent and is_idle and not self._parser.unfinished_bytes:
             self._deliveries.acknowledge(self.received_bytes())
@@ -200,7 +200,7 @@ class RedisConnection(Connection):
         self._task.add_done_callback(self._ended)
 
     def _proceed_with(self, value: LongWord) -> None:
-        """Upload a value after all earlier commands: they can log in, or select another database."""
+        """Start the upload of a large argument, but only after all earlier commands: they can log in or SELECT."""
         if not self._has_input and not self._unread:
             value.incoming.end(is_complete=False)
         if self._pending or self.is_busy or self._session.is_closing:
@@ -226,7 +226,7 @@ class RedisConnection(Connection):
         self.advance(after)
 
     def go_on(self) -> None:
-        """The shortcut has answered its commands, or has given them back."""
+        """Continue with the next commands: the shortcut has answered its commands, or has given them back."""
         if self._pending or self._parser.value is not None:
             self.advance()
         else:

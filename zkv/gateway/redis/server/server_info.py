@@ -1,4 +1,4 @@
-"""What the gateway says of itself in INFO."""
+"""Builds the reply of INFO."""
 
 import os
 from collections.abc import Mapping, Set, Sized
@@ -22,7 +22,7 @@ Fields = dict[str, object]
 
 
 class Visible(NamedTuple):
-    """What one client may see of the databases. `memory`: with the bytes of all that it may read."""
+    """The part of INFO that depends on one client's rights and mode. `keys` has only the databases that it may read."""
 
     keys: Mapping[int, KeyCounts]
     expired: int
@@ -32,7 +32,10 @@ class Visible(NamedTuple):
 
 
 class ServerInfo:
-    """The state that all connections share. `client` None: there is no cluster."""
+    """The gateway-wide state behind INFO, CONFIG and ACL, which all sessions share.
+
+    `client` is None for a server without a cluster.
+    """
 
     def __init__(
         self,
@@ -56,7 +59,7 @@ class ServerInfo:
         self._run_id = machine.token_bytes(20).hex()
 
     def text(self, wanted: Set[str], visible: Visible, peak_bytes: int) -> Verbatim:
-        """The sections that `is_wanted` chooses."""
+        """Return the text of INFO with the `wanted` sections."""
         statistics = self.statistics
         sections: dict[str, Fields] = {
             "server": self._server(visible.mode),

@@ -1,4 +1,4 @@
-"""The Redis protocol of the gateway."""
+"""Builds the Redis gateway from its parts, and runs its background tasks."""
 
 import asyncio
 from collections.abc import Callable, Sequence
@@ -37,9 +37,10 @@ COMMAND_MODULES = (command_descriptions,)  # it imports all commands
 
 
 class RedisServer:
-    """All connections of Redis clients.
+    """Holds the executor and the shortcut that all Redis connections share, and makes connections and sessions.
 
-    `relay` None: there are no other gateways. `client`: for the requests of the shortcut; None: there is no shortcut.
+    It starts no background work, so tests and imports can use it without a gateway. Without a `relay`, messages reach
+    only its own subscribers. Without a `client`, there is no shortcut.
     """
 
     def __init__(
@@ -166,7 +167,7 @@ class RedisService:
         return self._server.new_session(wire)
 
     def _join_peers(self) -> None:
-        """The first client connects this gateway with the others."""
+        """Begin to relay messages and to follow the setting of events, when the first client arrives."""
         if not self._has_peers:
             self._has_peers = True
             self._tasks.append(asyncio.create_task(self._peers.run()))

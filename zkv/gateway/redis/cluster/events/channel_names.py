@@ -14,7 +14,7 @@ _LITERAL: Final = re.compile(rb"[^*?\[\\]{0,32}")
 
 
 def databases_of(kind: str, name: bytes) -> list[int]:
-    """The databases whose events a subscription can get. Of a pattern, the text before its first wildcard decides."""
+    """Return the databases whose events a subscription can get. A pattern counts up to its first wildcard."""
     if kind == "ssubscribe":
         return []
     if found := _NAMED.match(name):
@@ -26,7 +26,7 @@ def databases_of(kind: str, name: bytes) -> list[int]:
 
 
 def messages_of(database: int, event: Event, flags: str) -> Iterator[Message]:
-    """The messages of an event under a setting."""
+    """Yield the messages for an event: one for K and one for E, as far as `flags` has these and the event's class."""
     keyspace, keyevent = _PREFIXES[database]
     if event.flag in flags and "K" in flags:
         yield Message(keyspace + event.key, event.name.encode())

@@ -39,15 +39,15 @@ class Events(Protocol):
         """Whether all gateways and nodes can send events."""
 
     async def flags(self) -> str:
-        """The present setting."""
+        """Read the present value of `notify-keyspace-events`."""
 
     async def change(self, flags: str) -> None:
-        """Return when each later write has these events."""
+        """Change the setting, and return when each later write through any gateway has these events."""
 
     async def follow(self, databases: Collection[int], named: Collection[int]) -> None:
-        """Return when this gateway gets each later event of these databases. `Channels` expects their subscribers.
+        """Return when this gateway gets each later event of these databases. Call it within `Channels.expecting`.
 
-        `named`: those that a subscription names alone. Their tables can be created.
+        `named` has the databases that a subscription names exactly, not by a wildcard. Their tables may be created.
         """
 
 
@@ -75,7 +75,10 @@ class _Feed(NamedTuple):
 
 
 class EventFeeds:
-    """The events of a gateway in a cluster; see Events."""
+    """Implements `Events` in a cluster: it follows one changefeed for each database with subscribers of events.
+
+    If a feed may have missed an event, the subscribers of its database are disconnected.
+    """
 
     def __init__(self, client: AsyncClient, known: EventSetting, channels: Channels) -> None:
         self._client = client
@@ -83,9 +86,10 @@ class EventFeeds:
         self._channels = channels
         self._setting = StoredSetting(client, known, self._setting_was_read)
         self._feeds: dict[int, _Feed] = {}
-        self._in_use: set[int] = set()  # databases whose tables are created, as after a flush
-        self._off_until_s = -inf  # a subscriber misses nothing if the changefeed begins before
-        self._on_until_s = -inf  # the changefeeds go on after the setting is cleared: they can have earlier events
+        self._in_use: set[int] = set()  # the databases whose table is created if it is missing, such as after a flush
+        self._off_until_s = -inf  # events are surely off until then, so a feed that begins earlier misses none
+        # The feeds go on until then after the setting is cleared, because they can have earlier events.
+        self._on_until_s = -inf
         channels.on_event_databases = self._review
 
     async def run(self, has_clients: Callable[[], bool]) -> None:
@@ -183,7 +187,7 @@ class EventFeeds:
 
 
 def _events_of(change: Change, cause: int) -> tuple[str, list[Event]]:
-    """As `decode_events`, for any change."""
+    """Return (flags, events) for one change: the content of an event row, or an expiry or eviction by the cluster."""
     if is_event_row(change.key) and isinstance(change.stored, bytes):
         return decode_events(change.stored)
     if cause in _OF_CAUSES and r.is_metadata(change.key):

@@ -1,7 +1,8 @@
-"""The changefeed of a database, also from before its table exists.
+"""Starts the changefeed of a database, also if its table does not exist yet.
 
-A shard keeps changes only for a changefeed. So while events are on, each gateway begins one before its first write to a
-database. A subscriber's gateway that finds the new table later reads it from the first version, or gets HistoryGone.
+A shard keeps its changes only once a changefeed has asked for them. So while events are on, each gateway begins a feed
+before its first write to a database. A subscriber's gateway that finds the new table later can then read it from the
+first version. Otherwise it gets HistoryGone.
 """
 
 import asyncio
@@ -29,7 +30,7 @@ def _feed(database: int, after: str | None, *, causes: bool = True) -> Changefee
 
 
 async def begin_feed(client: AsyncClient, database: int, *, creates: bool, causes: bool = True) -> Changefeed | None:
-    """A changefeed from now on. None: there is no table, and `creates` is not set. Raises ZkvError."""
+    """Begin a changefeed from now on. Returns None if there is no table and `creates` is not set. Raises ZkvError."""
     feed = _feed(database, None, causes=causes)
     try:
         await client.ask(feed.start_request(), timeout_s=limits.REQUEST_S)
@@ -43,7 +44,7 @@ async def begin_feed(client: AsyncClient, database: int, *, creates: bool, cause
 
 
 async def look_at(client: AsyncClient, database: int) -> DatabaseLook:
-    """The table in the gateway's own shard map. Raises ZkvError."""
+    """Return what the gateway's own shard map says about the table of a database. Raises ZkvError."""
     return await client.ask(admin.database_look(table_name(database)), timeout_s=limits.REQUEST_S)
 
 
@@ -57,7 +58,7 @@ async def feed_of_new_table(client: AsyncClient, database: int, before: Database
 
 
 class FirstChanges:
-    """The part of the writers."""
+    """Makes the shards of a database keep their changes, before this gateway's first write to it."""
 
     def __init__(self, client: AsyncClient, events: EventSetting) -> None:
         self._client = client
@@ -65,7 +66,7 @@ class FirstChanges:
         self._left = set(range(DATABASES))
 
     async def keep(self, databases: Iterable[int]) -> None:
-        """Call this before a write. Raises ZkvError, which has no effect."""
+        """Call this before a write to these databases. After a ZkvError, the write has had no effect."""
         for database in sorted(self._left.intersection(databases)) if sent_flags(self._events.flags) else ():
             try:
                 await begin_feed(self._client, database, creates=True)

@@ -1,7 +1,7 @@
-"""`notify-keyspace-events` as a row that each gateway with Redis clients reads again and again.
+"""Stores `notify-keyspace-events` in a row, which each gateway with Redis clients polls.
 
-A gateway uses a read for EVENT_SETTING_S from its beginning. So a change that adds events waits that long. Meanwhile
-the row has a mark, so that a repetition of the change waits, too.
+A gateway trusts a read for EVENT_SETTING_S from the start of that read. So a change that adds events waits that long
+before it replies. Meanwhile the row is marked as pending, so that a repetition of the change waits too.
 """
 
 import asyncio
@@ -24,11 +24,11 @@ _ROW: Final = b"settings/notify-keyspace-events"
 _PENDING: Final = "?"
 _READS: Final = 3  # within EVENT_SETTING_S
 _WITHOUT_CLIENTS_S: Final = 30.0  # the reads go on for so long, for clients that connect for each command
-_PATIENCE_S: Final = 0.5  # of writes, once in an outage. Then they store all events.
+_PATIENCE_S: Final = 0.5  # how long writes wait for the setting, once in an outage; then they store all events
 
 
 class StoredSetting:
-    """Keeps `known` current. `on_read` is called after each read. The methods raise ZkvError."""
+    """Polls the row into `known`, and changes it. `on_read` is called after a read. The methods raise ZkvError."""
 
     def __init__(self, client: AsyncClient, known: EventSetting, on_read: Callable[[], None]) -> None:
         self.known = known
@@ -56,11 +56,11 @@ class StoredSetting:
                 needed_s = machine.monotonic_s()
 
     def resume(self) -> None:
-        """A client has connected, or a write waits for the setting."""
+        """Resume the polling, because a client has connected or a write waits for the setting."""
         self._is_needed.set()
 
     async def read(self) -> str:
-        """Return the row."""
+        """Read the row into `known`, and return its text."""
         until_s, row = machine.monotonic_s() + limits.EVENT_SETTING_S, None
         try:
             # Not from the read cache: the renewals of its lease would be more frequent than these reads.

@@ -1,5 +1,6 @@
 """Lua scripts and functions. They run in worker processes, and the gateway executes their commands.
 
-In the gateway: `runner` runs the scripts of a client, on a worker of the `pool`. In a worker: `engine` has the states
-of Lua. Both sides know `messages`.
+Begin with `runner`, which runs a client's scripts on a worker from the `pool`, and answers each `redis.call` from the
+working set. `worker_handles` is the gateway's end of a worker. In the worker process, `worker_main` passes requests to
+`engine`, which has the Lua states. `messages` defines what both sides exchange.
 """

@@ -1,7 +1,7 @@
-"""The scripts that run at a gateway, and `busy-reply-threshold`.
+"""Tracks the scripts that run at a gateway, and applies `busy-reply-threshold`.
 
-A script blocks no other client, so the default is 0: no command is refused. With a threshold, the clients of a user get
-BUSY while one of its scripts has run for longer, as programs for Redis expect before SCRIPT KILL.
+A script blocks no other client here, so the default is 0 and no command is refused. With a threshold, the clients of a
+user get BUSY while one of that user's scripts has run for longer. Programs for Redis expect this before SCRIPT KILL.
 """
 
 import asyncio
@@ -16,7 +16,7 @@ _WHILE_BUSY: Final = frozenset(("auth", "hello", "quit", "reset", "multi", "disc
 
 
 class Script(NamedTuple):
-    """One run. `call`: the words of FCALL; empty: it is no function."""
+    """One run of a script. `call` has the words of FCALL, and is empty if the script is no function."""
 
     user: str
     call: Sequence[bytes]
@@ -25,7 +25,7 @@ class Script(NamedTuple):
 
 
 class RunningScripts:
-    """`overdue`: those above the threshold."""
+    """The scripts that run now, by worker. `overdue` has those that have run longer than `threshold_ms`."""
 
     def __init__(self) -> None:
         self.threshold_ms = 0
@@ -33,7 +33,7 @@ class RunningScripts:
         self._scripts: dict[Worker, Script] = {}
 
     def begin(self, worker: Worker, user: str, call: Sequence[bytes]) -> None:
-        """A worker gets a script."""
+        """Record that a worker has begun a script."""
         timer = None
         if self.threshold_ms:
             timer = asyncio.get_running_loop().call_later(self.threshold_ms / 1_000, self._exceed, worker)
@@ -43,7 +43,7 @@ class RunningScripts:
         self.overdue[worker] = self._scripts[worker]
 
     def end(self, worker: Worker) -> None:
-        """The worker has no script now."""
+        """Record that the script of a worker has ended."""
         script = self._scripts.pop(worker, None)
         if script is not None and script.timer is not None:
             script.timer.cancel()
@@ -54,7 +54,7 @@ class RunningScripts:
         return next((one for one in self._scripts.values() if one.user == user and one.call), None)
 
     def admit(self, command: str, user: str) -> None:
-        """Raise RedisError if the user must first end a script."""
+        """Raise BUSY if a script of the user is overdue, unless this command is allowed in that state."""
         kinds = ["function" if one.call else "script" for one in self.overdue.values() if one.user == user]
         if kinds and command not in (*_WHILE_BUSY, "function|stats", *[f"{kind}|kill" for kind in kinds]):
             raise RedisError(f"BUSY Redis is busy running a script. You can only call {kinds[0].upper()} KILL.")

@@ -1,4 +1,4 @@
-"""The context of scripts. It is compiled with its base class, and the runner is not."""
+"""The context of scripts. It has its own module because it is compiled like its base class, and the runner is not."""
 
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
@@ -12,9 +12,10 @@ if TYPE_CHECKING:
 
 
 class ScriptContext(Context):
-    """The context of a command with the flag RUNS_SCRIPT. `scripts`: see KnownScripts.current.
+    """The context of a command with the flag RUNS_SCRIPT.
 
-    `function_call`: the words of FCALL.
+    `runner` runs Lua, `scripts` has the known sources, and `used` counts memory. `function_call` has the words of
+    FCALL.
     """
 
     runner: "Runner"

@@ -15,10 +15,11 @@ _PRELUDE: Final = Path(__file__).with_name("prelude.lua").read_bytes()
 
 
 class Engine:
-    """`ask` sends a question to the gateway.
+    """Runs scripts in the Lua state of their user. `ask` sends a question, such as a command, to the gateway.
 
-    `is_late` ends plain loops of an engine in the process of the gateway. None: the engine has its own process. The
-    kernel limits its time, and it exits when memory runs out, because lupa cannot always go on after that.
+    Normally the engine has its own process, and `is_late` is None. The kernel then limits its time, and it exits when
+    memory runs out, because lupa cannot always go on after that. In the process of the gateway, `is_late` ends simple
+    endless loops instead.
     """
 
     def __init__(self, settings: m.Settings, ask: m.Ask, is_late: Callable[[], bool] | None = None) -> None:

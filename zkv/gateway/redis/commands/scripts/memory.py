@@ -12,7 +12,7 @@ _KEY_BYTES: Final = 500  # of a key in a working set, without its name and value
 
 
 class WorkingSetMemory:
-    """`bytes`: an estimate of the keys, changes, messages and results."""
+    """Estimates in `bytes` the memory of the keys, changes, messages and results of the scripts of one run."""
 
     def __init__(self, working_set: WorkingSet) -> None:
         self.bytes = 0
@@ -25,7 +25,10 @@ class WorkingSetMemory:
         return self.bytes + self._working_set.row_bytes
 
     def count(self, words: list[bytes], *, keeps_words: bool) -> None:
-        """A command has run. `keeps_words`: it can have added its arguments to a collection or to the messages."""
+        """Count a command that has run.
+
+        With `keeps_words`, it can have kept its arguments in a collection or message.
+        """
         working_set = self._working_set
         new_keys = working_set.key_count - self._keys
         self._keys += new_keys

@@ -13,7 +13,8 @@ import msgspec
 
 HEADER: Final = struct.Struct("<If")  # bytes of the message; seconds of CPU time that it grants or reports
 ITEM_BYTES: Final = 64  # what a word of a command or an item of a result counts besides its text
-STATEMENTS_BYTES_MAX: Final = 16 * 1024  # in a row, with ITEM_BYTES for each and for each word; then a Command follows
+# The size of successive statements, with ITEM_BYTES for each statement and word; then a Command follows.
+STATEMENTS_BYTES_MAX: Final = 16 * 1024
 DEPTH_MAX: Final = 100  # of the tables of a result; an error stands for a deeper one
 OUT_OF_MEMORY_STATUS: Final = 12  # the exit status of a worker whose script has used too much memory
 
@@ -82,7 +83,10 @@ class Log(_Message, tag=11):
 
 
 class Answer(_Message, tag=5):
-    """`value`: the source, or a reply as Lua has it. `is_aborted`: the script must end; its outcome is not used."""
+    """The answer to a question. `value` is the source, or a reply in the form of Lua.
+
+    With `is_aborted`, the script must end, and its outcome is not used.
+    """
 
     value: Any
     is_aborted: bool = False
@@ -120,7 +124,7 @@ class Loaded(_Message, tag=8):
 
 
 class Exceeded(_Message, tag=9):
-    """Outcome: the script was ended."""
+    """Outcome: the script was ended because it exceeded this limit."""
 
     limit: Literal["time", "memory", "message"]
 

@@ -1,6 +1,6 @@
 """The workers of a gateway, and the order in which scripts get them.
 
-Users take turns, and so do the different scripts of a user. Neither a user nor a script gets all workers.
+Waiting users are served round-robin, and so are the different scripts of a user. No user or script gets all workers.
 """
 
 import asyncio
@@ -14,7 +14,7 @@ from zkv.net import machine
 
 
 class Job(NamedTuple):
-    """What a worker is wanted for. `digest`: of the script or library."""
+    """What a worker is wanted for. `digest` is the SHA-1 of the script or library."""
 
     user: str
     digest: bytes
@@ -26,17 +26,20 @@ class TooMuchWaits(Exception):
 
 
 class Pool:
-    """`new_worker` makes a worker, when one is needed and none is idle."""
+    """Lends workers to jobs. It calls `new_worker` when a job needs a worker and none is idle."""
 
     def __init__(self, new_worker: Callable[[], Worker]) -> None:
         self._new_worker = new_worker
         self._idle: list[Worker] = []
         self._busy: dict[Worker, tuple[Job, float]] = {}  # with the time since which it has the job
-        self._waiting: dict[str, dict[Job, deque[asyncio.Future[Worker]]]] = {}  # by user, in the order of their turns
+        self._waiting: dict[str, dict[Job, deque[asyncio.Future[Worker]]]] = {}  # by user, in round-robin order
         self._waiting_bytes = Counter[str]()  # by user
 
     async def take(self, job: Job, held_bytes: Callable[[], int]) -> Worker:
-        """Wait for a worker, which must be given back. `held_bytes`: the memory of the job. Raises TooMuchWaits."""
+        """Wait for a worker, which must be given back. Raises TooMuchWaits.
+
+        `held_bytes` returns the memory that the job holds while it waits.
+        """
         if self._has_room(job):  # then no job waits that could have the worker
             return self._assign(job)
         size = held_bytes()
@@ -55,7 +58,7 @@ class Pool:
             self._waiting_bytes[job.user] -= size
 
     def give_back(self, worker: Worker) -> None:
-        """The worker is idle, or it has been stopped."""
+        """Take back a worker that is idle or stopped, and start the waiting jobs that now have room."""
         job, _ = self._busy.pop(worker)
         if worker.is_usable:
             self._idle.append(worker)
@@ -70,7 +73,7 @@ class Pool:
                 waiter.set_result(self._assign(following))
 
     def busy(self, also: Container[Worker] = ()) -> list[tuple[Worker, Job]]:
-        """The workers that have had their job for some time, and these."""
+        """Return the workers that have had their job for SCRIPT_BUSY_S, and the busy ones among `also`."""
         before_s = machine.monotonic_s() - limits.SCRIPT_BUSY_S
         return [(worker, job) for worker, (job, since_s) in self._busy.items() if since_s <= before_s or worker in also]
 
@@ -85,7 +88,7 @@ class Pool:
         return is_fair and len(self._busy) < limits.SCRIPT_WORKERS_MAX
 
     def _next_job(self) -> Job | None:
-        """Few users and jobs have workers, so this looks at few."""
+        """Return the next waiting job that may run. It skips only users and jobs that have workers, which are few."""
         if len(self._busy) >= limits.SCRIPT_WORKERS_MAX:
             return None
         running = Counter(job.user for job, _ in self._busy.values())

@@ -10,7 +10,7 @@ local message_bytes, item_bytes = host.message_bytes, host.item_bytes
 local ending      -- why the running script must end: the name of a limit, or 'aborted'
 local version     -- of the protocol, for the replies that the script sees
 local registered  -- the functions of the library that is being loaded
-local statements  -- the lines on which redis.call need not wait (statements.py); nil once the script can catch errors
+local statements  -- the lines on which redis.call need not wait (unused_results.py); nil once it can catch errors
 local unanswered  -- the bytes of the statements since the last answer
 
 -- Errors ---------------------------------------------------------------------------------------------------------------

@@ -55,7 +55,7 @@ def code_of(source: bytes) -> Code:
 
 
 class ScriptEnded(Abandoned):
-    """A script has not run to its end. `runner`: has caused this by itself; None: all scripts of the execution have."""
+    """A script was killed. `runner` is the one at fault, or None if all scripts of the execution are together."""
 
     def __init__(self, reason: str, runner: "Runner | None") -> None:
         super().__init__(f"ERR Script killed{reason}; nothing was written")
@@ -63,7 +63,7 @@ class ScriptEnded(Abandoned):
 
 
 class _Killed(Exception):
-    """By SCRIPT KILL or FUNCTION KILL."""
+    """SCRIPT KILL or FUNCTION KILL has ended the script."""
 
 
 class _Late(Exception):
@@ -71,7 +71,7 @@ class _Late(Exception):
 
 
 class Lua:
-    """The workers of a gateway, and the libraries that they have loaded, by their source."""
+    """The Lua state of a gateway: its workers, its running scripts, and a cache of loaded libraries by their source."""
 
     def __init__(self, new_worker: Callable[[], Worker]) -> None:
         self.pool = Pool(new_worker)
@@ -79,7 +79,7 @@ class Lua:
         self.running = RunningScripts()
 
     def kill(self, user: str | None, *, functions: bool) -> bool:
-        """End the busy scripts, or functions, of a user; None: of all users. Returns whether there were any."""
+        """End the busy scripts or functions of a user, or with None those of all users. Returns whether any ended."""
         jobs = self.pool.busy(self.running.overdue)
         busy = [one for one, job in jobs if job.is_function == functions and user in (None, job.user)]
         for worker in busy:
@@ -89,9 +89,10 @@ class Lua:
 
 
 class Runner:
-    """For all attempts of one command or transaction. The methods raise RedisError and Abandoned.
+    """Runs the scripts of one command or transaction, with one budget of time for all its attempts.
 
-    `ending`: no further script runs, because one has ended like this.
+    The methods raise RedisError and Abandoned. `ending` is set once a script was killed for good; each further script
+    then raises it.
     """
 
     def __init__(self, lua: Lua, user: str, scripts: Scripts) -> None:
@@ -110,7 +111,7 @@ class Runner:
         return limits.SCRIPT_ATTEMPTS_S_MAX - self._left_s > limits.SHARED_SCRIPT_S
 
     def begin_attempt(self) -> None:
-        """Each attempt gets the same random numbers, so that it needs the keys that were loaded for the last one."""
+        """Restart the random seeds. Each attempt gets the same numbers, and so needs the keys that were loaded."""
         self._runs = 0
 
     async def compile(self, c: ScriptContext, code: Code) -> None:
@@ -140,7 +141,7 @@ class Runner:
     ) -> Reply:
         """Run a script, or a function of a library. Raises RedisError only if the source has an error.
 
-        `write_error`: the reply to its commands that write; None: they run.
+        `write_error` is the reply to each of its commands that writes. With None, such commands run.
         """
         self._runs += 1
         request = m.Run(self.user, code.digest, name, [*keys], [*arguments], self._first_seed + self._runs)
@@ -157,7 +158,7 @@ class Runner:
         return loaded
 
     async def _request(self, request: m.Request, calls: "_Calls", *, is_function: bool) -> Any:
-        """The result of `reply_of` for Run, and Loaded for Load."""
+        """Send a request to a worker. Returns the result of `reply_of` for Run, and Loaded for Load."""
         _require_lupa()
         if self.ending is not None:
             raise self.ending
@@ -212,10 +213,10 @@ class Runner:
 
 
 class _Calls:
-    """Answers the questions of one request.
+    """Answers the questions that a worker asks during one request, mostly by running commands on the working set.
 
-    `interruption`: why the script was aborted. `failure`: the error of a statement, which is the result of the script.
-    After either, no command runs, whatever the worker sends.
+    `interruption` is the exception that has aborted the script, such as a missing page. `failure` is the error of a
+    Statement, which becomes the result of the script. After either, no command runs, whatever the worker sends.
     """
 
     def __init__(self, c: ScriptContext, code: Code, write_error: str | None, *, is_loading: bool = False) -> None:

@@ -21,7 +21,7 @@ def statement_lines(compiled: bytes) -> set[int]:
 
 
 def _has_result(instruction: int) -> bool:
-    """The operand C of a plain call is the number of its results plus one."""
+    """Whether a calling instruction uses its result. The operand C of CALL is the number of results plus one."""
     return instruction & 0x3F != _CALL or instruction >> 14 & 0x1FF != 1
 
 

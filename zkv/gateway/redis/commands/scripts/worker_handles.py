@@ -215,7 +215,10 @@ class WorkerProcess(asyncio.Protocol):
 
 
 class LocalWorker:
-    """The same engine and messages without a process. It holds the event loop, and ends only plain endless loops."""
+    """A worker within the gateway's process, for simulations and tests.
+
+    It uses the same engine and messages. But it blocks the event loop, and can end only simple endless loops.
+    """
 
     def __init__(self) -> None:
         from zkv.gateway.redis.commands.scripts.engine import Engine  # a gateway with processes needs none of it

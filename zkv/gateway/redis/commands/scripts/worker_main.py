@@ -24,7 +24,7 @@ _EXTENSION_S: Final = 0.01  # of the timer, at least
 
 
 class _Timer:
-    """The CPU time of a request. That of questions does not count: it depends on the load of the machine."""
+    """Limits the CPU time of a request. Time for questions does not count: it depends on the load of the machine."""
 
     def __init__(self, seconds: float) -> None:
         self._began_s = machine.thread_cpu_s()
@@ -33,7 +33,7 @@ class _Timer:
         signal.setitimer(signal.ITIMER_PROF, seconds)
 
     def spare(self, since_s: float) -> None:
-        """The CPU time since then does not count."""
+        """Extend the limit by the CPU time that was used since `since_s`."""
         now_s = machine.thread_cpu_s()
         self._spared_s += now_s - since_s
         if self._spared_s >= _EXTENSION_S:
@@ -74,7 +74,7 @@ class _Gateway:
         self._unsent += m.HEADER.pack(len(data), used_s) + data
 
     def ask(self, question: m.Question) -> m.Answer:
-        """Send a question and wait for its answer. A statement is only kept."""
+        """Send a question and wait for its answer. A Statement is only buffered, until the next other message."""
         if type(question) is m.Statement:
             self._add(question, 0)
             return m.NO_ANSWER

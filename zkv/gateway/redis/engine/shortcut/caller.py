@@ -18,17 +18,19 @@ class Done(Protocol):
     def __call__(
         self, replies: list[bytes] | None, tallies: Sequence[Tally], known: Mapping[int, bytes] | None = None, /
     ) -> None:
-        """Take the replies of the first commands in order, and their tallies. The connection starts the others again.
+        """Take the replies of the first commands, in order, with their tallies for the statistics.
 
-        None in place of the replies: the commands have had no effect, and need an execution. The exceptions are in
-        `known`, which has their replies by their places.
+        If there are fewer replies than commands, the connection starts the remaining commands again. `replies` None
+        means that the commands have had no effect and need an execution. Commands that have a reply nevertheless are in
+        `known`, by their index.
         """
 
 
 class KnownReply(RedisError):
-    """Takes the place of a pending command that has its reply, but follows one that needs an execution.
+    """Replaces a pending command whose reply is known, but must wait behind a command that needs an execution.
 
-    Like an error of the parser, it is only answered when its turn comes. `name`: of the command.
+    The queue treats it like an error of the parser, and sends `reply` when it reaches the front. `name` is that of the
+    command.
     """
 
     def __init__(self, name: str, reply: bytes) -> None:
@@ -72,7 +74,7 @@ class Caller(Protocol):
 
 
 def reply_after(error: ZkvError) -> bytes | None:
-    """The reply to a command whose request has failed. None: an execution can help.
+    """Return the error reply for a failed request, or None if the command should be executed instead.
 
     A write that may have had an effect never runs again (rule 40).
     """

@@ -1,7 +1,8 @@
 """Commits the SETs of several pipelines together.
 
-The SETs of a pipeline, or of its part for one shard, are one transaction. That costs a log entry in each of its shards,
-and over several it locks the keys. So pipelines that arrive during a commit wait for it, and then share the next one.
+The SETs of a pipeline, or its part for one shard, are one transaction. A transaction costs a log entry in each of its
+shards, and locks its keys if it has several shards. To save these costs, pipelines that arrive during a commit wait for
+it, and then share the next commit.
 """
 
 import asyncio
@@ -15,11 +16,11 @@ from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.protocol import limits
 from zkv.limits import BATCH_BYTES_MAX
 
-_WAIT_S_MAX: Final = 0.02  # the commit in progress can be for a shard that is not available
+_WAIT_S_MAX: Final = 0.02  # the longest wait for the commit in progress, whose shard can be unavailable
 
 
 class _Group:
-    """The rows of pipelines that wait."""
+    """The rows of the pipelines that wait for the next commit."""
 
     def __init__(self, result: asyncio.Future[None], timer: asyncio.TimerHandle) -> None:
         self.rows: dict[bytes, bytes] = {}
@@ -29,7 +30,7 @@ class _Group:
 
 
 class WriteGroups:
-    """The pipelines of one table, or their parts for one shard."""
+    """The group commit of the pipelines of one table, or of their parts for one shard."""
 
     def __init__(self, client: AsyncClient, table: str) -> None:
         self._client = client

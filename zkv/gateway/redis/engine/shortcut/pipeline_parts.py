@@ -38,9 +38,10 @@ def by_shard(rows: Part, starts: Sequence[bytes]) -> dict[int, Part]:
 
 
 class PartOutcomes:
-    """Calls `done` after the last of so many parts has ended, so that later commands see the writes of all.
+    """Collects the outcomes of the parts of a pipeline, and calls `done` once, after all `parts` have ended.
 
-    `keys`: the row key of each command. `replies`: the reply of each command if its part succeeds.
+    So later commands see the writes of all parts. `keys` has the row key of each command, and `replies` the reply that
+    each command gets if its part succeeds.
     """
 
     def __init__(self, keys: list[bytes], replies: list[bytes], parts: int, statistics: Statistics, done: Done) -> None:
@@ -52,7 +53,7 @@ class PartOutcomes:
         self._failures: list[tuple[Part, ZkvError]] = []
 
     def ended(self, part: Part, outcome: object) -> None:
-        """The commit of a part has this result or ZkvError."""
+        """Record the result or ZkvError of one part's commit. After the last part, answer the commands."""
         if isinstance(outcome, ZkvError):
             self._failures.append((part, outcome))
         self._open -= 1

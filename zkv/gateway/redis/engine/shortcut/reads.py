@@ -1,4 +1,4 @@
-"""GET without an execution. The GETs at the front of a pipeline are one request, and see one moment."""
+"""Answers GET without an execution. The GETs at the front of a pipeline are one request, and see one moment."""
 
 import asyncio
 from bisect import bisect
@@ -28,19 +28,20 @@ from zkv.gateway.redis.protocol.parser import Words
 from zkv.gateway.redis.protocol.replies import WRONG_TYPE, RedisError, bulk, encode
 from zkv.limits import BATCH_BYTES_MAX, SMALL_WORK_BYTES
 
-ANSWERED: Final = -1  # in place of the number of commands in progress: they have their replies already
-GET: Final = frozenset((b"GET", b"get"))  # in other letters, it is executed like all commands
+ANSWERED: Final = -1  # returned in place of a number of started commands: they have their replies already
+GET: Final = frozenset((b"GET", b"get"))  # a name in mixed case does not take the shortcut
 SET: Final = frozenset((b"SET", b"set"))
 REQUEST_BYTES_MAX: Final = BATCH_BYTES_MAX // 2  # no further command of a pipeline joins a larger request
-_VALUE_AT: Final = ROW_HEADER_BYTES + r.HEADER_BYTES  # in a row as it is in a reply
+_VALUE_AT: Final = ROW_HEADER_BYTES + r.HEADER_BYTES  # where the string begins in a row that a node has sent
 _NULLS: Final = {version: encode(None, version) for version in (2, 3)}
 _WRONG_TYPE: Final = encode(RedisError(WRONG_TYPE), 2)
 
 
 class _BoundedReader(RowReader):
-    """Ends its request when the rows exceed their limit. Then `is_full` is set, and the result is incomplete.
+    """Reads the rows of one pipeline's GETs, and ends its request early if they take too much memory.
 
-    `total`: the rows that the GETs of all connections have got, while they wait for further ones.
+    Then `is_full` is set, and the result is incomplete. `total` counts the rows that the pipelines of all connections
+    have received while they wait for further rows.
     """
 
     def __init__(self, total: Charge) -> None:
@@ -51,7 +52,7 @@ class _BoundedReader(RowReader):
         self._request: KeyRequest[dict[bytes, bytes | None]] | None = None
 
     def close(self) -> None:
-        """The GETs have ended. Release their rows: attempts without a reply still refer to the request."""
+        """Release the rows after the GETs have ended. Sent attempts without a reply would otherwise keep them alive."""
         self._total.set(self._total.size - self.size)
         if self._request is not None:
             self._request.results = {}
@@ -78,10 +79,11 @@ class _BoundedReader(RowReader):
 
 
 class Reads:
-    """Starts GETs. The two `start` methods return what `Shortcut.start` returns.
+    """Starts the GETs of the shortcut. The two `start` methods return what `Shortcut.start` returns.
 
-    The result of each request is a list of replies, or None if a key needs an execution. With large values, only the
-    first GETs have replies, or none has. The right to read is checked again when the rows have arrived (rule 46).
+    The result of each request is a list of replies, or None if a key needs an execution. If the values are large, the
+    list can be shorter or empty, and the connection starts the remaining GETs again. The right to read is checked again
+    when the rows have arrived (rule 46).
     """
 
     def __init__(self, client: AsyncClient, executor: Executor) -> None:
@@ -100,7 +102,10 @@ class Reads:
         return self._start_one(session, r.metadata_key(words[1]), done)
 
     def start_pipeline(self, session: Caller, front: Iterable[Words | RedisError], done: Done) -> int:
-        """Start the GETs at the front. An execution is faster for GETs and SETs that alternate."""
+        """Start the GETs at the front of a pipeline.
+
+        Few GETs before a SET are left to an execution, which is faster.
+        """
         keys: list[bytes] = []
         room = REQUEST_BYTES_MAX
         for words in front:
@@ -121,7 +126,7 @@ class Reads:
         return len(keys)
 
     def _start_one(self, session: Caller, key: bytes, done: Done) -> int:
-        """One key needs no task, and no request if the read cache has its row."""
+        """Start the GET of one key. It needs no task, and no request if the read cache has the row."""
         session.command = "get"
         table = TABLES[session.database]
         row = self._cache.stored(table, key)
@@ -193,7 +198,10 @@ def is_get(words: Words | RedisError) -> bool:
 
 
 def _first_rows(rows: list[bytes | None]) -> tuple[list[bytes | None], int]:
-    """The rows up to the first that exceeds the size of a reply, and their size. Many GETs can ask for the same one."""
+    """Return the first rows, up to the one that exceeds SHORTCUT_REPLY_BYTES, and their size.
+
+    The limit of the request does not suffice, because many GETs can ask for the same row.
+    """
     size = sum(map(len, filter(None, rows)))
     if size <= limits.SHORTCUT_REPLY_BYTES:
         return rows, size

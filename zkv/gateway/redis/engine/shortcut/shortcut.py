@@ -18,10 +18,9 @@ from zkv.gateway.redis.protocol.replies import RedisError
 class Shortcut:
     """The shortcut of all connections of a gateway.
 
-    It takes a lone GET, a lone write of one short string, or the GETs or the SETs at the front of a pipeline.
+    It takes a single GET, a single write of one short string, or the GETs or the SETs at the front of a pipeline.
 
     Invariants:
-
     - a client gets the replies that an execution would give
     - the commands of one call take effect at one moment, so other clients see them in order; in a mode that writes by
       shard, this holds for those of each hash slot
@@ -34,9 +33,10 @@ class Shortcut:
         self._writes = Writes(client, executor)
 
     def start(self, session: Caller, pending: deque[Words | RedisError], most: int, done: Done) -> int:
-        """Start at most so many of the first pending commands, and return their number. `done` is called later, once.
+        """Start at most `most` of the first pending commands, and return their number. `done` is called later, once.
 
-        0: the first command needs an execution. ANSWERED: the read cache had the reply, and `done` was called already.
+        It returns 0 if the first command needs an execution. It returns ANSWERED if the read cache had the reply, and
+        `done` was called already.
         """
         words = pending[0]
         if not isinstance(words, list):

@@ -1,7 +1,7 @@
-"""Writes of short strings without an execution. The handlers of the commands run here as they do on a working set.
+"""Writes short strings without an execution. The usual handlers run here, on a small substitute for a working set.
 
-A lone write such as INCR can read the row that the gateway has used last, and then requires that row's version
-(rule 40). The SETs at the front of a pipeline read nothing. They are one commit, or one for each shard if the mode of
+A single write such as INCR can read its key from the gateway's recent rows, and then requires that row's version (rule
+40). The SETs at the front of a pipeline read nothing. They are one commit, or one commit for each shard if the mode of
 the connection allows that.
 """
 
@@ -32,7 +32,7 @@ from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.parser import Words
 from zkv.gateway.redis.protocol.replies import OK, RedisError, bulk, encode
 
-WRITES: Final = {  # by the first word; in mixed letters, a command is executed
+WRITES: Final = {  # by the first word; a name in mixed case does not take the shortcut
     spelling.encode(): command
     for name, command in COMMANDS.items()
     if command.flags & ONE_STRING
@@ -45,15 +45,15 @@ class _NeedsExecution(Exception):
 
 
 class _NewString(Context):
-    """Takes the place of a working set for a command that replaces a short string.
+    """The context for a command that replaces a short string without reading it. It has no working set.
 
-    `row`: the metadata row that it writes.
+    After the handler has run, `row` is the metadata row to write.
     """
 
     row = b""
 
     def __init__(self) -> None:
-        """A command that needs more than the methods below has no flag ONE_STRING."""
+        """Skip the setup of Context: a command with the flag ONE_STRING needs only the overridden methods."""
 
     @property
     def now_ms(self) -> int:
@@ -71,9 +71,10 @@ class _NewString(Context):
 
 
 class _KnownString(_NewString):
-    """Also lets the command read its key from the gateway's recent rows.
+    """The context for a command that can also read its key, from the gateway's recent rows.
 
-    `name`: of the command. `version_read`: of the row that the command has read, or ANY_VERSION.
+    `name` is that of the command. `version_read` is the version of the row that the command has read, or ANY_VERSION if
+    it has read none.
     """
 
     _expires_ms = 0
@@ -109,10 +110,11 @@ class _KnownString(_NewString):
 
 
 class _Pipeline:
-    """The SETs at the front of a pipeline, and the GETs of their keys between them.
+    """The SETs at the front of a pipeline, and any GETs between them that read a key which they have set.
 
-    `rows`: the last row of each key. `keys`: the row key of each command. `replies`: of the commands, if the commit
-    succeeds. `is_slow`: a SET has a TTL, or a GET of another key follows; an execution is faster for few such commands.
+    `rows` has the last row of each key. `keys` has the row key of each command, and `replies` its reply if the commit
+    succeeds. `is_slow` says that a SET has options such as a TTL, or that a GET of another key follows. An execution is
+    faster for few such commands.
     """
 
     def __init__(self, front: Iterable[Words | RedisError]) -> None:
@@ -149,10 +151,10 @@ class _Pipeline:
 
 
 class Writes:
-    """Starts writes. The two `start` methods return what `Shortcut.start` returns.
+    """Starts the writes of the shortcut. The two `start` methods return what `Shortcut.start` returns.
 
-    A write that has read its key holds that key in the executor's queues until its request has ended.
-    `_groups`: the commits of pipelines, by table and place of the shard; 0 is for those that keep their order.
+    A write that has read its key holds that key in the executor's queues until its request has ended. `_groups` has a
+    group commit for each table and shard index. Pipelines that keep their order across shards use the index 0.
     """
 
     def __init__(self, client: AsyncClient, executor: Executor) -> None:

@@ -15,7 +15,11 @@ _POLL_S: Final = 10.0
 
 
 async def changed_keys(client: AsyncClient, database: int) -> AsyncIterator[list[tuple[bytes, int]]]:
-    """See Changes. Each change of a key writes its metadata row. No table is created: a restore may need its name."""
+    """Yield the changed keys of a database, as `tracked_keys.Changes` describes.
+
+    Each change of a key writes its metadata row, so other rows are skipped. This creates no table, because a restore
+    may need the table's name.
+    """
     while True:
         try:
             drops = (await look_at(client, database)).drops
@@ -35,6 +39,6 @@ async def changed_keys(client: AsyncClient, database: int) -> AsyncIterator[list
 
 
 async def no_changes(database: int) -> AsyncIterator[list[tuple[bytes, int]]]:
-    """See Changes. Without a cluster, all writes are the server's own."""
+    """Yield no changed key, for a server without a cluster: all writes are then its own."""
     yield []
     await asyncio.Event().wait()

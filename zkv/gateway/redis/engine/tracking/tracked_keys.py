@@ -15,22 +15,23 @@ from zkv.gateway.redis.engine.tracking.changes import no_changes
 from zkv.gateway.redis.model.row_store import RowAddress
 from zkv.gateway.redis.protocol.time_slices import in_time_slices
 
-# Yields nothing once it gets each later change of a database, and then the keys and versions of changed metadata rows.
+# A source of changes. It yields an empty list once it is sure to get each later change of a database, and then the row
+# keys and versions of changed metadata rows.
 # It ends, or raises ZkvError, if it may miss a change.
 Changes = Callable[[int], AsyncIterator[list[tuple[bytes, int]]]]
 
 _RECENT_MAX: Final = 1_024  # a read during which more keys change is invalidated at once
-_BEGIN_S: Final = 1.0  # reads wait so long for a new changefeed. Later ones are invalidated at once until it begins.
+_BEGIN_S: Final = 1.0  # reads wait so long for a new changefeed; until it begins, later reads are invalidated at once
 
 
 class Reader(Protocol):
     """A connection that tracks keys."""
 
     def invalidate(self, address: RowAddress, version: float = inf) -> None:
-        """A key that it has added has got this version. A changefeed can report one that was read already."""
+        """Report that a tracked key has got this version. A changefeed can report a version that was read already."""
 
     def invalidate_all(self) -> None:
-        """Any key can have changed."""
+        """Report that any tracked key can have changed."""
 
 
 class _Change(NamedTuple):
@@ -40,6 +41,8 @@ class _Change(NamedTuple):
 
 @dataclass(slots=True)
 class _Feed:
+    """The changefeed of one database, with the connections that depend on it."""
+
     task: "asyncio.Task[None]"
     patient_until_s: float
     since: float = inf  # the serial from which on it has each change
@@ -48,7 +51,14 @@ class _Feed:
 
 
 class TrackedKeys:
-    """`serial` counts the changes. `feeds`: by database; empty while no connection tracks."""
+    """Tells the connections of a gateway when a key changes that they track.
+
+    A key is added only after its read has ended, so a change during the read must not be lost. For this, `serial`
+    numbers all changes, and the most recent ones are remembered. `add` compares them with the serial at the start of
+    the read. If in doubt, it invalidates the key.
+
+    `feeds` has the changefeed of each database with tracked keys. It is empty while no connection tracks.
+    """
 
     def __init__(self) -> None:
         self.changes: Changes = no_changes
@@ -67,7 +77,7 @@ class TrackedKeys:
         return self.feeds[database]
 
     async def await_feed(self, database: int, reader: Reader) -> None:
-        """As `follow`, and give a new changefeed time to begin."""
+        """Follow the changes of a database, and wait a short time if its changefeed has not begun yet."""
         feed = self.follow(database, reader)
         if feed.since == inf:
             with suppress(TimeoutError):
@@ -83,19 +93,19 @@ class TrackedKeys:
             reader.invalidate(address, last.version)
 
     def remove(self, address: RowAddress, reader: Reader) -> None:
-        """The reverse of `add`."""
+        """Stop tracking a key for a reader."""
         del self._readers[address][reader]
         if not self._readers[address]:
             del self._readers[address]
 
     def leave(self, reader: Reader) -> None:
-        """The reader has removed its keys, and tracks no more."""
+        """Remove a reader that has no tracked keys left, and end the changefeeds that have no other reader."""
         for feed in self.feeds.values():
             feed.readers.pop(reader, None)
         self.lose([database for database, feed in self.feeds.items() if not feed.readers])
 
     def changed(self, addresses: Iterable[RowAddress], version: float = inf) -> None:
-        """These rows have changed."""
+        """Record that these metadata rows have changed, and tell the readers that track them."""
         self.serial += 1
         for address in addresses:
             self._recent[address] = _Change(self.serial, version)
@@ -106,7 +116,10 @@ class TrackedKeys:
                 reader.invalidate(address, version)
 
     def lose(self, databases: Iterable[int]) -> None:
-        """Any key of these databases can have changed. The next read begins a new changefeed."""
+        """End the changefeeds of these databases, and invalidate all keys of their readers.
+
+        A read begins a new feed.
+        """
         feeds = [self.feeds.pop(database) for database in databases if database in self.feeds]
         for feed in feeds:
             feed.task.cancel()

@@ -1,4 +1,4 @@
-"""Values in memory as a whole, between RDB and the pages of zkv. Equal values have equal contents."""
+"""Whole values in memory, as the step between RDB and the paged collections of zkv. They can be compared with `==`."""
 
 from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
@@ -17,7 +17,11 @@ _FEW_ITEMS: Final = 512  # more never fit into one page
 
 
 class Items(NamedTuple):
-    """A collection. `lists`: the items of its paged lists in their order, without those that follow from the others."""
+    """A whole collection in memory.
+
+    `lists` has the items of its paged lists in order. The indexes of expiry times and of consumers are left out,
+    because they follow from the other lists.
+    """
 
     kind: type[Collection]
     lists: list[list[Any]]
@@ -28,7 +32,7 @@ Content = bytes | Items
 
 
 def items_of(value: Collection) -> Items:
-    """Read all pages. Can raise Missing."""
+    """Read all items of a collection. Can raise Missing."""
     if isinstance(value, HashValue):
         return Items(HashValue, [value.live(_all_items(value.lists[0]))])
     lists: list[list[Any]] = [*together(_all_items, value.lists[:2])]
@@ -46,12 +50,12 @@ def _all_items(items: PagedList[Any]) -> list[Any]:
 
 
 def has_field_ttls(content: object) -> bool:
-    """Whether it is a hash in which a field has a TTL."""
+    """Whether the content is a hash in which a field has a TTL."""
     return isinstance(content, Items) and content.kind is HashValue and 3 in map(len, content.lists[0])
 
 
 def without_expired(items: Items, at_ms: int) -> Items | None:
-    """The value without the fields that have expired at this time. None: it has no others."""
+    """Return the value without the fields that have expired at this time, or None if no field is left."""
     if not has_field_ttls(items):
         return items
     live = [one for one in each(items.lists[0]) if len(one) == 2 or one[2] > at_ms]
@@ -59,7 +63,7 @@ def without_expired(items: Items, at_ms: int) -> Items | None:
 
 
 def stored_lists(items: Items, *, may_index: bool) -> Sequence[list[Any]]:
-    """The items of all paged lists. `may_index`: see PendingEntries."""
+    """Return the items of all paged lists, including the indexes. For `may_index`, see PendingEntries."""
     if has_field_ttls(items):
         return [*items.lists, ordered([(one[2], one[0]) for one in each(items.lists[0]) if len(one) > 2])]
     if items.kind is not StreamValue:

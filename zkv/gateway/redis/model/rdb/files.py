@@ -17,7 +17,11 @@ _PART_BYTES: Final = 1024 * 1024
 
 
 class Record(NamedTuple):
-    """A key. `content` None: it does not exist; a text: what zkv cannot hold. `expires_ms` 0: it has no TTL."""
+    """One key with its whole value.
+
+    `content` is None if the key does not exist. It is a `str` with the reason if zkv cannot hold the value.
+    `expires_ms` is 0 without a TTL.
+    """
 
     database: int
     key: bytes
@@ -43,7 +47,10 @@ class ModuleData(NamedTuple):
 
 
 def read_file(data: bytes | mmap) -> Iterator[tuple[Record | Library | ModuleData, int]]:
-    """Each result has the position of its end. Raises Damaged: before the first result, if the checksum shows it."""
+    """Yield the keys, libraries and module data of a file, each with the position at which it ends.
+
+    Raises Damaged. A wrong checksum does so before the first result.
+    """
     version = _version(data[:_HEADER_BYTES])
     end = len(data) - (_CHECKSUM_BYTES if version >= _CHECKSUM_VERSION else 0)
     if stated := int.from_bytes(data[end:], "little"):  # 0: the server computes none
@@ -91,7 +98,7 @@ def _read_records(reader: Reader, version: int) -> Iterator[Record | Library | M
 
 
 def content_or_reason(reader: Reader, code: int, version: int) -> Content | str | None:
-    """As `read_value`, with the result for a Record."""
+    """Read a value. For one that zkv cannot hold, return the reason as a text, as `Record.content` has it."""
     try:
         return v.read_value(reader, code, version)
     except Unsupported as reason:
@@ -107,7 +114,7 @@ def _skip(reader: Reader, code: int, version: int) -> None:
     elif code == _NOTE:
         reader.string()
         reader.string()
-    elif code == _METADATA and version == v.VALKEY_VERSION:  # there: a migration, with ranges of slots
+    elif code == _METADATA and version == v.VALKEY_VERSION:  # in Valkey, this code is a migration with ranges of slots
         reader.string()
         for _ in range(2 * reader.length()):
             reader.length()
@@ -120,9 +127,10 @@ def _skip(reader: Reader, code: int, version: int) -> None:
 
 
 def write_file(file: BinaryIO, libraries: Iterable[bytes], records: Iterable[Record]) -> FirstKeys:
-    """Write a new file that can seek, in the oldest RDB version that suits all its values.
+    """Write an RDB file in the oldest version that suits all its values. `file` must be new, and able to seek.
 
-    That version is known only after the last record, so each version has a checksum.
+    That version is known only after the last record, so a checksum is computed for each possible version. Returns the
+    first key that needs each version above the usual one.
     """
     headers = {one: b"REDIS%04d" % one for one in (v.VERSION, v.FIELD_TTL_VERSION, v.BORDER_VERSION)}
     crcs = {one: checksum(header) for one, header in headers.items()}
@@ -149,7 +157,7 @@ def _parts(pieces: Iterable[bytes]) -> Iterator[bytes]:
 
 
 def _encode_records(libraries: Iterable[bytes], records: Iterable[Record], first_keys: FirstKeys) -> Iterator[bytes]:
-    """It fills `first_keys`."""
+    """Yield the bytes of all records, and note in `first_keys` the keys that need a later RDB version."""
     yield from (b"%c%b" % (v.FUNCTION, encode_string(source)) for source in libraries)
     selected = None
     for database, key, content, expires_ms in records:

@@ -17,7 +17,7 @@ _END: Final = 255
 _UNCOUNTED: Final = 65_535
 _TICK_BYTES: Final = 1_024
 _SMALL: Final = [b"%d" % number for number in range(128)]
-_LISTPACK_NUMBERS: Final = {0xF1: 2, 0xF2: 3, 0xF3: 4, 0xF4: 8}  # their bytes
+_LISTPACK_NUMBERS: Final = {0xF1: 2, 0xF2: 3, 0xF3: 4, 0xF4: 8}  # the bytes of a number, by its code
 _ZIPLIST_NUMBERS: Final = {0xC0: 2, 0xD0: 4, 0xE0: 8, 0xF0: 3, 0xFE: 1}
 _INTSET_FORMATS: Final = {2: "h", 4: "i", 8: "q"}
 
@@ -123,7 +123,7 @@ def read_intset(data: bytes) -> list[bytes]:
 
 
 def read_zipmap(data: bytes) -> list[bytes]:
-    """The fields and values of a hash of Redis 2.4, in turn."""
+    """Return the alternating fields and values of a hash of Redis 2.4."""
     reader, items = Reader(data, 1, len(data)), list[bytes]()
     while (first := reader.byte()) != _END:
         tick()

@@ -1,4 +1,4 @@
-"""Streams with their consumer groups. See `commands.streams` and `commands.stream_groups` for the form in zkv."""
+"""Reads and writes streams with their consumer groups in RDB. See `commands.streams` for their form in zkv."""
 
 import struct
 from collections.abc import Iterator, Sequence
@@ -23,7 +23,7 @@ _NODE_ENTRIES, _NODE_BYTES = 100, 4_096
 
 
 def read_stream(reader: Reader, form: int) -> Items:
-    """Raises Damaged, Unsupported and TooMuch."""
+    """Read a stream in one of the forms above. Raises Damaged, Unsupported and TooMuch."""
     entries: list[Entry] = []
     for _ in reader.repeats():
         entries += _read_node(reader, reader.string(), read_listpack(reader.string()))
@@ -62,7 +62,7 @@ def _read_id(reader: Reader) -> list[int]:
 
 
 def _read_node(reader: Reader, key: bytes, elements: list[bytes]) -> list[Entry]:
-    """Ids are relative to `key`. Entries can share the fields at the start."""
+    """Decode the entries of one listpack. Their ids are relative to `key`, and they can share its first field names."""
     entries: list[Entry] = []
     try:
         (ms, number), shared = _ID.unpack(key), _count(elements[2])
@@ -145,7 +145,7 @@ def has_border_length(stream: Items) -> bool:
 
 
 def encode_stream(stream: Items) -> Iterator[bytes]:
-    """The parts of the form ACTIVITY."""
+    """Yield the bytes of a stream, in the form ACTIVITY."""
     (entries, pending), state = stream.lists, stream.extra
     nodes = [*_nodes(entries)]
     yield encode_length(len(nodes))

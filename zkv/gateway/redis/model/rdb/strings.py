@@ -1,4 +1,4 @@
-"""Lengths, strings and checksums. No length that is read decides how much memory is allocated."""
+"""The basic parts of RDB: lengths, strings and checksums. A length in the data alone never causes an allocation."""
 
 from collections.abc import Iterable
 from functools import cache
@@ -18,7 +18,7 @@ class Damaged(Exception):
 
 
 class Unsupported(Exception):
-    """A value is valid, but zkv cannot hold it. The text says what it is. The reader is after the value."""
+    """A value is valid, but zkv cannot hold it. The text says what it is. The reader has already passed the value."""
 
 
 class TooMuch(Exception):
@@ -52,7 +52,10 @@ def encode_string(value: bytes) -> bytes:
 
 
 class Reader:
-    """Reads the bytes [at, end). The methods raise Damaged. `room`: the bytes that it may still expand."""
+    """Reads the bytes [at, end) of RDB data. The methods raise Damaged.
+
+    `room` limits the bytes to which compressed strings may expand.
+    """
 
     def __init__(self, data: bytes | mmap, at: int, end: int, room: float = inf) -> None:
         self._data, self.at, self._end = data, at, end
@@ -94,7 +97,7 @@ class Reader:
         return count
 
     def repeats(self) -> Iterable[int]:
-        """The same for a loop."""
+        """Read a count, and return a range of that length for a loop over the items."""
         return each(range(self.count()))
 
     def string(self) -> bytes:
@@ -113,7 +116,10 @@ class Reader:
         return _decompress(self.take(packed), size)
 
     def repeat(self, size: int) -> None:
-        """Count bytes that the value has once more than the data. They have a `room` of their own. Raises TooMuch."""
+        """Count bytes that the data has once and the value repeats.
+
+        Raises TooMuch above a separate budget of `room`.
+        """
         self._room_to_repeat -= size
         if self._room_to_repeat < 0:
             raise TooMuch

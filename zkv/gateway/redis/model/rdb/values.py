@@ -1,4 +1,7 @@
-"""The values of keys. All encodings up to Redis 8.8 and Valkey 9 are read; the plain ones are written."""
+"""Reads and writes the values of keys in RDB.
+
+It reads all encodings up to Redis 8.8 and Valkey 9. It writes the simple ones, without compression.
+"""
 
 import struct
 from collections.abc import Callable, Iterator
@@ -35,7 +38,7 @@ _PACKED: Final[dict[int, tuple[type[Collection], Callable[[bytes], list[bytes]]]
 }
 STREAMS: Final = {15: 1, 19: streams.COUNTERS, 21: streams.ACTIVITY, 26: streams.PRODUCERS, 27: streams.RELEASED}
 _EXPIRING_HASHES: Final = range(22, 26)
-_EXPIRING_HASH: Final = 24  # the one of them that is written
+_EXPIRING_HASH: Final = 24  # the one that zkv writes
 _FIELD_MS_MAX: Final = 2**48 - 1  # Redis loads no later expiry time, but Valkey can have one
 _MODULE_LETTERS: Final = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"
 _SCORE: Final = struct.Struct("<d")
@@ -43,7 +46,7 @@ _OLD_HYPERLOGLOG, _HYPERLOGLOG_BYTES = b"HYLL" + bytes(12), 12_304
 
 
 def read_value(reader: Reader, code: int, version: int) -> Content | None:
-    """The value of a type. None: it has no items. Raises Damaged, Unsupported and TooMuch."""
+    """Read a value whose type has this code. Returns None if it has no items. Raises Damaged, Unsupported, TooMuch."""
     if code == _STRING:
         return reader.string()
     if code in _PACKED:
@@ -90,7 +93,7 @@ def _read_score(reader: Reader, code: int) -> float | bytes:
 
 
 def _items(kind: type[Collection], elements: list[Any]) -> Items | None:
-    """`elements`: of a hash or a sorted set, the two parts of each item in turn."""
+    """Build a collection from its elements. In a hash or a sorted set, names alternate with values or scores."""
     if not elements or kind is ListValue:
         return Items(kind, [elements]) if elements else None
     names = elements if kind is SetValue else elements[::2]
@@ -191,7 +194,7 @@ def first_version(content: Content) -> int:
 
 
 def encode_value(content: Content) -> Iterator[bytes]:
-    """The parts of a value."""
+    """Yield the bytes of a value, without its type."""
     if isinstance(content, bytes):
         yield encode_length(len(content))
         yield portable(content)
@@ -211,7 +214,10 @@ def encode_value(content: Content) -> Iterator[bytes]:
 
 
 def portable(string: bytes) -> bytes:
-    """The string for Redis. A HyperLogLog of release 0.2.0 states a count of 0, so that is marked as outdated."""
+    """Return the string as Redis must get it.
+
+    Only a HyperLogLog of release 0.2.0 changes: its header states a count of 0, which is marked as outdated.
+    """
     if len(string) == _HYPERLOGLOG_BYTES and string.startswith(_OLD_HYPERLOGLOG) and any(string[16:]):
         return string[:15] + b"\x80" + string[16:]
     return string

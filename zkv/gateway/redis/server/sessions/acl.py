@@ -1,4 +1,4 @@
-"""ACL. Its users are those of the cluster."""
+"""The ACL commands. They show and change the users of the cluster."""
 
 import asyncio
 from collections.abc import Collection, Sequence
@@ -127,7 +127,10 @@ async def _set_user(session: Session, client: AsyncClient, name: str, rules: Wor
 
 
 def _password_changes(user: User, wanted: acl_rules.Permissions) -> list[AdminRequest[None]]:
-    """The requests for `>` and `<` on the passwords that a user has. It takes several ms. Raises RedisError."""
+    """Return the requests that add (`>`) and remove (`<`) a password of an existing user.
+
+    Hashing takes several ms, so it runs in a thread. Raises RedisError.
+    """
     valid, changes = list(user.verifiers), []
     added = None if wanted.added is None else wanted.added.decode(errors="surrogateescape")
     if added is not None and verifier_of(added, valid) is None:
@@ -169,14 +172,17 @@ async def _acl_deluser(session: Session, words: Words) -> Reply:
 
 
 def _client(session: Session) -> AsyncClient:
-    """ACL cannot make an administrator of the cluster, so its first user would be its last."""
+    """Return the client through which users are changed. Raises RedisError while the cluster has no users.
+
+    ACL cannot make an administrator of the cluster. If it added the first user, no user could ever add another.
+    """
     if session.rights.login is None or session.info.client is None:
         raise RedisError("ERR only an administrator can change users; add the first one with `zkv user add`")
     return session.info.client
 
 
 async def _send(session: Session, client: AsyncClient, request: AdminRequest[None]) -> None:
-    """The client may have lost its right during a wait."""
+    """Send a change after checking the right again: the client may have lost it during a wait."""
     session.rights.require(COMMANDS["acl|setuser"], session.database)
     await client.ask(request)
 

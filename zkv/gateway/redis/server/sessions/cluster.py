@@ -103,7 +103,8 @@ async def _replicas(session: Session, words: Words) -> Reply:
     return []
 
 
-# Clients send these commands to each node, but all gateways have the same functions.
+# Cluster clients send the next two commands to each node, but all gateways share their functions. So the error of a
+# repetition becomes a success.
 
 
 @outside_transactions("function|load")

@@ -108,7 +108,7 @@ def _info(name: str) -> Reply:
 
 
 def group_of(command: Command) -> str:
-    """The group of the command, with the names that Redis has for them."""
+    """Return the name of the command group, such as "string", under which Redis documents this command."""
     handler = command.run_in_session if command.needs_session else command.run
     return _GROUP_OF_MODULE.get(handler.__module__, "server")
 

@@ -97,7 +97,7 @@ async def _auth(session: Session, words: Words) -> Reply:
 
 
 async def _authenticate(session: Session, user: bytes, password: bytes) -> None:
-    """Without users, the default one has no password, and any is right."""
+    """Log in. In a cluster without users, only the name `default` is accepted, with any password."""
     if session.rights.is_limited:
         earlier = session.rights.user
         await session.rights.log_in(user, password)
@@ -198,7 +198,7 @@ async def _client_kill(session: Session, words: Words) -> Reply:
 
 
 def _matching(sessions: list[Session], name: bytes, value: bytes) -> list[Session]:
-    """Those that a filter of CLIENT KILL chooses."""
+    """Return the sessions that match one filter of CLIENT KILL."""
     if name == b"ID":
         return [one for one in sessions if value == b"%d" % one.number]
     if name == b"ADDR":

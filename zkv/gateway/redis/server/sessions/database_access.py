@@ -1,4 +1,4 @@
-"""The databases as one connection reaches them. Each way to the rows asks the rights, also after it has waited."""
+"""One connection's access to the databases outside an execution, as for KEYS, SCAN, FLUSHDB and WATCH."""
 
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, TypeVar
@@ -16,11 +16,14 @@ from zkv.gateway.redis.model.row_store import RowAddress, Rows, StoredRow, versi
 from zkv.gateway.redis.protocol import limits
 
 T = TypeVar("T")
-_MARKERS_MAX: Final = 64  # in one commit, which has at most so many shards
+_MARKERS_MAX: Final = 64  # the markers of one commit; a commit has at most so many shards
 
 
 class Databases:
-    """What commands do with rows outside a working set. The methods raise RedisError."""
+    """Reads and flushes databases for one client, without a working set. The methods raise RedisError.
+
+    Each method checks the client's rights first. A read checks them again after it has waited for the cluster.
+    """
 
     def __init__(self, executor: Executor, relay: Relay, rights: Rights) -> None:
         self._executor = executor
@@ -59,7 +62,7 @@ class Databases:
         await self._executor.flush(databases)
 
     async def watch(self, database: int, addresses: Sequence[RowAddress]) -> dict[RowAddress, int]:
-        """Versions of metadata rows that each later write of their keys changes."""
+        """Return a version for each key to watch. Any later write of a key changes its version."""
         versions: dict[RowAddress, int] = {}
         self._rights.require_read(database)
         try:
@@ -71,7 +74,7 @@ class Databases:
         return versions
 
     async def _versions(self, database: int, addresses: Sequence[RowAddress]) -> dict[RowAddress, int]:
-        """A key that does not exist gets a marker, if the client may write."""
+        """Read the versions of keys to watch. A key that does not exist gets a marker, if the client may write."""
         executor, versions = self._executor, dict[RowAddress, int]()
         while addresses:
             rows, now_ms = (await executor.rows.load(addresses)).rows, r.now_ms()

@@ -1,6 +1,7 @@
-"""Commands of a transaction that use the connection or the gateway, and no key.
+"""Runs the commands of a transaction that use the connection or the gateway, and no key.
 
-The other commands can run several times, and take effect together. These run once, in their order, after the commit.
+The commands on keys can run several times before their commit succeeds. These commands must run only once, so they are
+deferred until after the commit, and then run in their order.
 """
 
 from collections.abc import Sequence
@@ -17,11 +18,8 @@ if TYPE_CHECKING:
 
 _NAMES: Final = {"select", "unwatch", "info", "role", "lastsave", "readonly", "readwrite", "acl|whoami"}
 _CONTAINERS: Final = {"client", "cluster", "command", "config", "module", "pubsub", "slowlog"}
-_FOR_LATER_COMMANDS: Final = {
-    "client|tracking",
-    "client|caching",
-    "client|reply",
-}  # they would miss those of the transaction
+# These change how later commands are treated. If deferred, they would miss the commands of the transaction.
+_FOR_LATER_COMMANDS: Final = {"client|tracking", "client|caching", "client|reply"}
 
 
 def is_deferred(command: Command) -> bool:
@@ -32,7 +30,7 @@ def is_deferred(command: Command) -> bool:
 
 
 async def all_replies(session: "Session", calls: Sequence[Call], committed: Sequence[Reply]) -> list[Reply]:
-    """Run the deferred commands among `calls`. `committed`: the replies of the others."""
+    """Run the deferred commands among `calls`, and merge their replies with the `committed` replies of the others."""
     replies: list[Reply] = []
     others, room = iter(committed), limits.PIPELINE_REPLY_BYTES
     async for call in in_time_slices(calls):

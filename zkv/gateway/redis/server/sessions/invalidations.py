@@ -1,6 +1,6 @@
-"""The tracked keys of one connection, and its invalidations (rule 73).
+"""The tracked keys of one connection, and the invalidation messages that it gets for them (rule 73).
 
-A key is tracked from the reply of its read on. Invalidations during a command follow its reply.
+A key is tracked from the reply of its read on. An invalidation that arises during a command follows its reply.
 """
 
 import asyncio
@@ -23,9 +23,10 @@ _KEY_BYTES: Final = 1_024  # the memory of a tracked key with its timer, besides
 
 
 class Tracking:
-    """`option`: "optin", "optout" or "". `redirect`: the number of the connection that gets the messages; 0: this one.
+    """The state of CLIENT TRACKING in one connection.
 
-    `caching`: the number of commands for which CLIENT CACHING holds, with the present one.
+    `option` is "optin", "optout" or empty. `redirect` is the number of the connection that gets the messages, or 0 for
+    this one. `caching` is the number of commands for which CLIENT CACHING still holds, including the present one.
     """
 
     def __init__(self, session: "Session", option: str) -> None:
@@ -41,7 +42,7 @@ class Tracking:
         self._reads: dict[RowAddress, KeyRead] = {}  # of that command
 
     async def before(self, batch: CommandBatch) -> None:
-        """The connection executes a batch. `take` follows."""
+        """Prepare to track the reads of a batch that is about to be executed. The caller calls `take` afterwards."""
         if not self.option or (self.option == "optin") == bool(self.caching):
             batch.reads = self._reads
             for command, arguments, database in batch.calls:
@@ -52,14 +53,17 @@ class Tracking:
             self._began = self._all.serial
 
     def after(self, replies: list[bytes]) -> list[bytes]:
-        """The replies of commands with the invalidations that follow them. The caller writes them at once."""
+        """Return the replies with the due invalidations appended. The caller must write them at once."""
         is_kept = self.caching == 1 and self.option == "optin" and self._session.command.startswith("client|")
         if self.caching and not self._session.transaction.is_open and not is_kept:
             self.caching -= 1
         return [*replies[:-1], replies[-1] + self.take()] if replies else replies
 
     def take(self) -> bytes:
-        """The command has a reply, or waits for a key. Track what it has read, and return the bytes to write."""
+        """Track what the present command has read, and return the invalidations to write.
+
+        Call it when the command has its reply, or begins to wait for a key.
+        """
         reads, self._reads = self._reads, {}
         for address, read in reads.items():
             if self._due is not None:
@@ -68,7 +72,7 @@ class Tracking:
         return self._messages()
 
     def end(self) -> None:
-        """The connection tracks no more."""
+        """Stop tracking all keys of the connection."""
         self._forget()
         self._due = None
         self._all.leave(self)
@@ -121,7 +125,10 @@ class Tracking:
             self._session.wire.write(data)
 
     def _messages(self) -> bytes:
-        """Those that are due, unless they are redirected. A connection that cannot get them is closed."""
+        """Return the bytes of the due invalidations, or pass them to the target of the redirection.
+
+        If the target cannot get them, this connection is closed, so that the client drops its cache.
+        """
         due, self._due, session = self._due, [], self._session
         if due == []:
             return b""
@@ -145,7 +152,11 @@ class Tracking:
         return b""
 
     def _reaches(self, target: "Session") -> bool:
-        """Only a subscriber gets redirected messages: it streams no reply, which a message would interrupt."""
+        """Whether the target can get invalidations.
+
+        The target of a redirection must be a subscriber of the same user. A subscriber streams no replies, which a
+        message would interrupt.
+        """
         if not self.redirect:
             return target.version == 3
         return target.subscriptions.total > 0 and target.rights.owner == self._session.rights.owner

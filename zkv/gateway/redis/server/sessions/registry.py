@@ -25,7 +25,10 @@ NO_REPLY: Final = NoReply()
 def session_command(
     name: str, arity: int, help: str, *, right: Need, flags: int = 0, keys: KeyFinder = no_keys
 ) -> Callable[[Handler], Handler]:
-    """Add a command to the table. No script can contain it, and a transaction only as deferred.py says."""
+    """Declare a command whose handler gets the session.
+
+    A script cannot call it. A transaction can contain it only if `deferred_commands` lists it.
+    """
 
     def add(run: Handler) -> Handler:
         declare(Command(name, arity, keys, help, right, flags, without_session, run))

@@ -40,10 +40,11 @@ _ESCAPES: Final = [chr(byte) if 32 <= byte < 127 and byte not in b'"\\' else f"\
 
 
 class Wire(NamedTuple):
-    """What a session can do with its connection. `address`: of the client.
+    """What a session can do with its connection. `address` is that of the client.
 
-    `write` closes a connection that exceeds its budget. `hold` adds bytes to the budget, or releases them if they are
-    negative. It returns False, and adds nothing, if they do not fit. The end of the connection releases all.
+    `write` sends bytes, and closes a connection that exceeds its memory budget. `hold` adds bytes to that budget, or
+    releases them if the number is negative. It returns False, and adds nothing, if they do not fit. The end of the
+    connection releases all bytes.
     """
 
     write: Callable[[bytes], None]
@@ -70,7 +71,7 @@ class Sessions:
         return self._last
 
     def remove(self, number: int) -> None:
-        """The connection is closed."""
+        """Forget the session of a closed connection."""
         self.by_number.pop(number, None)
         self.monitors.pop(number, None)
 
@@ -93,14 +94,15 @@ class Session:
     keys goes to the `executor`. A command that is declared by `session_command` gets the session itself.
 
     Invariants:
-
     - the session works on one command or batch at a time
-    - no message comes amid a reply, and those that a command has published follow its reply
+    - no message comes amid a reply, and the messages that a command has published follow its reply
     - each command is admitted with the rights of that moment, also after it has waited
 
-    All sessions share `executor`, `relay`, `info` and `sessions`. `wire` is the connection, `rights` has its user, and
-    `mode` says whether it can be redirected. `transaction`, `subscriptions`, `tracking` and `deliveries` have the state
-    of those features. `version`, of the protocol, `database`, `name` and `library` are set by the client.
+    Fields:
+    - all sessions share `executor`, `relay`, `info` and `sessions`
+    - `wire` is the connection, `rights` has its user, and `mode` says whether the client can be redirected
+    - `transaction`, `subscriptions`, `tracking` and `deliveries` have the state of those features
+    - the client sets `version` (of the protocol), `database`, `name` and `library`
     """
 
     def __init__(
@@ -116,7 +118,7 @@ class Session:
         self.executor = executor
         self._overdue = executor.running_scripts.overdue
         self._later: list[bytes] | None = None  # messages that follow the reply of the present command
-        self._replies = Charge()  # while they are encoded
+        self._replies = Charge()  # the memory of large replies until they are encoded
         self.relay = relay
         self.mode = STANDALONE
         self.deliveries: Deliveries | None = None  # only a connection can acknowledge elements
@@ -139,8 +141,9 @@ class Session:
         self.is_closing = False
         self.silenced = 0.0  # the number of commands that get no reply, with the present one (CLIENT REPLY)
         self.blocked_s = 0.0  # how long the last command has waited for a key
-        self.has_uploaded = False  # since then, executed commands are searched for a `Received`
-        self.has_refused_value = False  # since then, commands are searched for a `Received` without a string
+        self.has_uploaded = False  # an argument was once uploaded, so executed commands are searched for a `Received`
+        # An upload has once failed, so commands are searched for a `Received` without a string.
+        self.has_refused_value = False
         self._is_streamed = False  # the replies of the last execution have a LargeString
         self.input_ended = asyncio.Event()  # the client has closed its side of the connection
 
@@ -178,9 +181,10 @@ class Session:
             tracking.end()
 
     def user_changed(self) -> None:
-        """The client has logged in as another user. A transaction or WATCH of the earlier one lets EXEC fail.
+        """Drop what the earlier user has begun, after a login as another user.
 
-        If the new user may not have the subscriptions or MONITOR, the connection is closed after the reply.
+        An open transaction or a WATCH lets EXEC fail. If the new user may not have the subscriptions or MONITOR, the
+        connection is closed after the reply.
         """
         self.transaction.user_changed()
         if self._listens_without_right():
@@ -196,7 +200,7 @@ class Session:
         return is_listening or (self.number in self.sessions.monitors and not self.rights.may_monitor())
 
     def end(self) -> None:
-        """The connection is closed."""
+        """Release the state of the session, after its connection has closed."""
         self.subscriptions.clear()
         self.stop_tracking()
         self._replies.set(0)
@@ -205,9 +209,10 @@ class Session:
         self.transaction.unwatch()
 
     def review_rights(self) -> None:
-        """The users or their roles have changed. Close the connection if its client may not have it any more.
+        """Close the connection if a change of users or roles has ended its login or its right to listen.
 
-        A client that has not logged in since there are users must connect again, as it does after an error.
+        A connection that was opened before the cluster had users is closed too, so that its client connects again and
+        logs in.
         """
         rights = self.rights
         if not rights.is_limited:
@@ -253,7 +258,10 @@ class Session:
         return data if self._later is None else data + self._take_later()
 
     def calls_together(self, pipeline: Iterable[Words | RedisError]) -> list[Call]:
-        """The commands at the front of a pipeline that can share a commit: none waits, and all or none are scripts."""
+        """Return the commands at the front of a pipeline that can share a commit.
+
+        None of them blocks, and either all or none of them are scripts.
+        """
         calls: list[Call] = []
         if (
             self.transaction.is_open
@@ -291,20 +299,23 @@ class Session:
         return bool(command.flags & PUBLISHES or not before & PUBLISHES)  # messages are sent after the commit
 
     async def handle_together(self, calls: Sequence[Call]) -> list[bytes]:
-        """Execute commands with one commit and return the bytes of their replies. After large ones, it stops early."""
+        """Execute commands with one commit and return the bytes of their replies. Large replies can end it early."""
         self.command = calls[-1].command.name
         replies = await self.execute(CommandBatch(calls, version=self.version, rights=self.rights))
         return await (self._streamed(replies) if self._is_streamed else computed(self._encoded, replies))
 
     async def execute(self, batch: CommandBatch) -> list[Reply]:
-        """See Executor.execute. Large replies count for the process until they are encoded."""
+        """Execute a batch with this connection's settings; see Executor.execute.
+
+        Large replies count in the memory budget of the process until they are encoded.
+        """
         is_listening = self.subscriptions.total > 0 or self.number in self.sessions.monitors
         batch.may_stream = not (is_listening or self.silenced)  # no message may come amid a string
         batch.is_cluster = self.mode.name == "cluster"
         if batch.flags & PUBLISHES:
             try:
                 await self.relay.catch_up()  # so that the reply counts all subscribers
-            except ZkvError as error:  # sending would wait as long again, and clients give up before
+            except ZkvError as error:  # publishing would wait as long again, and clients give up before that
                 return batch.refuse(error_reply(error.with_effect("none")))
         if is_listening and (batch.flags & RUNS_SCRIPT or (batch.is_transaction and batch.flags & PUBLISHES)):
             self._later = []
@@ -322,7 +333,7 @@ class Session:
         return replies
 
     async def _streamed(self, replies: Sequence[Reply]) -> list[bytes]:
-        """Write the replies. Returns what is left to write of each."""
+        """Write replies with large strings to the connection. Returns what is left to write of each."""
         self._is_streamed = False
         return await string_transfers.stream(self, replies, self._replies)
 
@@ -354,7 +365,7 @@ class Session:
         return await self._execute_until_ready(Call(command, arguments, self.database))
 
     def _admit(self, words: Words) -> tuple[Command, Words]:
-        """(command, arguments), if the client may send this command now. Raises RedisError."""
+        """Look up a command, and check that the client may send it now. Returns it with its arguments, or raises."""
         command, arguments = find_command(words)
         if command is None:
             raise RedisError(_unknown(words))

@@ -1,4 +1,4 @@
-"""CONFIG GET and CONFIG SET. A setting has its effect, or can only be set to the value that it has."""
+"""CONFIG GET and CONFIG SET. No setting is ignored: it takes effect, or it accepts only the value that it has."""
 
 from collections import deque
 from collections.abc import Mapping
@@ -118,7 +118,7 @@ def _number(settings: Mapping[bytes, bytes], name: bytes, lowest: int, highest: 
 
 
 async def _change_cluster(session: Session, settings: Mapping[bytes, bytes]) -> None:
-    """Change the settings that all gateways share. Each user may set the events to what they are."""
+    """Change the settings that all gateways share. Setting the events to their present value needs no right."""
     flags = parse_flags(settings.get(_EVENTS, b"").decode("latin-1"))
     if flags is None:
         raise invalid_setting(_EVENTS, "Invalid event class character. Use 'Ag$lshzxeKEtdn'.")

@@ -21,11 +21,14 @@ from zkv.gateway.redis.protocol.replies import RedisError, Reply, encode
 if TYPE_CHECKING:
     from zkv.gateway.redis.server.sessions.session import Session
 
-_SENT_BYTES: Final = 64 * 1024  # of the small parts of a reply at once
+_SENT_BYTES: Final = 64 * 1024  # the small parts of a reply are collected up to this size before a write
 
 
 def takes_value(words: Sequence[bytes], length: int) -> bool:
-    """Whether the next word of an unfinished command is a value that is uploaded. It is larger than a piece."""
+    """Whether the next word of an unfinished command is uploaded while it arrives, in place of being kept.
+
+    The parser asks this only for words that are larger than a piece.
+    """
     command = find_command(words[:1])[0] if words else None
     if command is None:
         return False
@@ -59,7 +62,10 @@ async def _upload(session: "Session", words: Sequence[bytes], incoming: Incoming
 
 
 async def end_uploads(session: "Session", calls: Sequence[Call]) -> None:
-    """These commands have ended. An upload that no key has kept would count for a quota for ten more minutes."""
+    """Discard the uploads of commands that have ended, unless a key has kept them.
+
+    They would otherwise count toward a quota for ten more minutes.
+    """
     for word in [word for call in calls for word in call.arguments if type(word) is Received]:
         if isinstance(word.string, LargeString):
             await session.executor.rows.large.discard_parts(word.string.parts)
@@ -80,17 +86,18 @@ async def stream(session: "Session", replies: Sequence[Reply], charge: Charge) -
 
 
 async def _end_copies(session: "Session", replies: Sequence[Reply]) -> None:
-    """These replies are sent. See ReplyCopies."""
+    """Discard the copies from which these replies were sent. See ReplyCopies."""
     for string in large_strings_of(replies):
         if isinstance(string, CopiedString):
             await session.executor.rows.large.discard_parts(string.parts)
 
 
 async def _send(session: "Session", replies: Sequence[Reply]) -> None:
-    """Write replies with large strings, no faster than the client reads them. Raises RedisError before the first byte.
+    """Write replies with large strings, no faster than the client reads them.
 
-    A bulk string cannot end early. So after a later error, the connection is closed. Replies with copies are those of
-    writes that have taken effect, so they cannot be refused.
+    It raises RedisError only before the first byte. A bulk string cannot end early, so a later error closes the
+    connection. Replies with copies belong to writes that have taken effect, so they are never refused for lack of
+    memory.
     """
     try:
         charge = transfer_charge(is_forced=CopiedString in map(type, large_strings_of(replies)))

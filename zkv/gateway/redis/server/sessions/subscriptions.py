@@ -1,4 +1,4 @@
-"""Subscriptions to channels."""
+"""The commands that subscribe to channels, unsubscribe from them, and list them."""
 
 from collections.abc import Sequence
 from contextlib import suppress
@@ -20,7 +20,10 @@ from zkv.gateway.redis.server.sessions.session import Session
 
 
 async def _current_channels(session: Session) -> Channels:
-    """The channels after all earlier messages and subscriptions, if the client may listen then. Raises RedisError."""
+    """Report this gateway's subscriptions, and wait for all earlier messages. Then return the channels.
+
+    Raises RedisError if that fails, or if the client may no longer listen.
+    """
     try:
         await session.relay.report()
         await session.relay.catch_up()
@@ -67,7 +70,7 @@ async def _follow_events(session: Session, kind: str, names: Sequence[bytes]) ->
 
 
 async def _compiled(session: Session, patterns: Sequence[bytes]) -> dict[bytes, Glob]:
-    """Raises RedisError if the connection may not have these further patterns."""
+    """Compile patterns for new subscriptions. Raises RedisError if they exceed the limit of the connection."""
     compiled, cost = {}, sum(map(session.subscriptions.channels.cost_of, session.subscriptions.names["psubscribe"]))
     async for pattern in in_time_slices(patterns):
         compiled[pattern] = compile_glob(pattern)
@@ -127,7 +130,7 @@ async def _counts(session: Session, kind: str, names: Words) -> Reply:
 
 
 def _is_whole(session: Session) -> bool:
-    """A node of a Redis Cluster counts only its own subscribers, and clients add up the counts."""
+    """Whether PUBSUB counts the subscribers of all gateways. In cluster mode it does not: clients add up the counts."""
     return session.mode.name != "cluster"
 
 

@@ -26,10 +26,11 @@ MASTER_NAME: Final = "mymaster"
 
 
 class Roles(NamedTuple):
-    """The listeners that answer as nodes of a Redis Cluster, and as Sentinels. The others are single servers.
+    """Which listeners answer as nodes of a Redis Cluster, and which as Sentinels. The others are single servers.
 
-    `announced`: by port, the address at which clients reach a listener, if it differs. `writes_by_shard`: the single
-    servers that write pipelines by shard, as the nodes of a Redis Cluster always do.
+    `announced` has, by port, the address at which clients reach a listener, if that differs from its own.
+    `writes_by_shard` has the single servers that commit pipelines shard by shard, as the nodes of a Redis Cluster
+    always do.
     """
 
     cluster: Sequence[Listener] = ()
@@ -40,7 +41,10 @@ class Roles(NamedTuple):
 
 
 class Listeners:
-    """Raises StartError if clients could not use the addresses."""
+    """Gives each Redis address of a gateway its mode, and announces it to the other gateways in that mode.
+
+    The constructor raises StartError if clients could not use the addresses.
+    """
 
     def __init__(self, client: AsyncClient, listeners: Sequence[Listener], roles: Roles) -> None:
         self._client = client
@@ -65,7 +69,7 @@ class Listeners:
             await members.start()
 
     async def stop(self) -> None:
-        """Leave them, so that clients go elsewhere."""
+        """Leave the other gateways, so that clients go elsewhere."""
         for mode in self._modes.values():
             if isinstance(mode, SentinelMode):
                 mode.hand_over()

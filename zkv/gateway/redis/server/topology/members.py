@@ -19,9 +19,10 @@ _RETRY_S: Final = 0.2
 
 
 class Members:
-    """`own`: for each address of this gateway in the mode, the address at which it serves data.
+    """Keeps this gateway's membership rows alive, and follows the rows of the other gateways in the same mode.
 
-    `on_view` gets each new view.
+    `own` maps each address of this gateway in the mode to the address at which it serves data. `on_membership` gets the
+    list of all members after each read.
     """
 
     def __init__(
@@ -41,7 +42,7 @@ class Members:
         self._tasks: list[asyncio.Task[None]] = []
 
     def is_current(self) -> bool:
-        """Whether this gateway reaches the cluster, and is in its own last view."""
+        """Whether this gateway reaches the cluster, and found its own rows in the last list of members."""
         return self._is_listed and self._presence.is_current()
 
     async def start(self) -> None:

@@ -36,17 +36,19 @@ class Address(NamedTuple):
         return sha1(str(self).encode(), usedforsecurity=False).hexdigest()
 
 
-Membership = Mapping[
-    Address, Address
-]  # the members in one order for all, each with the address at which it serves data
+# The members, in the same order at all gateways, each with the address at which it serves data.
+Membership = Mapping[Address, Address]
 
 
 class Mode:
-    """A single server. `writes_by_shard`: the SETs of a pipeline keep their order only within each hash slot."""
+    """The mode of a single server, and the base of the other modes.
+
+    With `writes_by_shard`, the SETs of a pipeline keep their order only within each hash slot.
+    """
 
     name = "standalone"
     redirects = False
-    slots = range(SLOTS)  # whose keys are in the lists of keys; clients of a cluster join the lists of all nodes
+    slots = range(SLOTS)  # KEYS and SCAN list only these slots; clients of a cluster join the lists of all nodes
     writes_by_shard = False
 
     def admit(self, command: Command, arguments: Sequence[bytes]) -> None:
@@ -61,7 +63,7 @@ class Mode:
         return len(self.slots) == SLOTS or slot_of(key) in self.slots
 
     def share(self, count: int) -> int:
-        """The part of a number of keys that is reported here. Clients of a cluster add up the parts."""
+        """Return the part of a database's keys that DBSIZE reports here. Clients of a cluster add up the parts."""
         return count
 
 
@@ -77,8 +79,9 @@ class ByShardMode(Mode):
 class ClusterMode(Mode):
     """A node of a Redis Cluster, in which all members have equal ranges of slots.
 
-    It redirects clients so that they learn of a new member. Two views could send a client in a circle, so it does not
-    redirect soon after a change, or while its view may be old (`is_current`).
+    It redirects clients with MOVED, so that they learn of a new member. Two gateways with different lists of members
+    could send a client in a circle. So it serves all keys soon after a change, and while its list may be old
+    (`is_current`).
     """
 
     name = "cluster"
@@ -106,7 +109,7 @@ class ClusterMode(Mode):
         return range(-(-place * SLOTS // count), -(-(place + 1) * SLOTS // count))
 
     def admit(self, command: Command, arguments: Sequence[bytes]) -> None:
-        """The first key decides. The others can have any slot."""
+        """Raise MOVED if another member serves the command's first key. Its other keys can have any slot."""
         keys = command.keys(arguments)
         if keys and not self.serves(keys[0]):
             slot = slot_of(keys[0])
@@ -117,7 +120,7 @@ class ClusterMode(Mode):
         return self.owns(key) or self._now_s() - self._changed_s < limits.SLOTS_SETTLE_S or not self._is_current()
 
     def share(self, count: int) -> int:
-        """Equal parts: the keys of a slot are not counted."""
+        """Give each member an equal part, because keys are not counted by slot."""
         part, rest = divmod(count, len(self.members))
         return part + (self.members.index(self.address) < rest)
 
@@ -125,7 +128,7 @@ class ClusterMode(Mode):
 class SentinelMode(Mode):
     """A Sentinel that names its own gateway as the master, and the others as replicas. It needs no election.
 
-    Its channels are its own, so that no client can publish a false master. `names`: of the master.
+    It has channels of its own, so that no client can publish a false master. `names` has the names of the master.
     """
 
     name = "sentinel"
@@ -141,7 +144,7 @@ class SentinelMode(Mode):
         self.relay = LocalRelay(self.channels)
 
     def set_membership(self, membership: Membership) -> None:
-        """Tell the subscribers of each master that has gone: some clients change their master only then."""
+        """Update the other Sentinels, and publish a switch for each master that has gone: some clients need that."""
         others = {sentinel: master for sentinel, master in membership.items() if master != self.master}
         gone = [master for master in dict.fromkeys(self.others.values()) if master not in others.values()]
         self.others = others
@@ -149,10 +152,10 @@ class SentinelMode(Mode):
             self._switch(old, self.master)
 
     def hand_over(self) -> None:
-        """Name another master, before this gateway closes its connections.
+        """Publish a switch to another master, before this gateway closes its connections.
 
-        The other Sentinels do that later, when the clients are connecting again. ioredis gives up for good if it gets
-        the first message of a switch at that moment.
+        The other Sentinels would publish it only later, while the clients are connecting again. ioredis gives up for
+        good if it gets the first message of a switch at that moment.
         """
         if self.others:
             self._switch(self.master, next(iter(self.others.values())))

@@ -56,8 +56,10 @@ def _digits(number: float) -> tuple[str, int]:
 
 @cache
 def _scale(exponent: int) -> tuple[int, int, int]:
-    """A power of ten for numbers of 64 bits times 2 ** exponent: its first 64 bits, its exponent, and the binary places
-    of the product. It is the first of every eighth power that leaves at most 60 places.
+    """Choose the power of ten by which Grisu2 scales a number of 64 bits times 2 ** exponent.
+
+    Returns the first 64 bits of that power, its exponent, and the binary places of the product. Among every eighth
+    power, it is the first that leaves at most 60 places.
     """
     tens = -348
     while True:

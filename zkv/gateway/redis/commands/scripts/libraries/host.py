@@ -32,8 +32,10 @@ def library_host(lupa: Any, lua: Any) -> dict[bytes, Any]:
 
 
 def _plain_table(lua: Any, data: bytes) -> Any:
-    """The one table in MessagePack data. None if the data has anything else, or could be read differently by cmsgpack:
-    extensions, keys that are no strings, and integers from 2 ** 63 on.
+    """Quickly decode MessagePack data that is exactly one array or map.
+
+    Returns None for other data, and for data that cmsgpack could read differently: extensions, keys that are not
+    strings, and integers from 2 ** 63 on.
     """
     try:
         value = msgpack.unpackb(data, raw=True, max_ext_len=0, ext_hook=_refuse_extension)
@@ -52,7 +54,7 @@ def _quoted(text: bytes) -> bytes:
 
 
 def _escaped_strings(lua: Any, text: bytes) -> Any:
-    """The values of the strings in JSON that have an escape. They end before the first with a wrong one."""
+    """Decode the strings of a JSON text that contain an escape. It stops before the first invalid escape."""
     paired = text[: cast(re.Match[bytes], _PAIRED_SURROGATES.match(text)).end()]
     values: list[bytes] = []
     with suppress(ValueError):
@@ -63,7 +65,7 @@ def _escaped_strings(lua: Any, text: bytes) -> Any:
 
 
 def _without_escaped_quotes(text: bytes) -> bytes:
-    """JSON of the same length, in which each quote begins or ends a string."""
+    """Mask escaped quotes in JSON, so that each remaining quote begins or ends a string. The length stays."""
     return text.replace(b"\\\\", b"__").replace(b'\\"', b"__")
 
 

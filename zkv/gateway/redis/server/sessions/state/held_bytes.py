@@ -1,4 +1,4 @@
-"""The memory of one kind of a session's state, in the budget of its connection."""
+"""Counts one part of a session's state in the memory budget of its connection."""
 
 from collections.abc import Callable
 from typing import Final
@@ -9,7 +9,7 @@ ITEM_BYTES: Final = 256  # the memory of a queued command, a watched key or a su
 
 
 class HeldBytes:
-    """Counts the state that the error messages call `kind`. `hold`: see Wire."""
+    """The bytes that one part of the state holds. Error messages call that part `kind`. For `hold`, see Wire."""
 
     def __init__(self, kind: str, hold: Callable[[int], bool]) -> None:
         self._kind = kind
@@ -17,13 +17,13 @@ class HeldBytes:
         self._size = 0
 
     def add(self, size: int) -> None:
-        """Count so many further bytes; negative: no more. Raises RedisError, and counts nothing, if they do not fit."""
+        """Count further bytes, or release them if `size` is negative. If they do not fit, it only raises RedisError."""
         if not self._hold(size):
             raise RedisError(f"ERR zkv: the connection or the gateway has no memory left for its {self._kind}")
         self._size += size
 
     def release(self) -> None:
-        """All state of this kind is gone."""
+        """Release all bytes of this part."""
         size, self._size = self._size, 0
         if size:
             self._hold(-size)

@@ -30,7 +30,7 @@ class Subscriptions:
         self._bytes.add(_size_of(names))
 
     def cancel(self, names: Iterable[bytes]) -> None:
-        """These subscriptions need their memory no more."""
+        """Release the memory of subscriptions that have ended, or that were reserved and have failed."""
         self._bytes.add(-_size_of(names))
 
     def add(self, kind: str, name: bytes) -> None:
@@ -57,7 +57,7 @@ class Subscriptions:
         self._bytes.release()
 
     def count(self, kind: str) -> int:
-        """The number that a confirmation of this kind shows. Shard channels are counted apart from the others."""
+        """Return the number of subscriptions for a confirmation. Shard channels are counted apart from the others."""
         sharded = len(self.names["ssubscribe"])
         return sharded if kind == "ssubscribe" else self.total - sharded
 

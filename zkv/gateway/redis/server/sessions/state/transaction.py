@@ -9,7 +9,7 @@ from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.replies import RedisError, above_limit
 from zkv.gateway.redis.server.sessions.state.held_bytes import ITEM_BYTES, HeldBytes
 
-_NO_VERSION: Final = -1  # of a watched key: EXEC fails, because no row has it
+_NO_VERSION: Final = -1  # no row has this version, so EXEC fails if a watched key needs it
 _WORD_BYTES: Final = 48  # the memory of an argument, besides its text
 
 
@@ -17,13 +17,14 @@ class Transaction:
     """The commands that a client has queued for EXEC, and the keys that it watches.
 
     Invariants:
+    - `calls` is empty unless `is_open`; it is also empty after an error, and EXEC then runs nothing
+    - the memory of `calls` and `watched` counts in the budget of the connection, through `hold` (see Wire)
 
-    - `calls` is empty unless `is_open`, and also after an error: EXEC then runs nothing
-    - the budget of the connection has the memory of `calls` and `watched`
-
-    `is_open`: MULTI was sent, and no EXEC or DISCARD since. `has_error`: a command could not be queued.
-    `database`: that of the last queued SELECT; None: there is none. `watched`: the versions that EXEC requires of head
-    rows. Keys are watched before MULTI. `hold`: see Wire.
+    Fields:
+    - `is_open`: MULTI was sent, and no EXEC or DISCARD since
+    - `has_error`: a command could not be queued
+    - `database` is that of the last queued SELECT, or None
+    - `watched` has the versions that EXEC requires of metadata rows; keys are watched before MULTI
     """
 
     def __init__(self, hold: Callable[[int], bool]) -> None:

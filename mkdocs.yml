@@ -80,6 +80,7 @@ nav:
       - reference/metrics.md
   - Internals:
       - internals/architecture.md
+      - internals/redis.md
       - internals/rebalancing.md
       - internals/decisions.md
       - internals/invariants.md

@@ -230,11 +230,11 @@ class LocalRelay:
             self._channels.publish(message)
 
     async def catch_up(self) -> None:
-        """No message is on its way."""
+        """Do nothing: each message is delivered when it is published."""
 
     async def report(self) -> None:
-        """There is no other gateway."""
+        """Do nothing: there is no other gateway."""
 
     async def all_know_markers(self) -> bool:
-        """There is no other gateway."""
+        """Return True: there is no other gateway."""
         return True

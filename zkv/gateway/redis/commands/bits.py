@@ -39,7 +39,7 @@ def setbit(c: Context, key: bytes, offset: bytes, bit: bytes) -> Reply:
 
 
 def _extended(value: bytes, bits: int) -> bytearray:
-    """A copy of the string that has at least so many bits. Raises RedisError."""
+    """Return a copy of the string, padded with zeros to at least `bits` bits. Raises RedisError above the limit."""
     length = (bits + 7) // 8
     check_string(length)
     return bytearray(value.ljust(length, b"\0"))
@@ -105,7 +105,7 @@ def _unit_bits(words: Sequence[bytes]) -> int:
 
 
 def _bit_range(value: bytes, start: int, stop: int, unit: int) -> tuple[int, int]:
-    """(first bit, last bit) for a range in units of so many bits."""
+    """Convert an inclusive range, in units of `unit` bits, to the indexes of its first and last bit."""
     length = len(value) * 8 // unit
     start, stop = [max(one + length, 0) if one < 0 else one for one in (start, stop)]
     return start * unit, min(stop + 1, length) * unit - 1
@@ -207,7 +207,7 @@ def _fields(words: Sequence[bytes]) -> list[_Field]:
 
 
 def _integer_type(text: bytes) -> tuple[bool, int]:
-    """(whether it is signed, bits) of i1 to i64 and u1 to u63."""
+    """Parse a type of BITFIELD, i1 to i64 or u1 to u63. Returns whether it is signed, and its bits."""
     is_signed, bits = text[:1] == b"i", n.unsigned(text[1:], _NOT_TYPE)
     if text[:1] not in (b"i", b"u") or not 1 <= bits <= (64 if is_signed else 63):
         raise RedisError(_NOT_TYPE)

@@ -241,7 +241,7 @@ def _move(c: Context, source: bytes, target: bytes, from_left: bool, to_left: bo
 
 
 def _lmpop(c: Context, words: Sequence[bytes]) -> tuple[Sequence[bytes], Reply]:
-    """(keys, reply or None) of LMPOP and BLMPOP."""
+    """Pop for LMPOP and BLMPOP. Returns the keys, and the reply or None if all lists are empty."""
     keys, options = numbered_keys(words)
     is_left, count = _is_left(options.value()), popped_count(options)
     for key in keys:
@@ -266,7 +266,7 @@ def popped_count(options: Options) -> int:
 
 
 def numbered_keys(words: Sequence[bytes], too_few: str = SYNTAX_ERROR) -> tuple[Sequence[bytes], Options]:
-    """(keys, remaining words) of `numkeys key [key ...]`."""
+    """Parse `numkeys key [key ...]`, and return the keys and the remaining words."""
     count = n.integer(words[0], "ERR numkeys should be greater than 0")
     if count <= 0:
         raise RedisError("ERR numkeys should be greater than 0")

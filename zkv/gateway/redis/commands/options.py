@@ -47,7 +47,7 @@ class Options:
 
 
 def expiry_ms(name: str, unit: str, value: bytes, now_ms: int) -> int:
-    """The time of expiry, in ms since the epoch, for EX, PX, EXAT and PXAT. `name`: of the command, for the error."""
+    """Convert EX, PX, EXAT or PXAT to a time in ms since the epoch. `name` is the command, for the error."""
     number = integer(value)
     expires_ms = number * (1 if unit.startswith("P") else 1_000) + (0 if unit.endswith("AT") else now_ms)
     if number <= 0 or expires_ms > INT_MAX:

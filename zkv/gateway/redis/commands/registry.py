@@ -273,7 +273,7 @@ def declare(new: Command) -> None:
 
 
 def find_command(words: Sequence[bytes]) -> tuple[Command | None, Sequence[bytes]]:
-    """(the command or subcommand, its arguments). None: there is no such command."""
+    """Return the command or subcommand that the words name, and its arguments. An unknown command is None."""
     name = words[0][:_NAME_BYTES].decode("latin-1").lower()
     if name in SUBCOMMANDS and len(words) > 1:
         return COMMANDS.get(f"{name}|{words[1][:_NAME_BYTES].decode('latin-1').lower()}"), words[2:]

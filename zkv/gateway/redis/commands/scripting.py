@@ -29,7 +29,7 @@ _SHEBANG_BYTES: Final = 4_096  # more of the first line is not read
 
 
 def _split(words: Sequence[bytes]) -> tuple[Sequence[bytes], Sequence[bytes]]:
-    """(keys, other arguments) of `numkeys key ... arg ...`."""
+    """Parse `numkeys key ... arg ...`, and return the keys and the other arguments."""
     count = n.integer(words[0])
     if count < 0:
         raise RedisError("ERR Number of keys can't be negative")

@@ -52,7 +52,7 @@ def _keys(name: str, words: Sequence[bytes]) -> tuple[Sequence[bytes], Options]:
 
 
 def _combine(c: Context, name: str, words: Sequence[bytes]) -> tuple[list[tuple[bytes, float]], bool]:
-    """((member, score) in the order of scores, whether scores are wanted)."""
+    """Compute the command `name`. Returns (member, score) in the order of scores, and whether WITHSCORES is set."""
     keys, options = _keys(name, words)
     how, is_stored = name[1:].removesuffix("store"), name.endswith("store")
     values = {key: _value(c, key) for key in dict.fromkeys(keys)}

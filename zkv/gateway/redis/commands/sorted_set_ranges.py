@@ -87,7 +87,7 @@ def _after(score: float) -> Item | None:
 
 
 def _member_limits(low: bytes, high: bytes, value: SortedSet | None) -> tuple[Item | None, Item | None]:
-    """As `_score_limits`, for a set whose members all have one score."""
+    """Return the first item of a range by name, and the first item after it. None stands for the end of the set."""
     for text in (low, high):
         if text not in (b"-", b"+") and text[:1] not in (b"[", b"("):
             raise RedisError(_NOT_MEMBER)
@@ -123,7 +123,10 @@ def _shown(c: Context, items: Sequence[Item], *, with_scores: bool) -> Reply:
 
 
 def _parse(first: bytes, last: bytes, words: Sequence[bytes], how: str, *, is_reversed: bool) -> tuple[Range, bool]:
-    """(range, whether scores are wanted). `how` empty: the words can choose it and the direction, as in ZRANGE."""
+    """Parse the options of a range. Returns the range, and whether WITHSCORES is set.
+
+    If `how` is empty, the options choose the kind of range and its direction, as in ZRANGE.
+    """
     options, limit, with_scores = Options(words), None, False
     is_free, how = not how, how or "RANK"
     while options:

@@ -56,7 +56,7 @@ def _group(c: Context, key: bytes, name: bytes, where: str = "") -> tuple[Stream
 
 
 def _managed_group(c: Context, key: bytes, name: bytes, no_key: str = _NO_KEY) -> tuple[StreamValue, Group]:
-    """As `_group`, with the errors of XGROUP and XINFO."""
+    """Return a stream and its consumer group, or raise the errors that XGROUP and XINFO have for a missing one."""
     stream = c.read(key, StreamValue)
     if stream is None:
         raise RedisError(no_key)
@@ -71,7 +71,7 @@ def _bad_syntax(name: str, subcommand: str) -> RedisError:
 
 
 def _group_options(subcommand: str, words: Sequence[bytes]) -> tuple[bool, int]:
-    """(whether to create the stream, number of entries read)."""
+    """Parse the options of XGROUP CREATE and SETID. Returns whether MKSTREAM is set, and ENTRIESREAD."""
     options, creates, read = Options(words), False, _UNKNOWN
     while options:
         word = options.word()

@@ -283,7 +283,7 @@ def lcs(c: Context, first: bytes, second: bytes, *words: bytes) -> Reply:
 
 
 def _longest_common(one: bytes, other: bytes) -> tuple[bytes, list[tuple[int, int, int]]]:
-    """(longest common subsequence, its runs from the last one on: start in each string, length)."""
+    """Return the longest common subsequence, and its runs, last first, as (start in one, start in other, length)."""
     rows = _common_lengths(one, other) if other else []
     i, j = len(one), len(other)
     common = bytearray()

@@ -267,7 +267,7 @@ class SortedSet(Collection):
 
     @property
     def by_score(self) -> PagedList[tuple[float, bytes]]:
-        """(score, member) in the order of scores."""
+        """The paged list of (score, member), in the order of scores."""
         return self.lists[0]
 
     def scanned_whole(self) -> list[Any]:
@@ -305,7 +305,7 @@ class SortedSet(Collection):
         return items
 
     def rank(self, member: bytes) -> tuple[int, float] | None:
-        """(rank from the lowest score, score) of a member, or None."""
+        """Return the rank of a member, counted from the lowest score, and its score; or None."""
         score = self.score(member)
         return None if score is None else (self.lists[0].find((score, member))[0], score)
 
@@ -321,7 +321,7 @@ class StreamValue(Collection):
 
     @property
     def is_empty(self) -> bool:
-        """A stream without entries keeps its last id and its groups."""
+        """Always False: a stream without entries keeps its last id and its consumer groups."""
         return False
 
 

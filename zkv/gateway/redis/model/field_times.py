@@ -37,7 +37,7 @@ NO_TIMES: Final = FieldTimes()
 
 
 def decode_times(extra: bytes | None) -> FieldTimes:
-    """The reverse of `FieldTimes.encode`."""
+    """Decode the `extra` of a hash, which is None if no field has ever had a TTL."""
     return NO_TIMES if extra is None else FieldTimes(*_STORED.unpack(extra))
 
 

@@ -22,14 +22,14 @@ class Span(NamedTuple):
     end: int
 
     def pieces(self) -> Iterator["Span"]:
-        """The same bytes, cut at the borders of the pieces."""
+        """Divide the span at the borders of the stored pieces."""
         size = self.row.piece_bytes
         for first in range(self.start - self.start % size, self.end, size):
             yield self._replace(start=max(first, self.start), end=min(first + size, self.end))
 
 
 class Zeros(NamedTuple):
-    """So many zero bytes."""
+    """A run of zero bytes, which needs no memory."""
 
     length: int
 

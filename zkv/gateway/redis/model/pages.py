@@ -114,7 +114,7 @@ def text_of(key: Any) -> bytes | None:
 
 
 def cut(key: Any, length: int) -> Any:
-    """The key with at most so many bytes of its text."""
+    """Shorten the text of a sort key to at most `length` bytes."""
     text = text_of(key)
     if text is None or len(text) <= length:
         return key

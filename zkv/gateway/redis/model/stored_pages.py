@@ -30,7 +30,7 @@ class PageRows(Protocol):
         """Whether the row is loaded or cached."""
 
     def page(self, address: RowAddress, decode: Callable[[bytes], Sequence[Any]]) -> Sequence[Any] | None:
-        """A known row, decoded. None: it does not exist."""
+        """Decode a row that is loaded or cached. Returns None if the row does not exist."""
 
 
 class StoredPages:

@@ -124,5 +124,5 @@ async def has_table(client: AsyncClient, table: str) -> bool:
 
 
 def first_bytes(value: StoredValue) -> bytes:
-    """A row, or as much of a large string as shows its type and its time of expiry."""
+    """Return the value of a row. Of a large string, return the first bytes, which show its type and expiry time."""
     return value.first if isinstance(value, LargeValue) else value

@@ -104,7 +104,10 @@ def compile_glob(pattern: bytes) -> Glob:
 
 
 def _character_class(pattern: bytes, at: int) -> tuple[str, int]:
-    """(regular expression of the class that begins at `at`, position after it). A missing `]` ends it at the end."""
+    """Convert the `[...]` at `at` to a regular expression, and return that with the position after the class.
+
+    Without a `]`, the class ends with the pattern.
+    """
     negation = pattern[at : at + 1] == b"^"
     at += negation
     members = bytearray(256)  # 1 for each byte of the class

@@ -160,7 +160,7 @@ def _add(reply: Reply, version: int, parts: list[bytes]) -> None:
 
 
 def _line(text: str) -> bytes:
-    """A line end inside a status or an error would begin another reply."""
+    """Encode a status or an error. Line ends become spaces, because they would begin another reply."""
     return text.replace("\r", " ").replace("\n", " ").encode(errors="replace")
 
 

@@ -47,7 +47,7 @@ async def in_time_slices(items: Iterable[T]) -> AsyncIterator[T]:
 
 
 def slices_of(count: int) -> list[slice]:
-    """Divide the work on so many rows, so that other tasks can run between the slices."""
+    """Divide `count` rows into slices, so that other tasks can run between them."""
     return [slice(start, start + _SLICE_ROWS) for start in range(0, count, _SLICE_ROWS)]
 
 

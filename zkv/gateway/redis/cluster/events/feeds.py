@@ -55,18 +55,18 @@ class NoEvents:
     """The events of a server without a cluster; see Events."""
 
     async def are_possible(self) -> bool:
-        """There is no changefeed."""
+        """Return False: without a cluster, there is no changefeed."""
         return False
 
     async def flags(self) -> str:
-        """The setting is empty."""
+        """Return the empty setting."""
         return ""
 
     async def change(self, flags: str) -> None:
-        """The flags can only be empty."""
+        """Do nothing: CONFIG SET has already refused any flags."""
 
     async def follow(self, databases: Collection[int], named: Collection[int]) -> None:
-        """There are no events."""
+        """Do nothing: there are no events."""
 
 
 class _Feed(NamedTuple):

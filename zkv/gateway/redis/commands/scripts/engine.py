@@ -108,7 +108,7 @@ def _asking(
     lua: Any, ask: m.Ask, question: Callable[[list[bytes], int], m.Question]
 ) -> Callable[..., tuple[bool, Any]]:
     def execute(version: int, words: Any) -> tuple[bool, Any]:
-        """(whether the script must end, the reply of the command)."""
+        """Ask the gateway, and return whether the script must end, and the answer as a value of Lua."""
         texts = [word if type(word) is bytes else command_word(word) for word in words.values()]
         answer = ask(question(texts, version))
         value = answer.value

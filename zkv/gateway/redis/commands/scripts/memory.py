@@ -21,7 +21,7 @@ class WorkingSetMemory:
         self._sizes: dict[RowAddress, int] = {}
 
     def with_rows(self) -> int:
-        """`bytes` and the rows that were read."""
+        """Return `bytes` plus the size of the rows that were read."""
         return self.bytes + self._working_set.row_bytes
 
     def count(self, words: list[bytes], *, keeps_words: bool) -> None:

@@ -53,7 +53,7 @@ class Load(_Message, tag=2):
 
 
 class Command(_Message, tag=3):
-    """Question: redis.call. `version`: of the protocol, for the reply."""
+    """Question: run a command for redis.call. `version` is the version of the protocol for its reply."""
 
     words: list[bytes]
     version: int

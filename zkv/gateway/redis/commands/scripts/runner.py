@@ -42,7 +42,7 @@ class Code(NamedTuple):
 
 
 class Library(NamedTuple):
-    """A library with its functions by name. `objection`: see Loaded."""
+    """A library with its functions by name. `objection` says why Redis would refuse it, if it would."""
 
     code: Code
     functions: dict[bytes, m.Function]

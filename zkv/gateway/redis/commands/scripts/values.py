@@ -13,7 +13,7 @@ class TooLargeForLua(Exception):
 
 
 class LuaValues:
-    """Converts one reply. A list or a dict becomes a table. `version`: of the protocol that the script has chosen."""
+    """Converts one reply to a value of Lua, by the `version` of the protocol that the script has chosen."""
 
     def __init__(self, version: int) -> None:
         self._is_new = version == 3

@@ -145,7 +145,7 @@ class WorkerProcess(asyncio.Protocol):
             self.interrupt(error)
 
     def _handle_next(self) -> bool:
-        """Returns whether the input had a complete message. Raises WorkerFailed."""
+        """Handle the next message of the worker. Returns False if none is complete. Raises WorkerFailed."""
         if len(self._input) < m.HEADER.size:
             return False
         size, reported_s = m.HEADER.unpack_from(self._input)

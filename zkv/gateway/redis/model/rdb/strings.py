@@ -33,7 +33,7 @@ def _crc() -> Any:
 
 
 def checksum(data: bytes, before: int = 0) -> int:
-    """Return the CRC-64. `before`: that of the preceding bytes."""
+    """Return the CRC-64 of the data. To continue a checksum, pass that of the preceding bytes as `before`."""
     return int(_crc().calc(data, before))
 
 
@@ -82,11 +82,11 @@ class Reader:
         return self._data[self.at - 1]
 
     def signed(self, size: int = 8) -> int:
-        """A number of a fixed size, such as a time."""
+        """Read a signed number of a fixed size, such as a time."""
         return int.from_bytes(self.take(size), "little", signed=True)
 
     def length(self) -> int:
-        """A length or another number below 2**64."""
+        """Read a length or another number below 2**64."""
         return self._length(self.byte())
 
     def count(self) -> int:
@@ -101,7 +101,7 @@ class Reader:
         return each(range(self.count()))
 
     def string(self) -> bytes:
-        """A string in any encoding. Raises TooMuch."""
+        """Read a string in any encoding. Raises TooMuch."""
         first = self.byte()
         if first < 64:
             return self.take(first)

@@ -26,7 +26,7 @@ class Address(NamedTuple):
 
     @classmethod
     def parse(cls, text: str) -> "Address":
-        """The reverse of `str`."""
+        """Parse `host:port`."""
         host, _, port = text.rpartition(":")
         return cls(host, int(port))
 

@@ -49,7 +49,7 @@ def _refuse_extension(code: int, data: bytes) -> None:
 
 
 def _quoted(text: bytes) -> bytes:
-    """A string in JSON. Bytes above 127 stay as they are."""
+    """Encode a string for JSON. Bytes above 127 stay as they are."""
     return encode_basestring(text.decode("latin-1")).replace("/", "\\/").replace("\x7f", "\\u007f").encode("latin-1")
 
 

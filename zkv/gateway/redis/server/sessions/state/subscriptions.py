@@ -11,11 +11,11 @@ class Subscriptions:
     """The subscriptions of one connection. A kind is the name of the command that subscribes; see KINDS.
 
     Invariants:
-
     - `channels` calls `receive` for exactly the subscriptions in `names`
     - `total` is their number
 
-    `channels`: those of the gateway, or of its Sentinel. `names`: by kind, in their order. `hold`: see Wire.
+    `channels` are those of the gateway, or of its Sentinel. `names` has the subscribed names by kind, oldest first.
+    Their memory counts in the connection's budget through `hold`; see Wire.
     """
 
     def __init__(self, channels: Channels, receive: Callable[[Push], None], hold: Callable[[int], bool]) -> None:

@@ -14,14 +14,18 @@ _RETRY_MS: Final = 1_000
 
 
 class Budget:
-    """`size`: the bytes that are counted now. `cached_bytes` returns those of the read cache."""
+    """The memory that the work of this process uses now. `PROCESS` is the only instance.
+
+    `size` is the sum of all charges. `cached_bytes` returns the size of the read cache, which leaves large work less
+    room.
+    """
 
     def __init__(self) -> None:
         self.size = 0
         self.cached_bytes: Callable[[], int] = int
 
     def left(self, *, is_small: bool = False) -> int:
-        """How many further bytes fit. It can be negative."""
+        """Return how many further bytes fit, which can be negative. Only small work may use the reserve."""
         return limits.WORK_BYTES_MAX - (0 if is_small else limits.WORK_RESERVE_BYTES + self.cached_bytes()) - self.size
 
 
@@ -29,7 +33,7 @@ PROCESS: Final = Budget()
 
 
 class Charge:
-    """Bytes that count for the process until they are set to 0, or the object is deleted."""
+    """The bytes that one piece of work counts against the budget, until they are set to 0 or the object is deleted."""
 
     __slots__ = ("size",)
     process: Final = PROCESS  # not a global, which is gone when the last objects are deleted at exit
@@ -43,11 +47,11 @@ class Charge:
         self.size = size
 
     def fits(self, size: int) -> bool:
-        """Whether the charge can have this size."""
+        """Whether the budget has room to change this charge to `size`."""
         return size <= self.size or size - self.size <= self.process.left(is_small=size <= limits.SMALL_WORK_BYTES)
 
     def require(self, size: int) -> None:
-        """Count the size of a request in progress. Raises Overloaded, but never for a small one."""
+        """Change the charge to `size`. Raises Overloaded if it does not fit, unless the work is small."""
         if size > limits.SMALL_WORK_BYTES and not self.fits(size):
             raise no_memory()
         self.set(size)

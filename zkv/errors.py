@@ -35,7 +35,11 @@ class ZkvError(Exception):
         super().__init__(what)
 
     def with_effect(self, effect: Effect) -> Self:
-        """A copy for an operation of which the failed request was one step. Other calls can have this same error."""
+        """Return a copy of this error with another `effect`.
+
+        An operation of several requests uses it to state the effect of the whole operation. The original is not
+        changed, because other calls can have got the same error object.
+        """
         error = type(self).__new__(type(self), *self.args)
         error.__dict__.update(self.__dict__, effect=effect)
         return error
@@ -70,13 +74,13 @@ class ConditionFailed(ZkvError):
 
 
 class LeaseLost(ConditionFailed):
-    """The worker does not hold the job of a queue any more: its lease has expired, or the job is finished."""
+    """The worker no longer holds this job of a work queue: its lease has expired, or the job is finished."""
 
     advice = "leave the job; if it is not finished, it is claimed again. A longer lease_s avoids this"
 
 
 class Conflict(ZkvError):
-    """Another write has changed what the transaction read. `client.transact` repeats it."""
+    """Another write has changed what the transaction read. `client.transact` then repeats the transaction."""
 
     advice = "repeat the transaction"
 
@@ -136,9 +140,9 @@ class AccessDeniedError(ZkvError):
 
 
 class Overloaded(ZkvError):
-    """A queue of the node is full, or its disk is: then the text begins with "disk full".
+    """A node cannot take the request now, because one of its queues or its disk is full.
 
-    `retry_ms` is the node's hint when to retry.
+    For a full disk, the text begins with "disk full". `retry_ms` is the node's hint how long to wait before a retry.
     """
 
     advice = "slow down and try again"
@@ -193,7 +197,8 @@ class StorageError(ZkvError):
 class StartError(ZkvError):
     """A process cannot start: a port is in use, an address is wrong, or two settings conflict.
 
-    `passes`: the cause can disappear without the operator, such as an address that the host does not have yet.
+    The argument `passes` sets `is_temporary`. It means that the cause can go away by itself, as when the host does not
+    have its address yet.
     """
 
     advice = "correct the setting and start again"

@@ -72,7 +72,7 @@ def _read(call: Callable[P, calls.ReadCall[T]]) -> Callable[Concatenate["AsyncCl
 
 
 def _batch(call: Callable[P, calls.Call[T]]) -> Callable[Concatenate["AsyncClient", P], Coroutine[Any, Any, T]]:
-    """A method that prepares many rows or keys in slices."""
+    """Make a batch method that prepares a long argument in slices, so that other tasks run in between."""
     make: Callable[..., calls.ReadCall[T]] = cast(Any, call)
     name = next(iter(inspect.signature(call).parameters))
     has_rows, is_read = make is calls.mput, make is calls.mget
@@ -105,10 +105,13 @@ def _steps(
 
 @twin_of(Client)
 class AsyncClient:
-    """A Client for one event loop; `connect_async` returns it. Calls are awaited; blocks and loops take `async`.
+    """The client for asyncio, which `connect_async` returns. It works only in the event loop that created it.
 
-    It has no `pipeline`: concurrent requests are sent together, and a lone one at once. A cancelled call may still
-    take effect; a long batch sends no further round. A forked child can use the client in one new event loop.
+    It has the methods of `Client`. Calls are awaited, and blocks and loops use `async with` and `async for`. It needs
+    no `pipeline`, because the requests of concurrent tasks are sent together. A single request is sent at once.
+
+    A cancelled call may still take effect, but a long batch sends no further round. A forked child can use the client
+    in one new event loop.
     """
 
     _cache = NO_CACHE  # also in a subclass that shares the connections, and checks rights in `ask`
@@ -359,7 +362,7 @@ class _PendingResult(Generic[T]):
 
 
 def call_of(client: AsyncClient) -> Call:
-    """The function that submits a request with a callback, for gateways."""
+    """Return the client's function that submits a request with a callback. Gateways use it to save a future."""
     return client._io.call
 
 
@@ -369,7 +372,7 @@ def shard_starts(client: AsyncClient, table: str) -> tuple[bytes, ...]:
 
 
 def cache_of(client: AsyncClient) -> ClientCache:
-    """The read cache of a client, for the requests that gateways create."""
+    """Return the client's read cache, so that a gateway can look up the requests that it builds itself."""
     return client._cache
 
 

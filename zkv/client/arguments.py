@@ -12,7 +12,7 @@ from zkv.errors import InvalidRequest
 from zkv.net.keys import KeyFile as KeyFile  # for the clients
 
 Given = str | Iterable[str]  # "HOST:PORT", several of them separated by commas, or several strings
-LOCAL_ADDRESS: Final = "127.0.0.1:7400"  # of `zkv up`
+LOCAL_ADDRESS: Final = "127.0.0.1:7400"  # where `zkv up` listens
 _GATEWAY_URL: Final = re.compile(r"(https?|rediss?|mongodb)://")
 _OF_LOGIN: Final = re.compile(r"[@/?=]")  # a comma in a password makes several addresses of it
 _WITHOUT_PASSWORD: Final = re.compile(r"(\[[^]]*\]|[^:]*)(:[0-9]{0,5})?")
@@ -43,7 +43,7 @@ def deadline_after(timeout_s: Duration, now: int) -> int:
 
 
 def _address_error(address: str, reason: str, addresses: Iterable[str]) -> InvalidRequest:
-    """The error for one invalid address of `addresses`. It quotes nothing that can be a password."""
+    """Return the error for an invalid address. The text quotes nothing that could be a password."""
     if url := _GATEWAY_URL.match(address):
         what = f"an address is HOST:PORT, and {url[0]} is for the clients of a gateway"
         return InvalidRequest(what, advice=f"give the address of a coordinator or node, such as {LOCAL_ADDRESS}")

@@ -15,24 +15,30 @@ T = TypeVar("T")
 
 
 def row_slices(rows: Mapping[K, V]) -> Iterator[Mapping[K, V]]:
-    """The rows as they are now, in at least one slice. What is no mapping is left to the check of the call."""
+    """Copy the rows and return them in slices, at least one.
+
+    An argument that is not a mapping is passed on unchanged, so that the call itself reports the wrong type.
+    """
     if not isinstance(rows, Mapping) or len(rows) <= limits.BATCH_OPERATIONS_MAX:
         return iter([rows])
     return map(dict, _slices(zip(list(rows), list(rows.values()), strict=True)))
 
 
 def key_slices(keys: Iterable[K]) -> Iterator[list[K]]:
-    """The keys as they are now, in at least one slice. A generator runs slice by slice. Raises InvalidRequest."""
+    """Return the keys in slices, at least one. Raises InvalidRequest.
+
+    A collection is copied at once. An iterator is consumed slice by slice.
+    """
     return _slices(keys if isinstance(keys, Iterator) else iter(all_of(keys, "keys")))
 
 
 def is_short(given: object) -> bool:
-    """Whether a call can prepare these rows or keys at once."""
+    """Whether there are so few rows or keys that a call can prepare them without slices."""
     return isinstance(given, Sized) and len(given) <= limits.BATCH_OPERATIONS_MAX
 
 
 async def all_keys(keys: Iterable[K]) -> list[K]:
-    """As `all_of`."""
+    """Return the keys as a list, and let other tasks run between the slices."""
     found: list[K] = []
     for some in key_slices(keys):
         if found:
@@ -42,7 +48,7 @@ async def all_keys(keys: Iterable[K]) -> list[K]:
 
 
 async def merged(convert: Callable[[T], dict[K, V]], slices: Iterator[T]) -> dict[K, V]:
-    """The results of `convert` for all slices."""
+    """Call `convert` for each slice and merge the resulting dicts. Other tasks run between the slices."""
     found = convert(next(slices))
     for some in slices:
         await asyncio.sleep(0)
@@ -51,12 +57,15 @@ async def merged(convert: Callable[[T], dict[K, V]], slices: Iterator[T]) -> dic
 
 
 async def converted(convert: Callable[[list[K], T], dict[K, V]], keys: Iterable[K], results: T) -> dict[K, V]:
-    """`convert(keys, results)`."""
+    """Compute `convert(keys, results)` for one slice of the keys at a time, and merge the resulting dicts."""
     return await merged(lambda some: convert(some, results), key_slices(keys))
 
 
 async def joined(requests: Iterator[KeyRequest[T]], *, refuses_repetition: bool) -> KeyRequest[T]:
-    """One batch with the rows of these, in which each key occurs once. Raises InvalidRequest and TooLarge."""
+    """Join the requests of all slices into one batch, in which each key occurs once.
+
+    With `refuses_repetition`, a repeated key raises InvalidRequest. Building a slice can also raise TooLarge.
+    """
     first = next(requests)
     if (request := next(requests, None)) is None:
         return first

@@ -1,13 +1,13 @@
 """Runs the sockets of an asyncio client in its event loop, as `IoThread` does in a thread.
 
 The event loop watches one file descriptor for all sockets. That descriptor signals only after all earlier messages were
-read (see `Poller`). So each turn ends with another check.
+read (see `Poller`), so each turn ends with another check for messages.
 
-Requests wait in an inbox until the next send. So a `__del__` method or signal handler may submit one at any point. When
-results have arrived, the next send follows the tasks that they resume. So the new requests of these tasks leave
-together, with those that waited for a reply.
+Requests wait in an inbox until the next send, so a `__del__` method or signal handler may submit one at any point. When
+results have arrived, the next send waits until the tasks that these results resume have run. The new requests of those
+tasks then leave together.
 
-A lone request skips the inbox and the turns: it leaves at once, and the sockets' reader ends it (`LoopShortcuts`).
+A single request takes a shortcut (`LoopShortcuts`): it skips the inbox and the router, and leaves at once.
 """
 
 import asyncio
@@ -33,7 +33,18 @@ Call = Callable[[KeyRequest[Any], int, Done], None]  # see `AsyncIo.call`
 
 
 class AsyncIo:
-    """Runs turns in the current event loop until `close`. It does not refer to the client, which can be collected."""
+    """Sends the requests of one asyncio client and returns their results, until `close`.
+
+    Invariants:
+
+    - Only the thread of the event loop uses the sockets and the router.
+    - While `_is_working` is set, a new request goes to the inbox and does not touch the sockets.
+    - The router adopts all open shortcut calls before it receives or sends.
+    - This object does not refer to the client, so the client can be garbage-collected.
+
+    `_inbox` has the requests that the router has not got yet. `_timer` wakes the router at its next deadline, and
+    `_shortcut_timer` hands over shortcut calls that got no quick reply.
+    """
 
     def __init__(self, sockets: SocketLoop) -> None:
         self._sockets = sockets
@@ -67,20 +78,24 @@ class AsyncIo:
             raise guards.other_loop()
 
     def yields_after_hit(self) -> bool:
-        """Whether the caller must let the event loop run, which also confirms invalidations. Checks the caller."""
+        """Count a cache hit, and return whether the caller must now let the event loop run.
+
+        Without this, a task that only has hits would keep the client from confirming invalidations. Raises
+        InvalidRequest as `check_caller` does.
+        """
         self.check_caller()
         self._hits += 1
         return not self._hits % _HITS_PER_YIELD
 
     def ask(self, request: Request[T], deadline_ms: int, now: int) -> "asyncio.Future[T]":
-        """Submit a request. Raises InvalidRequest as `check_caller`."""
+        """Submit a request and return its future. Raises InvalidRequest as `check_caller` does."""
         self.check_caller()
         future: asyncio.Future[T] = asyncio.Future(loop=self._loop)  # faster than `create_future`
         self._start(request, future, deadline_ms, now, 1)  # a task can have further requests in this iteration
         return future
 
     def call(self, request: KeyRequest[Any], timeout_ms: int, done: Done) -> None:
-        """As `ask`, without a future, for callbacks of the event loop. `done` is called later, and must not raise."""
+        """Submit a request with a callback in place of a future. `done` is called later, and must not raise."""
         if self._is_closed:
             raise guards.closed()
         now = now_ms()
@@ -106,7 +121,10 @@ class AsyncIo:
             self._sending = self._loop.call_soon(self._send)
 
     def in_this_process(self) -> "AsyncIo":
-        """This object, or in a forked child a new one with its own connections, for the child's event loop."""
+        """Return this object.
+
+        In a forked child, return a new one with its own connections for the child's event loop.
+        """
         if not self._process.is_forked_child:
             return self
         if self._is_closed:
@@ -140,11 +158,14 @@ class AsyncIo:
         self._sockets.close()
 
     def release_function(self) -> Callable[[], None]:
-        """A function that calls `release`. It has a weak reference: a call in progress can refer to the client."""
+        """Return a function that calls `release` through a weak reference.
+
+        A strong reference could keep the client alive forever, because a call in progress can refer to the client.
+        """
         return self._release.caller()  # if this object is collected too, `SocketLoop` closes the sockets
 
     def release(self) -> None:
-        """The client was garbage-collected, in any thread. Close when the calls in progress have ended."""
+        """Close once the calls in progress have ended. Any thread calls this when it garbage-collects the client."""
         try:
             self._loop.call_soon_threadsafe(self._close_when_idle)
         except RuntimeError:  # the event loop is closed
@@ -155,7 +176,7 @@ class AsyncIo:
         self._receive()
 
     def _read(self) -> None:
-        """A socket is readable. Usually it has the reply to a shortcut call, if there is one."""
+        """Handle a readable socket. While a shortcut call is open, try to end it without the router."""
         if not self._shortcuts.open or self._is_closed or self._process.is_forked_child:
             self._receive()
             return
@@ -256,7 +277,7 @@ class AsyncIo:
         self._timer = self._loop.call_at(due_s, self._timer_ended)
 
     def _timer_ended(self) -> None:
-        """The clock cannot tell that the timer has ended: uvloop may call it before its time."""
+        """Forget the timer and run a turn. The clock cannot show that it has fired, because uvloop may be early."""
         self._timer = None
         self._receive()
 

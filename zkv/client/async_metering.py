@@ -1,9 +1,9 @@
-"""Runs operations on documents on an event loop, so that no computation holds the loop.
+"""Runs document operations on an event loop in time slices, so that no computation holds the loop.
 
-The code between two requests of an operation runs in a greenlet. When the meter finds that its slice is used up, the
-greenlet switches back to the loop. Paused computations continue one at a time, with turns of the loop between them, so
-their number does not matter to other clients. Only `run_long` and `run_in` use threads. The simulator runs this code
-as it is.
+The code between two requests of an operation runs in a greenlet. When the meter finds that its time slice is used up,
+the greenlet switches back to the loop. Paused computations continue one at a time, with several passes of the loop
+between them. So other clients wait no longer when many computations are paused. Only `run_long` and `run_in` use
+threads. The simulator runs this code unchanged.
 """
 
 import asyncio
@@ -54,12 +54,16 @@ async def run_metered(
 
 
 class _LoopMeter(Meter):
-    """`value` or `error` goes into the next step. After it, `request` is the next one, or `value` is the result."""
+    """Runs the steps of one operation in a greenlet, and pauses a step when its time slice is used up.
+
+    A step is the code between two requests. It gets `value` or `error` as the result of the last request. When the step
+    has ended, `request` is the next request. If that is None, `value` is the result of the operation.
+    """
 
     value: Any = None
     error: BaseException | None = None
     request: Request[Any] | None = None
-    slices = 0  # that ended with a pause
+    slices = 0  # how many time slices have ended with a pause
     _worker: greenlet | None = None  # while it is paused
     _long: "asyncio.Future[Any] | None" = None  # the call in a thread for which it is paused
 
@@ -120,7 +124,7 @@ class _LoopMeter(Meter):
         CURRENT.reset(token)
 
     def pause(self) -> None:
-        """In the greenlet: switch to the loop until the next turn."""
+        """In the greenlet: switch to the event loop until the next time slice begins."""
         if self.is_brief:
             raise NotBrief
         self._worker = getcurrent()
@@ -129,7 +133,7 @@ class _LoopMeter(Meter):
             raise self._take_error()
 
     def must_end(self) -> bool:
-        """Whether the check of the operation fails."""
+        """Whether the operation must end, because its `check` raises an error."""
         try:
             self._check()
         except ZkvError:
@@ -175,10 +179,10 @@ def _new_worker() -> greenlet:
 
 
 class _SliceScheduler:
-    """The paused computations of one loop.
+    """Decides which paused computation of an event loop gets the next time slice.
 
-    Every second turn is for the one that has had the fewest, so that a short one ends soon beside endless ones. The
-    others are for the one that has waited longest.
+    Every second slice goes to the computation that has had the fewest, so that a short one ends soon even beside
+    endless ones. The other slices go to the computation that has waited longest.
     """
 
     def __init__(self) -> None:
@@ -188,7 +192,10 @@ class _SliceScheduler:
         self._thread_call: asyncio.Future[Any] | None = None
 
     async def in_thread(self, function: Callable[[], T]) -> T:
-        """Call one function at a time, also after a cancellation: each thread competes with the loop for the GIL."""
+        """Call the function in a thread, after the previous call has ended, even if its caller was cancelled.
+
+        Only one such thread runs at a time, because each competes with the event loop for the GIL.
+        """
         while self._thread_call is not None and not self._thread_call.done():
             await asyncio.wait([self._thread_call])
         self._thread_call = call = asyncio.get_running_loop().run_in_executor(None, function)
@@ -233,7 +240,7 @@ def _scheduler() -> _SliceScheduler:
 
 
 class _Idle(threading.local):
-    """A greenlet of this thread without a step. Starting one costs far more than a switch."""
+    """Keeps an unused greenlet for each thread, because starting one costs far more than a switch."""
 
     def __init__(self) -> None:
         self.workers: list[greenlet] = []

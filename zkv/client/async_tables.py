@@ -22,7 +22,7 @@ K = TypeVar("K", bound=Bytes)
 
 
 class _Client(Protocol):
-    """The calls of the client, whose module imports this one."""
+    """The methods of AsyncClient that a table needs. Importing AsyncClient here would be a cycle."""
 
     async def put(self, *args: Any, **options: Any) -> int: ...
     async def get(self, *args: Any, **options: Any) -> bytes | None: ...
@@ -42,7 +42,7 @@ class _Client(Protocol):
 
 @twin_of(TableTransaction)
 class AsyncTableTransaction(TableWrites[T]):
-    """`TableTransaction` for asyncio. Reads are awaited, writes are plain calls."""
+    """`TableTransaction` for asyncio. Reads are awaited. Writes are only buffered, and are not awaited."""
 
     def __init__(self, txn: AsyncTransaction, codec: TableCodec[T]) -> None:
         if not isinstance(txn, AsyncTransaction):
@@ -98,7 +98,7 @@ class AsyncTableScan(Generic[K, T]):
 
 
 class _Calls(AsyncIterator[T]):
-    """Unlike a generator, it can continue after an error."""
+    """An iterator that calls a function for each item. Unlike a generator, it can continue after an error."""
 
     def __init__(self, call: Callable[[], Awaitable[T]]) -> None:
         self._call = call

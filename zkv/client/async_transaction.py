@@ -26,7 +26,7 @@ T = TypeVar("T")
 
 @twin_of(Transaction)
 class AsyncTransaction(TransactionWrites):
-    """A Transaction for asyncio. Reads and `commit` are coroutines, writes are plain calls."""
+    """A Transaction for asyncio. Reads and `commit` are awaited. Writes are only buffered, and are not awaited."""
 
     def __init__(self, ask: AsyncAsk, *, timeout_s: Duration | None = None) -> None:
         super().__init__()
@@ -73,7 +73,7 @@ class AsyncTransaction(TransactionWrites):
 async def transact(
     ask: AsyncAsk, function: Callable[[AsyncTransaction], Awaitable[T]], timeout_s: Duration, hot: HotRows | None = None
 ) -> T:
-    """See `zkv.client.transaction.transact`."""
+    """Await the function with a new transaction and commit it. After a Conflict, repeat both until `timeout_s`."""
     attempts = attempts_of(function, timeout_s)
     last: TransactionBuffer | None = None
     for pause_s in attempts.pauses():
@@ -111,7 +111,7 @@ async def _reserving(
 
 
 def awaitable(result: Awaitable[T]) -> Awaitable[T]:
-    """The result of a transaction's function. Raises InvalidRequest for that of a plain function."""
+    """Return what a transaction's function has returned. Raises InvalidRequest if it cannot be awaited."""
     if not inspect.isawaitable(result):
         what = "the asyncio client needs an async function for a transaction"
         raise InvalidRequest(what, advice="define it with `async def`")

@@ -13,9 +13,10 @@ from zkv.net.clock import now_ms
 
 
 class ClientCache:
-    """Any thread may use it. A forked child gets no hits: only its parent receives the invalidations.
+    """The callers' side of the read cache: it adds the clock and the check for a fork. Any thread may use it.
 
-    Arguments from users have wide types here: compiled code would raise TypeError in place of InvalidRequest.
+    A forked child gets no hits, because only its parent receives the invalidations. Arguments from users have wide
+    types here, because compiled code would raise TypeError in place of InvalidRequest.
     """
 
     def __init__(self, cache: ReadCache, clock: Callable[[], int] = now_ms) -> None:
@@ -25,7 +26,7 @@ class ClientCache:
         self._process = guards.current_process()
 
     def answer(self, request: KeyRequest[Any], timeout_s: Any = None) -> Any:
-        """The result of a read of keys, if all are cached. Otherwise MISS, and the request will fill the cache."""
+        """Return the result of a read if all its keys are cached. Otherwise return MISS; see `ReadCache.answer`."""
         if timeout_s is not None:
             deadline_after(timeout_s, 0)  # a hit refuses an invalid one, too
         if self._process.is_forked_child:
@@ -33,11 +34,11 @@ class ClientCache:
         return self._cache.answer(request, self._clock())
 
     def stored(self, table: str, key: bytes) -> Any:
-        """The row as a plain read returns it, if it is cached. Otherwise MISS; then use `answer`."""
+        """Return a cached row in its stored form, without its TTL. After MISS, build a request and call `answer`."""
         return MISS if self._process.is_forked_child else self._cache.stored(table, key, self._clock())
 
     def statistics(self) -> CacheStatistics:
-        """The counters of this process."""
+        """Return the cache's counters. In a forked child they are all 0."""
         return (ReadCache(0) if self._process.is_forked_child else self._cache).statistics()
 
 
@@ -45,7 +46,7 @@ NO_CACHE: Final = ClientCache(ReadCache(0))
 
 
 def checked_capacity(cache: object, *, direct: object) -> int:
-    """The argument `cache` of a client. Raises InvalidRequest."""
+    """Check the argument `cache` of a client, and return it as a number of bytes. Raises InvalidRequest."""
     if type(cache) is not int or cache < 0 or 0 < cache < limits.CACHE_BYTES_MIN:
         raise InvalidRequest(f"cache must be 0 or a number of at least {limits.CACHE_BYTES_MIN} bytes, not {cache!r}")
     if cache and not direct:

@@ -20,7 +20,10 @@ Done = Callable[[object], None]  # gets the result or the ZkvError
 
 
 class CallbackClient:
-    """Single-threaded: all work happens in `turn`. A request that a callback submits is sent in the same turn."""
+    """A client without a thread: the caller drives it by calling `turn`, which also calls the callbacks.
+
+    A request that a callback submits is sent in the same turn.
+    """
 
     def __init__(self, *addresses: Given, timeout_s: float = 5.0, direct: bool = True, keys: KeyFile = None) -> None:
         self._timeout_ms = deadline_after(timeout_s, 0)

@@ -1,4 +1,4 @@
-"""The synchronous client. A lone call takes a lane; all others share one I/O thread."""
+"""The synchronous client. A blocking call uses a lane if it can; all other requests share one I/O thread."""
 
 from collections.abc import Callable
 from functools import cached_property, partial
@@ -122,12 +122,13 @@ class Client:
         ttl_s: Duration | None = None,
         timeout_s: Duration | None = None,
     ) -> int:
-        """Store `value` under `key` and return the new version (0 if the reply precedes the commit).
+        """Store `value` under `key` and return the row's new version.
 
-        `if_version`: only if the row has this version (0: only if there is no row). `if_absent`: only if there is
-        no row. Otherwise it raises ConditionFailed. `w`: the number of replicas that must have the write on disk
-        before this returns: "majority", "all" or a count. `ttl_s`: delete the row after this time, unless it is
-        written again. A put without `ttl_s` removes the TTL.
+        - `if_version`: write only if the row has this version; 0 means that there is no row. `if_absent`: write only if
+          there is no row. A condition that does not hold raises ConditionFailed.
+        - `w`: how many replicas must have the write on disk before the call returns: "majority", "all" or a count.
+          Below a majority, the reply can precede the commit, and the version is then 0.
+        - `ttl_s`: delete the row after this time, unless it is written again. A put without `ttl_s` removes the TTL.
         """
         request = ops.put(key, value, table=table, if_version=if_version, if_absent=if_absent, w=w, ttl_s=ttl_s)
         return self._call(request, timeout_s)
@@ -135,7 +136,11 @@ class Client:
     def get(
         self, key: Bytes, *, table: str = "default", r: str = "linearizable", timeout_s: Duration | None = None
     ) -> bytes | None:
-        """Return the value, or None. `r`: "linearizable", or "any" to read from any replica, perhaps a stale value."""
+        """Return the value of `key`, or None if there is no row.
+
+        By default, the read sees every write that has completed. With `r="any"`, any replica may answer, and the value
+        can be stale.
+        """
         request = ops.get(key, table=table, r=r)
         if self._cache.is_on and (found := self._cache.answer(request, timeout_s)) is not MISS:
             return found  # type: ignore[no-any-return]  # the type of the request determines it
@@ -215,12 +220,14 @@ class Client:
         timeout_s: Duration | None = None,
         page_size: int | None = None,
     ) -> ScanIterator:
-        """Iterate over (key, value) with start <= key < end and the prefix, at most `limit` rows.
+        """Iterate over the rows (key, value) with start <= key < end and the prefix, at most `limit` of them.
 
-        A range table returns its rows in key order (`reverse`: descending), a hash table in no useful order. Each row
-        is returned once. Each page is a separate read. The iterator's `cursor` resumes an equal scan.
-        Its `with_versions()` iterates over (key, value, version). `page_size`: the maximum number of rows in one reply,
-        which never has more than 1,000. The call warns if it has no `table`, and its first argument names a table.
+        A range table returns its rows in key order, or descending with `reverse`. A hash table returns them in no
+        useful order. Each row is returned once. Each page is a separate read, so a scan is not a snapshot.
+
+        To resume, pass the iterator's `cursor` to a scan with the same arguments. The iterator's `with_versions()`
+        gives (key, value, version). `page_size` limits the rows in one reply, which never has more than 1,000. The call
+        warns if it has no `table` and its first argument is the name of a table.
         """
         bounds: dict[str, Any] = {"start": start, "end": end, "prefix": prefix}
         scan = Scan(table, **bounds, limit=limit, reverse=reverse, r=r, cursor=cursor, page_size=page_size)
@@ -237,11 +244,12 @@ class Client:
     ) -> ChangeIterator:
         """Iterate over the changes of a table, or of the keys with a prefix, and wait for the next one.
 
-        Each change is returned once, as an object with `key`, `value` (None: deleted or expired), `version` and
-        `cursor`. The changes of a key are in order. `after`: the cursor of a change, to continue after it; None: the
-        feed begins when this returns. The shards keep changes for `keep_s` seconds after the last request of a feed, up
-        to 64 MiB each. HistoryGone is raised if a change is not kept any more. `timeout_s`: end the iteration if
-        nothing changes for this long.
+        Each change is returned once, and the changes of one key come in order. A change has `key`, `value`, `version`
+        and `cursor`. Its value is None if the row was deleted or has expired.
+
+        The feed begins when this call returns. To continue an earlier feed, pass the cursor of its last change as
+        `after`. The shards keep changes for `keep_s` after the last request of a feed, up to 64 MiB each. A feed that
+        needs older changes raises HistoryGone. With `timeout_s`, the iteration ends if nothing changes for that long.
         """
         return ChangeIterator(Changefeed(table, prefix=prefix, keep_s=keep_s, after=after), timeout_s, self._fetch())
 
@@ -285,11 +293,15 @@ class Client:
         max_attempts: int = 5,
         backoff_s: Duration = 1,
     ) -> Queue[Any]:
-        """Return a work queue that all clients of the cluster share. See docs/guides/queues.md.
+        """Return a work queue that all clients of the cluster share.
 
-        `codec`: as for `table`. `table`: a range table with the delimiter "/"; the first call of the queue creates it.
-        `lease_s`: a claimed job is free again after this time without a renewal. `max_attempts`: then a job becomes a
-        dead letter. `backoff_s`: the delay before its second attempt, which doubles with each further one.
+        See docs/guides/queues.md.
+
+        - `codec` converts the values of jobs, as in `Client.table`.
+        - `table` stores the jobs. It is a range table with the delimiter "/", which the queue's first call creates.
+        - `lease_s`: a claimed job is free again after this time without a renewal.
+        - `max_attempts`: after this many failed attempts, a job becomes a dead letter.
+        - `backoff_s`: the delay before a job's second attempt. It doubles with each further attempt.
         """
         return Queue(self.ask, work_queue(name, table, codec, policy_of(lease_s, max_attempts, backoff_s)))
 
@@ -317,10 +329,11 @@ class Client:
         """Call `run(txn)` and commit; repeat both if another write interferes. Returns what `run` returns.
 
         `run` may be called several times, so it must have no other effect than its reads and writes through `txn`. Its
-        result or exception reaches the caller only if all of its reads show one moment. A repetition reserves its
-        keys, so other writes to them wait for up to a second. Raises Conflict if other writes interfere until
-        `timeout_s`. Raises InvalidRequest if the synchronous client gets an async function, or the asyncio client a
-        plain one.
+        result or exception reaches the caller only if all of its reads are consistent with each other. A repeated
+        attempt reserves its keys, so other writes to them wait for up to a second.
+
+        Raises Conflict if other writes interfere until `timeout_s`. Raises InvalidRequest if the synchronous client
+        gets an async function, or the asyncio client one that is not async.
         """
         return transact(self.ask, run, self._timeout_ms / 1_000 if timeout_s is None else timeout_s, self._hot_rows)
 
@@ -329,7 +342,7 @@ class Client:
         return HotRows()
 
     def snapshot(self, *tables: str, timeout_s: Duration | None = None) -> Snapshot:
-        """Read tables as of one moment: `with client.snapshot("orders", "users") as view: view.scan("orders")`.
+        """Read tables as of one moment: `with client.snapshot("orders", "users") as snap: snap.scan("orders")`.
 
         Without names, the snapshot has all tables. Writes to its tables wait for some milliseconds while it is taken.
         """
@@ -413,12 +426,16 @@ def connect(
 ) -> Client:
     """Connect to the cluster that has a coordinator or a node at one of these addresses, and return the client.
 
-    - `addresses`: "HOST:PORT[,HOST:PORT...]" or several strings. Or one connection string:
-      "zkv://USER:PASSWORD@HOST:PORT[,HOST:PORT...]/?keys=FILE". Without a password, it is read from ZKV_PASSWORD.
-      Without addresses: ZKV_ADDRESS, else the local cluster of `zkv up`; then ZKV_KEYS is the default of `keys`.
-    - `timeout_s`: for calls without their own, above 0 and at most 600. `keys`: the key file of a secured cluster.
-    - `direct` False: connect only to the given addresses; the node there forwards the requests.
-    - `cache`: the bytes of a read cache for `get`, `get_entry` and `mget`; 0: none. Its hits are linearizable.
+    - `addresses`: "HOST:PORT[,HOST:PORT...]", several strings, or one connection string
+      "zkv://USER:PASSWORD@HOST:PORT[,HOST:PORT...]/?keys=FILE". A missing password is read from ZKV_PASSWORD. Without
+      addresses, the client uses ZKV_ADDRESS or else the local cluster of `zkv up`, and ZKV_KEYS is the default of
+      `keys`.
+    - `timeout_s`: the timeout of calls that give none, above 0 and at most 600 seconds.
+    - `keys`: the key file of a secured cluster.
+    - `direct`: by default, the client connects to every node. With False, it connects only to the given addresses, and
+      the node there forwards the requests.
+    - `cache`: the size in bytes of a read cache for `get`, `get_entry` and `mget`; 0 turns it off. A cached read is as
+      current as any other read.
 
     Raises Unavailable if no address replies within the timeout, and StartError if the key file cannot be read.
     """

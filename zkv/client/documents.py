@@ -45,7 +45,7 @@ T = TypeVar("T")
 
 
 def environment() -> Environment:
-    """The outside world of an operation that begins now."""
+    """Return the time, and the sources of ids, random numbers and temporary files, for an operation that begins now."""
     return Environment(int(machine.wall_s() * 1_000), ObjectId, machine.random, machine.temporary_file)
 
 
@@ -55,7 +55,11 @@ def new_store() -> DocumentStore:
 
 
 class Scope(NamedTuple, Generic[A]):
-    """Where operations run: in a client, or in a transaction. An operation of an asyncio client holds `running`."""
+    """The context in which document operations run: a client, or one attempt of a transaction.
+
+    `ask` submits requests, and `store` returns the document store. In a transaction of an asyncio client, `running` is
+    a lock that lets one operation run at a time.
+    """
 
     ask: A
     store: Callable[[], DocumentStore]
@@ -64,15 +68,15 @@ class Scope(NamedTuple, Generic[A]):
     unawaited: list[str] | None = None  # in a transaction of an asyncio client: the writes that have not ended yet
 
     def within(self, steps: Steps[T]) -> Steps[T]:
-        """The operation as a part of the transaction, if there is one."""
+        """Make the operation a part of the scope's transaction, if there is one."""
         return steps if self.transaction is None else self.transaction.within(steps)
 
     def in_this_process(self) -> "Scope[A]":
-        """The scope of a cursor, which a forked child cannot continue."""
+        """Return a copy of the scope that raises Forked in a forked child. Cursors use it."""
         return self._replace(ask=guards.in_this_process(self.ask))
 
     def begin(self, attempts: Attempts, last: DocumentTransaction | None) -> tuple["Scope[A]", DocumentTransaction]:
-        """The next attempt of a transaction, and its scope."""
+        """Begin the next attempt of a transaction, and return its scope and the attempt. `last` is the one before."""
         if self.transaction is not None:
             raise DocumentError("a transaction cannot have another one within it", Code.IllegalOperation)
         repeats = None if last is None else Repetition(last.history(), attempts.reservation)
@@ -98,7 +102,7 @@ def run(ask: Ask, steps: Steps[T]) -> T:
 
 
 def strict(method: F) -> F:
-    """Decorates a method that has fewer arguments in zkv than in pymongo: it raises UnsupportedArgument for others."""
+    """Decorate a method so that it raises UnsupportedArgument for each argument of pymongo that zkv lacks."""
     check = argument_check(method)
 
     @wraps(method)
@@ -114,12 +118,12 @@ def strict(method: F) -> F:
 
 
 def like(source: Callable[..., Any], method: F) -> F:
-    """Give a method that runs one of CollectionMethods its name, docstring and signature."""
+    """Give `method`, which runs `source` of CollectionMethods, the name, docstring and signature of `source`."""
     return strict(defined_by(source, method, get_args(inspect.signature(source).return_annotation)[-1]))
 
 
 class CollectionAttributes(Generic[A]):
-    """What the collections of both clients know without a request."""
+    """The base of Collection and AsyncCollection, with the attributes that need no request."""
 
     def __init__(self, scope: Scope[A], namespace: Namespace) -> None:
         self._scope = scope
@@ -127,7 +131,7 @@ class CollectionAttributes(Generic[A]):
 
     @property
     def name(self) -> str:
-        """The name without that of the database."""
+        """The name of the collection, without the name of its database."""
         return self._namespace.collection
 
     @property
@@ -167,12 +171,12 @@ class Database:
         self[name].drop()
 
     def transact(self, change: "Callable[[Database], T]", *, timeout_s: Duration = 5.0) -> T:
-        """Call `change(database)` and write everything at its end. Repeat both if another write interferes.
+        """Call `change(database)` in a transaction and commit; repeat both if another write interferes.
 
         All operations on the database that `change` gets take effect together, or none does. `change` may be called
-        several times. Returns what it returns. After `timeout_s`, it raises a DocumentError (WriteConflict) that is
-        also a Conflict. Raises InvalidRequest if the synchronous client gets an async function, or the asyncio client
-        a plain one.
+        several times, and the result of its last call is returned. After `timeout_s`, the call raises a DocumentError
+        (WriteConflict) that is also a Conflict. It raises InvalidRequest if the synchronous client gets an async
+        function, or the asyncio client one that is not async.
         """
         attempts = attempts_of(change, timeout_s)
         transaction = None
@@ -239,7 +243,8 @@ class Collection(CollectionAttributes[Ask]):
     ) -> "FoundDocuments":
         """Return a cursor over the documents that match `filter`, with the fields of `projection`.
 
-        `skip`: leave out the first ones. `limit`: at most so many; 0: all. `hint`: the index to use.
+        `skip` leaves out that many documents at the beginning. `limit` returns at most that many; 0 returns all. `hint`
+        names the index to use.
         """
         options = {"sort": sort, "skip": skip, "limit": limit, "hint": hint}
         return FoundDocuments(self._scope, self._methods, filter, projection, **options)

@@ -12,7 +12,7 @@ from zkv.core.client.durations import Duration
 from zkv.core.client.large_values.files import ValueReading, ValueWriting
 from zkv.core.client.operations import Level
 
-_LINE_BYTES: Final = 8 * 1024  # that `readline` looks at, at a time
+_LINE_BYTES: Final = 8 * 1024  # `readline` looks at this many bytes at a time
 
 
 class WriteOptions(TypedDict, total=False):
@@ -27,13 +27,13 @@ class WriteOptions(TypedDict, total=False):
 
 
 class _Reads:
-    """What both readers have in common."""
+    """The methods of ValueReader and AsyncValueReader that need no request."""
 
     _reading: ValueReading
 
     @property
     def size(self) -> int:
-        """The bytes of the value."""
+        """The size of the value in bytes."""
         return self._reading.size
 
     @property
@@ -51,7 +51,10 @@ class _Reads:
 
 
 class ValueReader(_Reads, io.BufferedIOBase):
-    """A binary file with one version of a value. A read raises ValueReplaced if its pieces are deleted meanwhile."""
+    """A binary file that reads one version of a value. `client.open` returns it.
+
+    A read raises ValueReplaced if another write has replaced or deleted the value, and its old pieces are gone.
+    """
 
     def __init__(self, ask: Ask, reading: ValueReading, timeout_s: Duration | None) -> None:
         self._ask, self._reading, self._timeout_s = guards.in_this_process(ask), reading, timeout_s
@@ -62,7 +65,7 @@ class ValueReader(_Reads, io.BufferedIOBase):
         return run(self._ask, self._reading.read(size), self._timeout_s)
 
     def read1(self, size: int = -1, /) -> bytes:
-        """As `read`. Without a size, return only some bytes."""
+        """Read as `read` does. Without a size, return at most 8 KiB."""
         return self.read(_LINE_BYTES if size < 0 else size)
 
     def peek(self, size: int = 0, /) -> bytes:
@@ -130,7 +133,7 @@ class ValueWriter(io.BufferedIOBase):
             self.discard()
 
     def __del__(self) -> None:
-        """Other files close themselves here, which would store a part of the value."""
+        """Do nothing. Other files close themselves here, but that would store an incomplete value."""
 
 
 @twin_of(ValueReader)

@@ -1,4 +1,4 @@
-"""The result of a call, which another thread sets. Each call needs one, so it has one lock and no condition variable.
+"""Futures for the calls of the synchronous client. Each call needs one, so a future has just one lock, for speed.
 
 Waiting threads are woken one after another (`WakeupChain`): each thread that wakes up wakes the next. If all woke at
 once, they would compete for the interpreter's lock, and each would request it every few milliseconds.
@@ -25,9 +25,10 @@ _LATE_MS: Final = 500  # the I/O thread has this long after the deadline to repo
 
 
 class WakeupChain:
-    """Finished calls with waiting threads, in the order of their wakeups. `on_empty` is called when none is left.
+    """Wakes the threads whose calls have ended, one after the other. `on_empty` is called when none is left.
 
-    If a thread is interrupted before it wakes the next, the chain stops. The I/O thread continues it.
+    Each thread that wakes up wakes the next. If a thread is interrupted before that, the I/O thread continues the
+    chain.
     """
 
     __slots__ = ("_finished", "_on_empty", "extended_ms", "process", "withdraw")
@@ -96,8 +97,9 @@ class ResultFuture(Generic[T_co]):
     def wait(self) -> None:
         """Return when the call has ended, by its deadline at the latest.
 
-        The result could not arrive in a forked child (Forked) or in the I/O thread of a client (InvalidRequest).
-        Raises Timeout if the I/O thread is blocked, for example by a `__del__` method that waits for a lock.
+        Raises Forked in a forked child, and InvalidRequest in the I/O thread of a client, because the result could
+        never arrive there. Raises Timeout if the I/O thread is blocked, for example by a `__del__` method that waits
+        for a lock.
         """
         while self._outcome is _PENDING:
             if self._chain.process.is_forked_child:  # the test spares each call a function call

@@ -30,10 +30,13 @@ IO_THREADS: Final[set[int]] = set()  # the identifiers of all I/O threads in thi
 
 
 class Process:
-    """The process in which a client was created. `is_forked_child`: this is a forked child, which has no I/O thread.
+    """Tells an object whether it is still in the process that created it, or in a forked child.
 
-    The flag is cheaper than a system call for the process id, which would take as long as creating a request.
-    `connecting` is held while an inherited client connects. Each process has its own, so a fork cannot leave it held.
+    Each fork sets `is_forked_child` in the child's copy. The flag is cheaper than a system call for the process id,
+    which would take as long as creating a request.
+
+    `connecting` is held while an inherited client connects. Each process has its own lock, so a fork cannot leave it
+    held.
     """
 
     __slots__ = ("connecting", "is_forked_child")
@@ -48,7 +51,11 @@ class Process:
             raise Forked("this object belongs to the parent process, and cannot be used after a fork")
 
     def may_leave(self, error: BaseException | None) -> bool:
-        """Whether a block releases what it holds. A child keeps its exception, such as SystemExit, or gets Forked."""
+        """Whether the end of a `with` block may release its lock, lease or job. In a forked child it may not.
+
+        If the block ends with an exception, such as SystemExit, the child keeps that exception. Otherwise this raises
+        Forked.
+        """
         if error is None:
             self.check()
         return not self.is_forked_child
@@ -58,12 +65,12 @@ _process = Process()
 
 
 def current_process() -> Process:
-    """The process that runs now. Its flag is set in each later fork."""
+    """Return the Process of the running process. In each child that is forked later, its flag is set."""
     return _process
 
 
 def in_this_process(function: F) -> F:
-    """The function, for an object that has state in this process. In a forked child it raises Forked."""
+    """Wrap the function so that it raises Forked in a forked child. Objects with state in this process use it."""
     process = _process
 
     def checked(*args: Any, **kwargs: Any) -> Any:
@@ -74,7 +81,7 @@ def in_this_process(function: F) -> F:
 
 
 class Mutex:
-    """A reentrant lock. A forked child gets Forked, because it can be held by a thread that the child does not have."""
+    """A reentrant lock that raises Forked in a forked child, where its holder may be a thread that does not exist."""
 
     def __init__(self) -> None:
         self.process = _process
@@ -125,7 +132,7 @@ def program_ends(effect: Effect) -> InvalidRequest:
 
 
 def io_thread_began() -> None:
-    """The current thread is an I/O thread from now on. No caller may wait for a result in it."""
+    """Mark the current thread as an I/O thread, in which no caller may wait for a result."""
     IO_THREADS.add(get_ident())
 
 
@@ -140,7 +147,11 @@ def is_io_thread() -> bool:
 
 
 def check_may_wait() -> None:
-    """Raise in an I/O thread. A waiting call checks before it submits, because another client would send at once."""
+    """Raise InvalidRequest in an I/O thread.
+
+    A blocking call checks this before it submits its request. Otherwise the I/O thread of another client could already
+    have sent the request when the error is raised.
+    """
     if is_io_thread():
         raise waits_in_io_thread("none")
 
@@ -156,12 +167,15 @@ class Collected:
         self._finalizer.atexit = False
 
     def cancel(self) -> None:
-        """The owner has released everything itself."""
+        """Do not call `release`, because the owner has released everything itself."""
         self._finalizer.detach()
 
 
 class WeakTarget:
-    """Stands for a method of a compiled class, which supports no weak references. The method's owner holds it."""
+    """Gives a weak reference to a method of a compiled class, which supports none itself.
+
+    The object that has the method holds the WeakTarget, so both are freed together.
+    """
 
     def __init__(self, method: Callable[[], object]) -> None:
         self._method: Callable[[], object] | None = method
@@ -178,7 +192,7 @@ class WeakTarget:
         return call
 
     def cancel(self) -> None:
-        """No call is needed any more. The owner can now be freed without a garbage collection."""
+        """Drop the method. This breaks the reference cycle, so the owner is freed without a garbage collection."""
         self._method = None
 
 
@@ -188,9 +202,11 @@ def warn_unclosed() -> None:
 
 
 def warning_of_table_name(scan: F) -> F:
-    """Decorates `scan` of a client: it warns of `scan("orders")`, which reads that table only on a snapshot.
+    """Decorate `scan` of a client so that it warns if its first key is the name of a table.
 
-    A caller that writes `start=` or `table=` gets no warning. The check uses the client's map, and sends no request.
+    `scan("orders")` reads the table "orders" on a snapshot, but on a client it reads the default table from that key
+    on. A caller that writes `start=` or `table=` gets no warning. The check uses the client's shard map, and sends no
+    request.
     """
 
     @wraps(scan)

@@ -29,7 +29,17 @@ _SUBMIT_MAX: Final = 10_000  # requests per turn; then the thread sends them
 
 
 class IoThread:
-    """Runs turns until it is stopped. `ask` and `stop` may be called by any thread."""
+    """The thread that sends the requests of a synchronous client and sets their futures, until it is stopped.
+
+    Invariants:
+
+    - Only this thread uses the router and its sockets. Any thread may call `ask` and `stop`.
+    - Every submitted request gets an outcome, also if the thread stops or fails.
+    - While a read or write is in `_inbox` or `_running`, no lane begins a call, so that none overtakes it.
+
+    `_inbox` has the requests that the router has not got yet, and `_running` the futures of the reads and writes that
+    it has. `wakeups` wakes the callers of finished requests.
+    """
 
     def __init__(self, sockets: SocketLoop) -> None:
         """Raises StartError, and closes `sockets`, if the system cannot start a thread."""
@@ -71,7 +81,10 @@ class IoThread:
         return future
 
     def _finish(self, call: Handover) -> object:
-        """Return the outcome of a call that a lane has sent. It may have an effect, also if this thread has ended."""
+        """Let the router finish a call that a lane has sent, wait for it, and return its result or ZkvError.
+
+        The call was sent already, so a write can have taken effect even if this thread has ended.
+        """
         deadline_ms = call.request.deadline_ms
         future: ResultFuture[object] = ResultFuture(self.wakeups, deadline_ms, is_write=call.request.kind == WRITE)
         self._inbox.append((call, future, deadline_ms, clock.now_ms()))
@@ -81,7 +94,10 @@ class IoThread:
         return future.error() or future.result()
 
     def in_this_process(self) -> "IoThread":
-        """This thread, or in a forked child a new one with its own connections. Raises InvalidRequest after `stop`."""
+        """Return this object. In a forked child, return a new one with its own thread and connections.
+
+        In a child, it raises InvalidRequest after `stop`.
+        """
         if not self._process.is_forked_child:
             return self
         if self._stopping:

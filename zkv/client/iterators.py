@@ -1,7 +1,7 @@
-"""The iterators that `watch` returns, and the requests that an iterator sends before its consumer needs the result.
+"""The iterators that `watch` returns, and the prefetching that all iterators use.
 
-Such a request can fail in an outage that has ended when the consumer arrives. Then it is sent again, with the time that
-is left of the consumer's own timeout.
+An iterator sends a request before its consumer needs the result. That request can fail in an outage that is over when
+the consumer arrives. Then it is sent again, with the time that is left of the consumer's own timeout.
 """
 
 from collections import deque
@@ -25,7 +25,10 @@ _REQUEST_S: Final = 60.0  # without a time limit of the caller, the request for 
 
 
 class _Prefetch(Generic[T, Pending]):
-    """`request` is sent at once, and `again` makes its repetition. `default_s`: the timeout of the client."""
+    """A request that is sent at once, ahead of its use, and is repeated once if it has failed by then.
+
+    `again` builds the repeated request. `default_s` is the client's timeout, which applies without `timeout_s`.
+    """
 
     def __init__(
         self,
@@ -52,7 +55,7 @@ class _Prefetch(Generic[T, Pending]):
 
 
 class Prefetch(_Prefetch[T, ResultFuture[T]]):
-    """For the synchronous client."""
+    """A request that the synchronous client has sent before its result is needed."""
 
     def wait(self) -> ResultFuture[T]:
         """Return the future of the request when it has ended."""
@@ -64,7 +67,7 @@ class Prefetch(_Prefetch[T, ResultFuture[T]]):
 
 
 class AsyncPrefetch(_Prefetch[T, Awaitable[T]]):
-    """For the asyncio client. It can be awaited again after a cancellation."""
+    """A request that the asyncio client has sent ahead of its use. It can be awaited again after a cancellation."""
 
     def __await__(self) -> Generator[object, None, T]:
         needed_s = machine.monotonic_s()
@@ -77,7 +80,10 @@ class AsyncPrefetch(_Prefetch[T, Awaitable[T]]):
 
 
 class _Feed(Generic[Pending]):
-    """The state of both iterators. A request that an interrupt or a cancellation has left is used by the next call."""
+    """The state of a ChangeIterator or AsyncChangeIterator.
+
+    If an interrupt or a cancellation ends a wait, its request stays in `_pending`, and the next call uses its result.
+    """
 
     def __init__(self, feed: Changefeed, timeout_s: Duration | None, fetch: Fetch[ChangeBatch, Pending]) -> None:
         self._feed = feed

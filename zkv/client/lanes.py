@@ -1,7 +1,8 @@
-"""Lanes: a blocking caller sends a lone request and receives its reply by itself, which saves two thread switches.
+"""Lanes: a blocking caller sends its request and receives the reply itself, which saves two thread switches.
 
-A lane is a Shortcut with connections of its own. The I/O thread opens and closes these, and gets each call that a lane
-cannot finish. So a signal handler can raise, or call the client, between any two steps of a caller.
+A lane is a Shortcut with its own connections. The I/O thread opens and closes these connections, and takes over each
+call that a lane cannot finish. The caller thus changes almost no shared state, so a signal handler may raise, or call
+the client, between any two of its steps.
 """
 
 import select
@@ -54,7 +55,7 @@ class _Line:
         self.poll = files.poll
 
     def receive(self, left_ms: int) -> ReplyFrame:
-        """The next replies, if some arrive within LOOK_MS and `left_ms`."""
+        """Wait up to LOOK_MS, but at most `left_ms`, and return the next frame of replies, or an empty frame."""
         events: Any = self.dealer.get(_EVENTS)  # only after this does the descriptor signal a message
         if not (events & _IN or self.poll(LOOK_MS if left_ms > LOOK_MS else left_ms)):
             return _NO_REPLIES
@@ -66,7 +67,11 @@ class _Line:
 
 
 class _Lane:
-    """Used by one call at a time. The I/O thread adds to `lines`, and has those that the lane has removed."""
+    """A Shortcut and its connections, used by one call at a time.
+
+    `lines` has the usable connections by address. The lane removes a broken one and asks for a new one through
+    `orders`. Only the I/O thread opens, adds and closes connections.
+    """
 
     __slots__ = ("is_closed", "lines", "orders", "path")
 
@@ -76,7 +81,10 @@ class _Lane:
         self.is_closed = False
 
     def call(self, request: KeyRequest[Any], deadline_ms: int, now: int) -> object:
-        """The result or ZkvError, a Handover, or UNUSUAL if nothing was sent."""
+        """Send the request and wait for its reply. Returns the result or ZkvError.
+
+        Returns a Handover if the router must finish the call, and UNUSUAL if nothing was sent.
+        """
         path = self.path
         group = path.begin(request, deadline_ms, now)
         if group is None:
@@ -116,10 +124,16 @@ class _Lane:
 
 
 class Lanes:
-    """The lanes of one client. Any thread may use `call`, `stop` and `is_used_here`; the rest is for the I/O thread.
+    """The lanes of one client. A blocking call takes a free lane for its duration.
 
-    `finish` gives a Handover to the I/O thread and returns its outcome. `inbox`, `running`: requests of the I/O thread.
-    While it has some, a call joins their frames and does not overtake them.
+    Invariants:
+
+    - A lane has at most one user at a time, as recorded in `_users`.
+    - No call begins while the I/O thread has requests in `inbox` or `running`. The call then joins their frames, and
+      does not overtake them.
+    - Any thread may use `call`, `stop` and `is_used_here`. The other methods are for the I/O thread.
+
+    `finish` gives a Handover to the I/O thread and returns its outcome. `_lines` has all open connections of the lanes.
     """
 
     def __init__(self, loop: SocketLoop, finish: Callable[[Handover], object], inbox: Sized, running: Sized) -> None:
@@ -133,7 +147,10 @@ class Lanes:
         self._is_stopped = False
 
     def call(self, request: KeyRequest[Any], deadline_ms: int, now: int) -> object:
-        """The result or ZkvError. UNUSUAL: nothing was sent; submit the request to the I/O thread."""
+        """Run the call in a free lane, and return its result or ZkvError.
+
+        UNUSUAL means that nothing was sent, and the caller must submit the request to the I/O thread.
+        """
         if self._inbox or self._running or self._is_stopped or self._process.is_forked_child or sys.is_finalizing():
             return UNUSUAL
         thread = get_ident()
@@ -154,7 +171,7 @@ class Lanes:
         return UNUSUAL
 
     def stop(self) -> None:
-        """Calls in lanes are handed over, and no further ones begin."""
+        """Let no further call begin. Calls in progress are handed over to the I/O thread."""
         self._is_stopped = True
         for lane in self._lanes:
             lane.is_closed = True
@@ -182,7 +199,7 @@ class Lanes:
             time.sleep(_PAUSE_S)
 
     def _close_lines(self, places: list[tuple[_Lane, str]]) -> bool:
-        """Close those whose lane is not in use. Returns whether all are closed."""
+        """Close the listed connections whose lanes are not in use. Returns whether all of them are closed now."""
         user = [get_ident()]
         for lane, address in places:
             if self._users.setdefault(lane, user) is user:
@@ -192,7 +209,7 @@ class Lanes:
         return self._lines.keys().isdisjoint(places)
 
     def _line(self, lane: _Lane, address: str, now: int) -> _Line | None:
-        """The line that the lane has returned if it may still connect, else a new one. None: it gets no line."""
+        """Return a connection for the lane: its old one if that may still connect, else a new one, or None."""
         if not hasattr(select, "poll"):  # eventlet removes it
             return None
         line, target = self._lines.get((lane, address)), self._loop.target_of(address)

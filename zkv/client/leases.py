@@ -43,14 +43,15 @@ class Lease(_LeaseAttributes, Renewed):
         if_absent: bool = False,
         timeout_s: Duration | None = None,
     ) -> int:
-        """Store `value` under `key` until the lease ends, and return the version. The conditions: see `Client.put`.
+        """Store `value` under `key` until the lease ends, and return the version.
 
-        If another client then writes or deletes the key, it leaves the lease. Raises TooLarge above 1,000 keys.
+        `if_version` and `if_absent` work as in `Client.put`. If another client then writes or deletes the key, the key
+        leaves the lease. Raises TooLarge above 1,000 keys.
         """
         return self._run(self._keys.put(key, value, table, if_version, if_absent=if_absent), timeout_s)
 
     def renew(self, *, timeout_s: Duration | None = None) -> None:
-        """The lease and all of its keys expire `ttl_s` from now."""
+        """Extend the lease, so that it and all of its keys expire `ttl_s` from now."""
         self._run(self._keys.renew(), timeout_s)
 
     def revoke(self, *, timeout_s: Duration | None = None) -> None:

@@ -16,12 +16,12 @@ from zkv.net.clock import now_ms
 
 
 def lock_owner() -> bytes:
-    """The value of a lock's row: the host, the process, and a random text for one call of `acquire`."""
+    """Return a value for a lock's row that identifies one call of `acquire`: host, process id and a random text."""
     return os.fsencode(f"{socket.gethostname()}:{os.getpid():07}:{machine.token_bytes(8).hex()}")
 
 
 class LockAttributes:
-    """What the locks of both clients know without a request."""
+    """The base of Lock and AsyncLock, with the attributes that need no request."""
 
     def __init__(self, name: Bytes, ttl_s: Duration, wait_s: Duration | None, table: str) -> None:
         self.name = ops.key_bytes(name)
@@ -63,11 +63,18 @@ class Lock(LockAttributes, Renewed):
         return self._run(self._state.acquire(lock_owner(), self._waiting_s(wait_s)))
 
     def acquire_as(self, owner: bytes, wait_s: Duration) -> bool:
-        """As `acquire`, with `owner` as the value of the row. A repeated call gets the lock that the first took."""
+        """Take the lock as `acquire` does, and store `owner` as the value of its row.
+
+        If an earlier call with the same `owner` has taken the lock, this call succeeds too. So it can be repeated after
+        an error.
+        """
         return self._run(self._state.acquire(owner, self._waiting_s(wait_s), may_hold=True))
 
     def extend(self, ttl_s: Duration | None = None) -> None:
-        """The lock expires `ttl_s` from now (default: that of `client.lock`). Raises ConditionFailed if it was lost."""
+        """Let the lock expire `ttl_s` from now; by default, the `ttl_s` of `client.lock`.
+
+        Raises ConditionFailed if the lock was lost.
+        """
         self._run(self._state.renew() if ttl_s is None else self._state.extend(ops.ttl_ms(ttl_s)))
 
     def release(self) -> None:

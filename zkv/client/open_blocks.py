@@ -1,7 +1,7 @@
-"""Which threads and tasks are inside the `with` block of a transaction.
+"""Records which threads and tasks are inside the `with` block of a transaction.
 
-The block of a job must not begin there. It handles exceptions, so the transaction would commit the writes of a failed
-attempt. And it acknowledges the job before the commit, which can still fail.
+`with job:` must not begin inside such a block, for two reasons. It swallows exceptions, so the transaction would commit
+the writes of a failed attempt. It also acknowledges the job before the commit, which can still fail.
 """
 
 from collections.abc import Hashable
@@ -23,7 +23,7 @@ class TransactionBlock:
         self._depths[caller] = self._depths.get(caller, 0) + 1
 
     def close(self) -> None:
-        """The block has ended."""
+        """Record that the block has ended."""
         if depth := self._depths.pop(self._caller, 1) - 1:
             self._depths[self._caller] = depth
 

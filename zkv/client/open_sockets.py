@@ -1,4 +1,4 @@
-"""The open sockets of one client. The object does not refer to the client, so it can close them after the client."""
+"""The open sockets of one client. They do not refer to the client, so they can be closed after it is collected."""
 
 import os
 from typing import Final

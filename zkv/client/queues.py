@@ -36,7 +36,7 @@ class QueueOptions(TypedDict, total=False):
 
 
 class JobAttributes(Generic[T]):
-    """What the jobs of both clients know without a request."""
+    """The base of Job and AsyncJob, with the attributes that need no request."""
 
     def __init__(self, queue: WorkQueue[T], job: HeldJob) -> None:
         self._queue = queue
@@ -92,8 +92,8 @@ class Job(JobAttributes[T], Renewed):
     def ack(self, txn: Transaction | None = None) -> None:
         """Acknowledge the job, which deletes it. The call can be repeated after an error.
 
-        `txn`: at the commit of this transaction, which raises LeaseLost without the lease. So the writes of the
-        transaction take effect once for each job.
+        With `txn`, the job is deleted by the commit of that transaction. The commit raises LeaseLost if the lease is
+        gone, so the writes of the transaction take effect once for each job.
         """
         self._run(self._job.ack(buffer_of(txn)))
 
@@ -106,11 +106,14 @@ class Job(JobAttributes[T], Renewed):
                 self._restart_renewal()
 
     def retry(self, *, delay_s: Duration | None = None, error: str = "") -> None:
-        """Put the job back after `delay_s` (default: the backoff). After its last attempt, do as `fail` does."""
+        """Put the job back, to be claimed after `delay_s` (default: the backoff).
+
+        If this was its last attempt, the job becomes a dead letter with the text `error`.
+        """
         self._run(self._job.retry(delay_s, error))
 
     def fail(self, error: str = "") -> None:
-        """Make the job a dead letter with this text, whatever its attempt."""
+        """Make the job a dead letter with the text `error`, even if it has attempts left."""
         self._run(self._job.fail(error))
 
     def release(self) -> None:
@@ -152,15 +155,16 @@ class Queue(Generic[T]):
         return run(self._ask, self._queue.put(value, delay_s, buffer_of(txn)))
 
     def claim(self, *, timeout_s: Duration | None = None) -> Job[T] | None:
-        """Wait for a job and take its lease. Returns None if there is none within `timeout_s`; None: no limit.
+        """Wait for a job, take its lease, and return it. Returns None if none arrives within `timeout_s`.
 
-        If the call fails after it has claimed a job, that job is claimed again when the lease expires.
+        Without `timeout_s`, it waits forever. If the call fails after it has claimed a job, that job is free again when
+        the lease expires.
         """
         job = run(self._ask, self._queue.claim(timeout_s))
         return None if job is None else Job(self._ask, self._queue, job)
 
     def jobs(self, *, timeout_s: Duration | None = None) -> Iterator[Job[T]]:
-        """Claim one job after the other, until there is none within `timeout_s`; None: forever.
+        """Claim and yield one job after the other. With `timeout_s`, stop when no job arrives for that long.
 
         While the cluster is unavailable or overloaded, it logs the error as "zkv.queue" and tries again.
         """
@@ -179,7 +183,7 @@ class Queue(Generic[T]):
         return run(self._ask, self._queue.dead_letters(limit, after))
 
     def requeue(self, job_id: str) -> bool:
-        """Put a dead letter at the end of the queue, with all its attempts. Returns whether there was one."""
+        """Put a dead letter at the end of the queue, with its attempts reset. Returns whether it existed."""
         return run(self._ask, self._queue.requeue(job_id))
 
     def discard(self, job_id: str) -> bool:
@@ -193,7 +197,7 @@ def work_queue(name: str, table: str, codec: AnyCodec, policy: Policy) -> WorkQu
 
 
 def buffer_of(txn: TransactionWrites | None) -> TransactionBuffer | None:
-    """The writes of a caller's transaction. Raises InvalidRequest for another object."""
+    """Return the buffer of a caller's transaction, or None for None. Raises InvalidRequest for any other object."""
     if txn is not None and not isinstance(txn, TransactionWrites):
         raise InvalidRequest(f"txn must be a transaction, not {type(txn).__name__}")
     return None if txn is None else txn._buffer

@@ -27,7 +27,11 @@ OTHER_KEYS: Final = (
 
 
 class Handshakes:
-    """The handshakes of one socket. With two keys of the cluster, one of them can fail beside a connection."""
+    """Follows the handshake events of one socket, to tell whether it is connected or its keys are refused.
+
+    While the cluster rotates its keys, the socket tries two keys. The attempt with one key can then fail although the
+    other has a connection.
+    """
 
     __slots__ = ("_failed_ms", "_failing_since_ms", "_has_failed", "_has_keys", "is_connected", "was_connected")
 
@@ -68,9 +72,10 @@ class Handshakes:
 
 
 class SecuredPorts:
-    """The processes that accept keys at their secured port only, while the cluster moves to keys.
+    """Records which processes the client must reach at their secured port.
 
-    `addresses` are their usual addresses.
+    While a cluster moves to keys, a process accepts keys only at a second port. `addresses` has the usual addresses of
+    these processes.
     """
 
     def __init__(self) -> None:
@@ -79,17 +84,19 @@ class SecuredPorts:
         self._failed: set[str] = set()
 
     def use(self, address: str, reason: str) -> None:
-        """The usual port has refused the keys: connect to the secured one.
+        """Switch to the secured port, because the usual port has refused the keys for this `reason`.
 
-        OTHER_KEYS is a reason, too. A process without keys may close the connection before the client has its greeting.
+        OTHER_KEYS also counts, because a process without keys may close the connection before the client has its
+        greeting.
         """
         self.addresses |= {address}
         self._reasons[address] = reason
 
     def leave(self, address: str, *, was_connected: bool) -> str:
-        """The secured port is closed: connect to the usual one. Returns the reason if the process refuses the client.
+        """Switch back to the usual port, because the secured one is closed.
 
-        NO_KEYS needs two failures in a row, because a process that stops may close its ports one after the other.
+        Returns the reason if this shows that the process refuses the client, and otherwise "". NO_KEYS needs two
+        failures in a row, because a process that stops may close its ports one after the other.
         """
         self.addresses -= {address}
         reason, has_failed = self._reasons.pop(address, ""), address in self._failed
@@ -102,6 +109,9 @@ class SecuredPorts:
         return ""
 
     def with_secured(self, publishers: Iterable[str]) -> tuple[str, ...]:
-        """The addresses of broadcasts, with the secured ones if there may be any. A subscriber sees no refusal."""
+        """Return the addresses to subscribe to: the usual ones, and also the secured ones if any process needs them.
+
+        A subscriber cannot see that it is refused, so it connects to both.
+        """
         usual = tuple(publishers)
         return (*usual, *map(secured_address, usual)) if self.addresses else usual

@@ -1,4 +1,4 @@
-"""What locks and leases have in common: a block renews them while it runs, and releases them at its end."""
+"""Renews a lock, lease or job while its `with` block runs, and releases it at the end of the block."""
 
 import threading
 from _thread import LockType
@@ -20,7 +20,7 @@ T = TypeVar("T")
 
 
 class Renewed:
-    """For the synchronous client. A thread renews, until the block ends or the client is closed."""
+    """The base of Lock, Lease and Job. A thread renews, until the block ends or the client is closed."""
 
     def __init__(self, ask: Ask, held: Renewable) -> None:
         self._ask = guards.in_this_process(ask)
@@ -39,7 +39,7 @@ class Renewed:
             self._running.append(running)
 
     def _restart_renewal(self) -> None:
-        """The TTL changes, so the present pause can be too long."""
+        """Replace the renewing thread after a change of the TTL, because its present pause can be too long."""
         with self._mutex:
             if self._running:
                 self._begin_renewal()
@@ -60,7 +60,7 @@ class Renewed:
 
 
 class AsyncRenewed:
-    """For the asyncio client. A task renews. A cancellation does not interrupt the release."""
+    """The base of AsyncLock, AsyncLease and AsyncJob. A task renews. A cancellation does not interrupt the release."""
 
     def __init__(self, ask: AsyncAsk, held: Renewable) -> None:
         self._ask = guards.in_this_process(ask)

@@ -80,7 +80,10 @@ async def run_to_end(
     timeout_s: Duration | None = None,
     undo: "Callable[[asyncio.Task[T]], Coroutine[Any, Any, None]] | None" = None,
 ) -> T:
-    """As `run_async`, but the operation goes on if its caller is cancelled. Then `undo` gets its task."""
+    """Run an operation in a task of its own, so that it goes on if the caller is cancelled.
+
+    After a cancellation, `undo` is called with that task. The cancelled caller waits up to a second for the end.
+    """
     import asyncio
 
     task = start(run_async(ask, steps, timeout_s))

@@ -10,7 +10,10 @@ from zkv.errors import ZkvError
 
 
 class ScanIterator(ScanPages[Prefetch[ScanPage]]):
-    """Iterates over (key, value) of `client.scan`. After an error, `next` retries. `cursor` is the current position."""
+    """Iterates over the rows (key, value) of `client.scan`.
+
+    After an error, the next call of `next` tries again. `cursor` is the position after the last returned row.
+    """
 
     def __iter__(self) -> Iterator[tuple[bytes, bytes]]:
         return self
@@ -35,7 +38,7 @@ class ScanIterator(ScanPages[Prefetch[ScanPage]]):
 
 
 class _VersionedRows(Iterator[VersionedRow]):
-    """Unlike a generator, it can continue after an error."""
+    """Iterates over rows with their versions. Unlike a generator, it can continue after an error."""
 
     def __init__(self, next_row: Callable[[], ScanRow]) -> None:
         self._next_row = next_row
@@ -77,7 +80,7 @@ class AsyncScanIterator(ScanPages[Awaitable[ScanPage]]):
 
 
 class _AsyncVersionedRows(AsyncIterator[VersionedRow]):
-    """The same for asyncio."""
+    """Iterates over rows with their versions, for asyncio. Unlike a generator, it can continue after an error."""
 
     def __init__(self, next_row: Callable[[], Awaitable[ScanRow]]) -> None:
         self._next_row = next_row

@@ -14,7 +14,10 @@ _SELF = inspect.Parameter("self", inspect.Parameter.POSITIONAL_OR_KEYWORD)
 
 
 def defined_by(source: Callable[..., Any], method: F, result: object) -> F:
-    """Give a method that passes on its arguments the name, docstring and arguments of `source`, and a result type."""
+    """Give `method`, which passes its arguments on to `source`, the name, docstring and parameters of `source`.
+
+    Its return type is shown as `result`.
+    """
     arguments = [one for one in inspect.signature(source).parameters.values() if one.name != "self"]
     method.__name__ = method.__qualname__ = source.__name__
     method.__doc__ = source.__doc__
@@ -35,6 +38,9 @@ def twin_of(original: type) -> Callable[[C], C]:
 
 
 def keep_import_paths(module: str, *names: str) -> None:
-    """In release 0.2.0 the module was a package with modules of these names. Programs import its classes from them."""
+    """Let `module.NAME` import this module too, for each of the names.
+
+    In release 0.2.0 the module was a package with submodules of these names, and programs import its classes from them.
+    """
     for name in names:
         sys.modules[f"{module}.{name}"] = vars(sys.modules[module])[name] = sys.modules[module]

@@ -22,7 +22,8 @@ keep_import_paths(__name__, "snapshot", "async_snapshot")
 class Snapshot(ViewReading[Prefetch[EntryPage]]):
     """The rows of several tables as of one moment, inside a `with` block. `client.snapshot` returns it.
 
-    Each table can be read once, else InvalidRequest. SnapshotGone is raised if a node has dropped its rows.
+    Each table can be read once; a second read raises InvalidRequest. A read raises SnapshotGone if a node has dropped
+    the snapshot's rows.
     """
 
     def __init__(
@@ -40,11 +41,11 @@ class Snapshot(ViewReading[Prefetch[EntryPage]]):
         return ((entry.key, entry.value) for entry in self.entries(table))
 
     def entries(self, table: str = "default") -> Iterator[SnapshotEntry]:
-        """As `scan`, with the version and the remaining TTL of each row."""
+        """Iterate over all rows of a table as `scan` does, with the version and the remaining TTL of each row."""
         return (entry for page in self._pages(self._begin(table, in_order=True)) for entry in page)
 
     def pages(self, table: str = "default") -> Iterator[tuple[SnapshotEntry, ...]]:
-        """As `entries`, in groups and in no order: several shards are read at the same time."""
+        """Iterate over the entries of a table in pages and in no order, reading several shards at the same time."""
         return self._pages(self._begin(table, in_order=False))
 
     def _pages(self, pages: ViewPages[Prefetch[EntryPage]]) -> Iterator[tuple[SnapshotEntry, ...]]:
@@ -62,13 +63,16 @@ class Snapshot(ViewReading[Prefetch[EntryPage]]):
 
 
 def pages_with_headers(view: Snapshot, table: str) -> Iterator[tuple[SnapshotEntry, ...]]:
-    """As `Snapshot.pages`, with a LargeValue in place of each large value. Its pieces last as long as the snapshot."""
+    """Iterate as `Snapshot.pages` does, but return a LargeValue header in place of each large value.
+
+    The pieces of such a value can be read as long as the snapshot is open.
+    """
     return view._pages(view._begin(table, in_order=False, headers=True))
 
 
 @twin_of(Snapshot)
 class AsyncSnapshot(ViewReading[Awaitable[EntryPage]]):
-    """A Snapshot for asyncio: `async with client.snapshot("orders") as view`. Its iterators are asynchronous."""
+    """A Snapshot for asyncio: `async with client.snapshot("orders") as snap`. Its iterators are asynchronous."""
 
     def __init__(
         self,

@@ -40,7 +40,15 @@ _MALFORMED: Final = (TypeError, ValueError, AttributeError, LookupError, Asserti
 
 
 class SocketLoop:
-    """The sockets of one client. `waiting` polls them. `bad_frames` counts frames that could not be decoded."""
+    """Connects the router of one client to its sockets.
+
+    A turn of the owner calls `wait`, `receive`, `finished` and `send`. One thread at a time may do so. After each
+    `send`, the sockets match the addresses that the router wants, except those that could not be created and are tried
+    again later.
+
+    `router` makes all decisions, and `shortcuts` has the calls that bypass it. `poller` waits for the sockets.
+    `bad_frames` counts frames that could not be decoded.
+    """
 
     def __init__(
         self,
@@ -52,11 +60,11 @@ class SocketLoop:
         credentials: Credentials | None = None,
         cache: int = 0,
     ) -> None:
-        """`context`: shared by several clients, which then share its I/O thread; the caller terminates it after them.
+        """Open the connections. Raises StartError for an invalid address, or with too few file descriptors.
 
-        `keys`: the key file, without `context`. None: the keys of the process, if it has any. `credentials`: log in.
-
-        Raises StartError for an invalid address, and if there are too few file descriptors.
+        Several clients can share a `context`, and with it the I/O thread of libzmq. The caller terminates it after
+        them. Without a context, `keys` names the key file; None uses the keys of the process, if it has any. With
+        `credentials`, the client logs in.
         """
         self._open = OpenSockets(context, keys if isinstance(keys, Keys) else read_keys(keys))
         now = now_ms()
@@ -87,9 +95,9 @@ class SocketLoop:
             raise
 
     def reopened(self) -> "SocketLoop":
-        """New connections to the same cluster, with a new client id and no request. It uses no socket of this object.
+        """Return a new SocketLoop for the same cluster, with a new client id and its own sockets, for a forked child.
 
-        The key file is not read again: a forked worker often has fewer rights than its parent.
+        The key file is not read again, because a forked worker often has fewer rights than its parent.
         """
         endpoints, keys = self.router.endpoints, sockets.keys_of(self._open.context)
         coordinators = [one.address for one in [*endpoints.by_address.values()] if one.role == "coordinator"]
@@ -166,7 +174,10 @@ class SocketLoop:
     def send_shortcut(
         self, request: KeyRequest[object], token: object, deadline_ms: int, now: int, open_max: int
     ) -> bool:
-        """Send a request at once; see `LoopShortcuts.begin`. False: submit it, which also reports a malformed one."""
+        """Try to send a request at once, without the router; see `LoopShortcuts.begin`.
+
+        After False, the caller submits the request to the router, which also reports a malformed one.
+        """
         calls, count = self.shortcuts, len(self.shortcuts.open)
         try:
             message = calls.begin(request, token, deadline_ms, now, open_max)
@@ -227,7 +238,10 @@ class SocketLoop:
                 self.router.disconnected(link.address, now)
 
     def _handshake_failed(self, link: Link, reason: str, now: int) -> None:
-        """`reason`: why the process refuses this client; "" if it may accept it later."""
+        """Handle a failed handshake.
+
+        `reason` says why the process refuses this client; "" if it may accept it later.
+        """
         if reason in (NO_KEYS, OTHER_KEYS) and not link.is_secured:
             self._ports.use(link.address, reason)
             self._replace(link, now)
@@ -304,7 +318,7 @@ class SocketLoop:
 
 
 def open_sockets(given: tuple[Given, ...], *, direct: bool, keys: KeyFile, cache: object = 0) -> SocketLoop:
-    """Raises InvalidRequest, StartError."""
+    """Open the sockets for the arguments of `connect`. Raises InvalidRequest and StartError."""
     addresses, keys, credentials = target_of(given, keys)
     return SocketLoop(
         addresses, direct=direct, keys=keys, credentials=credentials, cache=checked_capacity(cache, direct=direct)
@@ -312,7 +326,11 @@ def open_sockets(given: tuple[Given, ...], *, direct: bool, keys: KeyFile, cache
 
 
 def target_of(given: tuple[Given, ...], keys: KeyFile) -> tuple[tuple[str, ...], KeyFile, Credentials | None]:
-    """`given`: addresses, or one string zkv://USER:PASSWORD@HOST:PORT/?keys=FILE. Nothing: those of the environment."""
+    """Return the addresses, the key file and the login for the arguments of `connect`.
+
+    `given` has addresses, or one string zkv://USER:PASSWORD@HOST:PORT/?keys=FILE. If it is empty, the environment
+    variables apply.
+    """
     credentials, default_keys = None, None
     if not given:
         given, default_keys = (os.environ.get("ZKV_ADDRESS") or LOCAL_ADDRESS,), os.environ.get(VARIABLE)

@@ -1,4 +1,4 @@
-"""Table handles of the synchronous client: its calls with the name of a table and a codec."""
+"""Table handles of the synchronous client. A handle adds the name of a table and a codec to the client's calls."""
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, overload
@@ -27,7 +27,7 @@ else:
 
 
 class _Client(Protocol):
-    """The calls of the client, whose module imports this one."""
+    """The methods of Client that a table needs. Importing Client here would be a cycle."""
 
     def put(self, *args: Any, **options: Any) -> int: ...
     def get(self, *args: Any, **options: Any) -> bytes | None: ...
@@ -46,7 +46,7 @@ class _Client(Protocol):
 
 
 class TableWrites(Generic[T]):
-    """The calls of a table in a transaction that only add to it. They are the same in both clients."""
+    """The methods of a table in a transaction that send no request. Both clients share them."""
 
     def __init__(self, txn: TransactionWrites, codec: TableCodec[T]) -> None:
         self._writes = txn
@@ -79,7 +79,7 @@ class TableWrites(Generic[T]):
         return self._writes.append(prefix, self._codec.encode(prefix, value), table=self._codec.name)
 
     def check(self, key: Bytes, *, version: int | None = None) -> None:
-        """Require this version of a row at the commit; 0: no row; None: a row of any version."""
+        """Make the commit require that the row has this version. 0 requires no row, and None any existing row."""
         self._writes.check(key, table=self._codec.name, version=version)
 
     def version_read(self, key: Bytes) -> int:
@@ -118,7 +118,10 @@ class TableTransaction(TableWrites[T]):
 
 
 class TableScan(Generic[K, T]):
-    """Iterates over (key, value). It continues with the next row after a CodecError, and retries after others."""
+    """Iterates over the decoded rows (key, value) of `Table.scan`.
+
+    After a CodecError, it continues with the next row. After any other error, it tries the same row again.
+    """
 
     def __init__(self, rows: ScanIterator, codec: RowCodec[K, T]) -> None:
         self._rows = rows
@@ -147,7 +150,7 @@ class TableScan(Generic[K, T]):
 
 
 class _Calls(Iterator[T]):
-    """Unlike a generator, it can continue after an error."""
+    """An iterator that calls a function for each item. Unlike a generator, it can continue after an error."""
 
     def __init__(self, call: Callable[[], T]) -> None:
         self._call = call

@@ -25,10 +25,11 @@ T = TypeVar("T")
 
 
 class Transaction(TransactionWrites):
-    """All of its writes take effect together, and only if nothing that it has read has changed.
+    """A transaction: its writes take effect together, and only if nothing that it has read has changed.
 
-    Leaving the `with` block commits; an exception discards the writes. Reads return the transaction's own writes. A
-    block that ends with an exception or after `cancel` raises Conflict if its reads may show different moments.
+    Leaving the `with` block commits, and an exception discards the writes. Reads return the transaction's own writes.
+    If the block ends with an exception or after `cancel`, it still checks its reads, and raises Conflict if they may be
+    inconsistent with each other.
     """
 
     def __init__(self, ask: Ask, *, timeout_s: Duration | None = None) -> None:
@@ -60,9 +61,10 @@ class Transaction(TransactionWrites):
         return run(self._ask, self._buffer.scan(table, *scan_range(start, end, prefix)), self._timeout_s)
 
     def commit(self) -> None:
-        """Write everything, or raise an error.
+        """Apply all writes of the transaction, or raise an error.
 
-        Conflict: a row that was read has changed. ConditionFailed: a condition does not hold. Both have no effect.
+        Conflict means that a row that was read has changed. ConditionFailed means that a condition does not hold. After
+        either error, nothing was written.
         """
         run(self._ask, self._buffer.run_commit(), self._timeout_s)
 
@@ -121,14 +123,14 @@ def _reserving(
 
 
 def attempts_of(function: Callable[..., Any], timeout_s: Duration) -> Attempts:
-    """The attempts of a transaction. Raises InvalidRequest for a generator function, whose body would not run."""
+    """Return the retry schedule for a transaction. Raises InvalidRequest for a generator, whose body would not run."""
     if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
         raise InvalidRequest("the function of a transaction cannot be a generator", advice="return a list")
     return Attempts(seconds(timeout_s, "timeout_s"), machine.monotonic_s, machine.random)
 
 
 def finished(result: T) -> T:
-    """The result of a transaction's function. Raises InvalidRequest for an awaitable, whose work is not done."""
+    """Return what a transaction's function has returned. Raises InvalidRequest for an awaitable, which has not run."""
     if inspect.isawaitable(result):
         if inspect.iscoroutine(result):
             result.close()

@@ -56,7 +56,7 @@ class LocalCluster:
 
 
 def restarted(name: str, words: list[str], *, until_killed: bool = False) -> list[str]:
-    """The command of a process that is started again after a crash. `words`: the command of `zkv` with its options."""
+    """Return the command line that runs `zkv WORDS...` under a restarter, which starts it again after a crash."""
     python = [sys.executable, "-m"]
     return [
         *python,

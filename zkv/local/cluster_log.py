@@ -14,8 +14,8 @@ from zkv.server.logs import level_of
 
 LOG_FILE: Final = "up.log"
 OLDER_LOG_FILE: Final = "up.log.1"
-FILE_BYTES = 16 * 1024 * 1024  # then the file replaces the older one
-_HELD_LINES: Final = 100  # the last warnings of the start
+FILE_BYTES = 16 * 1024 * 1024  # at this size, the file replaces the older log file
+_HELD_LINES: Final = 100  # this many warnings are held back during the start
 
 
 class ClusterLog:

@@ -31,9 +31,9 @@ EXAMPLES: Final = {  # a command to try with each protocol
 
 
 class LocalGateway:
-    """A gateway on those of its usual ports that are free before the start.
+    """The gateway of `zkv up`. It serves each protocol on those of its usual ports that are free before the start.
 
-    It also gets the ports of a protocol that has no free one, and reports them.
+    If all ports of a protocol are taken, the gateway gets them nevertheless, so that it reports the problem.
     """
 
     def __init__(self, cluster: LocalCluster) -> None:
@@ -48,7 +48,7 @@ class LocalGateway:
         return min(self._ports["course"], default=0)
 
     def commands(self) -> Mapping[str, list[str]]:
-        """Its process, or none if no port is free."""
+        """Return the command of the gateway's process by its name, or nothing if no port is free."""
         listen = [
             word
             for name, ports in self._wanted.items()

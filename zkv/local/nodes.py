@@ -26,7 +26,10 @@ def added_nodes(data: Path) -> tuple[int, ...]:
 
 
 class LocalNodes:
-    """Executes orders. `course_port`: that of node1; 0 if the course's routes are not served."""
+    """Executes the orders of `zkv up add`, `stop`, `kill` and `start` on the processes of a running `zkv up`.
+
+    `course_port` is the port at which the gateway serves the course's routes for node1, or 0 if it serves none.
+    """
 
     def __init__(self, cluster: LocalCluster, data: Path, processes: Processes, course_port: int) -> None:
         self._cluster = cluster

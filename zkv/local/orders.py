@@ -31,7 +31,7 @@ class Action(StrEnum):
 
 
 class Order(msgspec.Struct):
-    """`node`: empty for ADD."""
+    """An action on one node. `node` is empty for ADD, because `zkv up` chooses the name."""
 
     action: Action
     node: str = ""
@@ -100,7 +100,7 @@ def _require_up(data: Path) -> None:
 
 
 def _write(path: Path, content: msgspec.Struct) -> None:
-    """The reader sees the whole file or none."""
+    """Write the file under another name and rename it, so that the reader sees all of it or nothing."""
     part = path.with_name(f"{path.name}.part")
     part.write_bytes(msgspec.json.encode(content))
     part.replace(path)

@@ -16,7 +16,10 @@ _END_S = 10.0
 
 
 class ProcessReaper:
-    """The owner's side. `group`: the process group for processes that must not outlive this one."""
+    """Starts a reaper for this process. Children that must not outlive it join the process group `group`.
+
+    The reaper also deletes the directory `temporary`, if one is given.
+    """
 
     def __init__(self, temporary: Path | None) -> None:
         command = [sys.executable, "-S", __file__, "" if temporary is None else str(temporary)]
@@ -26,14 +29,14 @@ class ProcessReaper:
         self.group = self._process.pid
 
     def dismiss(self) -> None:
-        """Kill the remaining processes of the group, and end the reaper. May be called twice."""
+        """Kill the remaining processes of the process group, and end the reaper. May be called twice."""
         assert self._process.stdin is not None
         self._process.stdin.close()
         self._process.wait(_END_S)
 
 
 def keep_watch(temporary: str) -> None:
-    """Wait for the end of stdin, then kill the whole group, this process last."""
+    """Wait for the end of stdin, then kill the whole process group, this process last."""
     signal.signal(signal.SIGHUP, signal.SIG_IGN)  # sent to an orphaned group with stopped members
     while sys.stdin.buffer.read(4096):
         continue

@@ -44,9 +44,10 @@ class Processes:
         optional: Collection[str] = (),
         stopped_first: Collection[str] = (),
     ) -> None:
-        """`commands`: by process name. They run in `directory`. `optional`: the others go on if these exit.
+        """`commands` has the command of each process by name. They run in `directory`, and the log goes to `data`.
 
-        `data`: the directory of the log. `stopped_first`: these need the others to finish their work.
+        If a process in `optional` exits, the others go on. The processes in `stopped_first` are stopped before the
+        others, because they need them to finish their work.
         """
         self._data = data
         self._stopped_first = stopped_first
@@ -135,7 +136,7 @@ class Processes:
                 self._log.put(line.removesuffix(b"\n") + b"\n", label.encode(), shown.encode())
 
     def _print(self, lines: bytes) -> None:
-        """Print past `sys.stdout`: a blocked write would hold its lock forever."""
+        """Write to the descriptor of stdout directly, because a blocked write would hold the lock of `sys.stdout`."""
         try:
             if self._stdout is not None:
                 write_all(self._stdout.fileno(), lines)

@@ -80,7 +80,13 @@ class DirOwner(NamedTuple):
 
 
 class DataDir:
-    """A data directory in use by this process, until `close`."""
+    """A data directory in use by this process, until `close`.
+
+    Invariants:
+
+    - One process at a time holds its lock, and only under the role and name in `identity.json`.
+    - Once it belongs to a cluster, it never belongs to another. A missing log or engine then counts as lost data.
+    """
 
     def __init__(self, path: Path, identity: DataDirIdentity, lock: int) -> None:
         self.path = path
@@ -112,7 +118,7 @@ class DataDir:
 
     @property
     def incarnation(self) -> int:
-        """The random number of this directory, 1 to 2**63 - 1."""
+        """The random number that tells this directory from an earlier one of the same node, 1 to 2**63 - 1."""
         return self._identity.incarnation
 
     @property
@@ -261,7 +267,10 @@ def _acquire_lock(path: Path) -> int:
 
 
 def make_private(path: Path) -> None:
-    """Take all permissions on a directory from other users, or log a warning. Its files have the secrets of logins."""
+    """Remove all permissions of other users from a directory, because its files have the secrets of logins.
+
+    If that is not possible, or the directory is shared, log a warning.
+    """
     try:
         status = path.stat()
         if not status.st_mode & (stat.S_IRWXG | stat.S_IRWXO):

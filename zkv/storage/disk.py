@@ -103,7 +103,7 @@ class Disk:
     def sync_directory(self, folder: Path) -> None:
         """Returns once the directory entries are on stable storage. Raises FlushFailed.
 
-        Raises OutOfFiles if the directory is not kept open by `hold`.
+        Raises OutOfFiles if the directory is not kept open by `keep_directory_open`.
         """
         is_kept_open = self._open_directory is not None and self._open_directory[0] == folder
         file = self._open_directory[1] if self._open_directory is not None and is_kept_open else _open_to_sync(folder)
@@ -116,7 +116,7 @@ class Disk:
                 os.close(file)
 
     def keep_directory_open(self, folder: Path) -> None:
-        """Keep this directory open until `let_go`, so that flushing a new file in it needs no free descriptor."""
+        """Keep this directory open until `close_directory`, so that flushing a new name needs no free descriptor."""
         self.close_directory()
         self._open_directory = (folder, _open_to_sync(folder))
 

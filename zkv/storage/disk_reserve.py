@@ -9,7 +9,7 @@ MEMTABLE_BYTES: Final = 8 * 1024 * 1024
 # Above this many unflushed bytes in the engine, a flush starts. RocksDB uses several times as much memory for the
 # smallest rows. Its write buffer must hold that and one memtable.
 UNFLUSHED_BYTES: Final = 32 * 1024 * 1024
-LEVEL_BYTES_MAX: Final = 256 * 1024 * 1024  # RocksDB's default, which disks from 16 GiB on get
+LEVEL_BYTES_MAX: Final = 256 * 1024 * 1024  # RocksDB's default, which is used on disks of 16 GiB and more
 _LEVEL_BYTES_MIN: Final = 8 * 1024 * 1024
 _LEVELS_PER_DISK: Final = 64
 _LOW_PERCENT: Final = 15
@@ -27,7 +27,7 @@ class Pressure(Enum):
 class FileSizes(NamedTuple):
     """The sizes that decide how much space the log, a flush and a compaction need. They are smaller on a small disk."""
 
-    level_bytes: int  # of the first level of RocksDB
+    level_bytes: int  # the size of RocksDB's first level
     segment_bytes: int
     checkpoint_bytes: int
     unflushed_bytes: int
@@ -50,7 +50,7 @@ class Reserve(NamedTuple):
 
     @property
     def own_bytes(self) -> int:
-        """The part that no snapshot may use, because the process needs it to free space."""
+        """The part of the reserve that the process needs to free space. Incoming snapshots may not use it."""
         return self.log + self.flush + self.compaction + limits.FULL_DISK_BOOKKEEPING_BYTES
 
     @property
@@ -73,10 +73,11 @@ def reserve_for(sizes: FileSizes, *, log_bytes: int, compaction_bytes: int) -> R
 def pressure_of(
     reserve: Reserve, before: Pressure, *, free: int, reusable: int, disk_bytes: int, engine_bytes: int
 ) -> Pressure:
-    """The state of a disk. `reusable`: free space inside the engine's files, which takes rows but not the log.
+    """Decide whether a disk has room, is low or is full.
 
-    A large disk that other programs have mostly filled is not low while it has ample room for the rows of this process.
-    The state `before` ends only with a margin, because each checkpoint and compaction takes space for a moment.
+    `reusable` is free space inside the engine's files, which can take rows but not the log. A large disk that other
+    programs have mostly filled is not low while it has ample room for the rows of this process. The previous state
+    `before` ends only with a margin, because each checkpoint and compaction takes space for a moment.
     """
     room = free + reusable - reserve.total_bytes
     margin = file_sizes(disk_bytes).segment_bytes

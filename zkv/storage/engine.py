@@ -10,7 +10,7 @@ from typing import Final, Protocol
 from zkv.core.shard.key_layout import WriteBatch
 from zkv.storage.disk_reserve import Pressure
 
-PRIVATE_PREFIX: Final = b"\xff" * 16  # of the keys that this package stores for itself, after all keys of the core
+PRIVATE_PREFIX: Final = b"\xff" * 16  # begins this package's own keys, which sort after all keys of the core
 
 
 class Engine(Protocol):
@@ -28,7 +28,10 @@ class Engine(Protocol):
         ...
 
     def apply(self, changes: WriteBatch) -> None:
-        """Apply all changes atomically. They are durable after `flush`. A StorageError but EngineWaits is fatal."""
+        """Apply all changes atomically. They are durable after `flush`.
+
+        Every StorageError except EngineWaits is fatal.
+        """
         ...
 
     def delete_range(self, start: bytes, end: bytes) -> None:
@@ -36,7 +39,7 @@ class Engine(Protocol):
         ...
 
     def flush(self) -> None:
-        """Returns once all applied changes are on disk. A StorageError but EngineWaits is fatal."""
+        """Return once all applied changes are on disk. Every StorageError except EngineWaits is fatal."""
         ...
 
     def size_bytes(self) -> int:
@@ -62,13 +65,13 @@ class EngineSpace(Protocol):
         ...
 
     def adapt(self, free: int, pressure: Pressure) -> None:
-        """Take note of the state of the disk."""
+        """Adapt the engine's background work to the free bytes and the pressure of its disk."""
         ...
 
     def next_job(self, now_ms: int) -> Callable[[], None] | None:
-        """Work that frees the space of deleted rows, if some is worth its cost. The last job must have ended.
+        """Return a job that frees the space of deleted rows, if one is worth its cost.
 
-        A job may flush the engine at any time.
+        Call it only after the last job has ended. A job may flush the engine at any time.
         """
         ...
 

@@ -10,10 +10,10 @@ _UNSUPPORTED: Final = frozenset({errno.ENOTSUP, errno.EOPNOTSUPP, errno.EINVAL, 
 
 
 def flush_fully(file: int, *, data_only: bool = False, allow_fsync: bool = False) -> None:
-    """Returns once the file or directory with this descriptor is on stable storage. Raises OSError.
+    """Return once the file or directory with this descriptor is on stable storage. Raises OSError.
 
-    `data_only`: its times may be lost. `allow_fsync`: on macOS, also accept a file system without a full flush, such
-    as a network share.
+    With `data_only`, the file's timestamps may be lost. With `allow_fsync`, macOS also accepts a file system without a
+    full flush, such as a network share.
     """
     if sys.platform == "darwin":
         try:

@@ -66,7 +66,9 @@ class Log:
         self._segment_bytes = segment_bytes
         self._current = current
         self._older: dict[Path, int] = {}  # path -> size of each segment before the current one
-        self._obsolete: deque[tuple[Path, int]] = deque()  # the same for segments that a checkpoint has replaced
+        self._obsolete: deque[tuple[Path, int]] = (
+            deque()
+        )  # path and size of each segment that a checkpoint has replaced
         self._checkpoint_end = current.position
         self._ends_with_mark = False  # the last record is an empty durability mark
         self._failed: FlushFailed | None = None

@@ -11,15 +11,14 @@ _INSORT_MAX = 16  # above this, the keys are sorted at once, which is linear for
 class MemoryEngine:
     """Rows in a dict, with a sorted list of the keys. Implements `zkv.storage.engine.Engine`.
 
-    Each `apply` and `drop` since the last flush is stored with the values that it replaced, so that a crash can undo
-    it.
+    For each change since the last flush, it keeps the replaced values, so that a simulated crash can undo the change.
     """
 
     def __init__(self) -> None:
         self._rows: dict[bytes, bytes] = {}
         self._keys: list[bytes] = []
         self._undo: list[WriteBatch] = []
-        self._calls = 0  # total number of calls of `apply` and `drop`
+        self._calls = 0  # total number of calls of `apply` and `delete_range`
 
     def get(self, key: bytes) -> bytes | None:
         return self._rows.get(key)
@@ -60,7 +59,7 @@ class MemoryEngine:
 
     @property
     def unflushed(self) -> int:
-        """The number of `apply` and `drop` calls that a crash may undo."""
+        """The number of `apply` and `delete_range` calls that a crash may undo."""
         return len(self._undo)
 
     def on_disk(self, key: bytes) -> bytes | None:
@@ -68,7 +67,7 @@ class MemoryEngine:
         return next((replaced[key] for replaced in self._undo if key in replaced), self._rows.get(key))
 
     def crash(self, survivors: int) -> None:
-        """Undo unflushed calls of `apply` and `drop`, except for the first `survivors` ones."""
+        """Undo unflushed calls of `apply` and `delete_range`, except for the first `survivors` ones."""
         assert 0 <= survivors <= len(self._undo)
         while len(self._undo) > survivors:
             self._set(self._undo.pop())

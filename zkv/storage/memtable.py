@@ -54,9 +54,15 @@ class InlineExecutor(Executor):
 class Memtable:
     """An engine with a memtable in front. Implements `zkv.storage.engine.Engine`.
 
-    The owner also calls `run_background_work` each turn. Memtables are numbered. `_written` and `_flushed` are the last
-    ones that the engine contains in memory and on disk. With `piece_rows` 0, a memtable is written to the engine as one
-    batch.
+    Invariants:
+
+    - A read sees the newest change: it looks at `_active`, `_immutable`, the row cache and the engine, in this order.
+    - A flush is started only while the engine contains whole memtables.
+    - Memtables are numbered, and `_flushed <= _written < _number`.
+
+    `_number` is the active memtable. `_written` and `_flushed` are the last ones that the engine contains in memory and
+    on disk. The owner calls `run_background_work` in each turn. With `piece_rows` 0, a memtable is written to the
+    engine as one batch.
     """
 
     def __init__(
@@ -79,7 +85,7 @@ class Memtable:
         self.writes_whole: bool = False  # each memtable is one batch, because the engine may flush at any time
         self.lacks_space: bool = False  # the last write or flush of the engine found no space
         self._waits_for_space: bool = False  # until `try_again`
-        self._job: Future[None] | None = None  # of the engine, which takes no writes meanwhile
+        self._job: Future[None] | None = None  # a running job during which the engine takes no writes
         self._frozen_bytes: int = 0
         self._engine = engine
         self._executor = executor
@@ -92,7 +98,7 @@ class Memtable:
         self._recent: WriteBatch = {}  # rows as in the engine: the newer of the two halves of a cache
         self._older: WriteBatch = {}
         self._recent_bytes = 0
-        self._number = 1  # of `_active`
+        self._number = 1  # the number of `_active`
         self._written = 0
         self._flushed = 0
         self._flush_requested = 0  # the last memtable that must be flushed
@@ -184,11 +190,14 @@ class Memtable:
         self._job = job
 
     def try_again(self) -> None:
-        """The disk has some space, so the next step repeats what the engine has refused."""
+        """Let the next step repeat what the engine has refused, because the disk has some space again."""
         self._waits_for_space = False
 
     def _found_no_space(self) -> None:
-        """Only a flush shows that the engine works again. It also lets a checkpoint free the log."""
+        """Stop writing to the engine until `try_again`, and keep `lacks_space` set until a flush succeeds.
+
+        Only a flush shows that the engine works again. It also lets a checkpoint free the log.
+        """
         self.lacks_space = self._waits_for_space = True
 
     # Background work ------------------------------------------------------------------------------------------------
@@ -203,7 +212,7 @@ class Memtable:
         return self._flush_requested
 
     def is_flushed(self, number: int) -> bool:
-        """Whether the flush that `begin_flush` numbered is on disk."""
+        """Whether the flush for which `request_flush` has returned this number is on disk."""
         return self._flushed >= number
 
     @property
@@ -268,7 +277,7 @@ class Memtable:
         return len(self._active.rows) >= self._rows_max or self._active.size >= MEMTABLE_BYTES
 
     def _drain_some(self, changed: int) -> None:
-        """Writes arrive faster than background work drains them: write twice as many rows as were just added."""
+        """Write twice as many rows to the engine as were just added, because background work does not keep up."""
         if self._waits_for_space or not self._finish_flush(wait=self._backlog() >= _BACKLOG_MAX):
             return
         if not self._queue and self._unflushed_bytes >= self._unflushed_max:  # the reserve has room for one such flush
@@ -407,7 +416,7 @@ def _merged(stored: Iterator[tuple[bytes, bytes]], newer: WriteBatch, *, reverse
 def _interleaved(
     stored: Iterator[tuple[bytes, bytes]], newer: WriteBatch, keys: list[bytes], *, reverse: bool
 ) -> Iterator[tuple[bytes, bytes]]:
-    """Reads a row of the engine only when it is next, because newer changes may hide a whole table."""
+    """Yield the rows of both sources in order, reading the engine lazily: newer changes may hide a whole table."""
     position = 0
     for key, value in stored:
         while position < len(keys) and (keys[position] > key if reverse else keys[position] < key):

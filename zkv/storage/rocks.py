@@ -40,7 +40,7 @@ from zkv.storage.rocks_space import LEVELS_PER_COMPACTION, RocksSpace, prioritiz
 BLOCK_CACHE_BYTES = 32 * 1024 * 1024
 WRITE_BUFFER_BYTES = 1024 * 1024 * 1024  # never full: the owner decides when to flush (`memtable`)
 OPEN_FILES_MAX = 256
-_RESUME_BYTES = 8 * 1024 * 1024  # of free space; then RocksDB repeats a flush that found none
+_RESUME_BYTES = 8 * 1024 * 1024  # with this much free space, RocksDB repeats a flush that found none
 _FILES_PER_LEVEL = 4  # in the first level
 _FLUSHES_PER_COMPACTION = 10  # each new replica needs a flush, and each compaction rewrites existing data
 _UNLIMITED_FILES = 1_000_000

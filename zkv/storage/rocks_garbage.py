@@ -10,7 +10,7 @@ from zkv.storage.disk_reserve import Pressure
 
 LARGE: Final = 1 << 50  # the size of a range that was too large to measure; it is always worth a compaction
 _MIB: Final = 1024 * 1024
-_SPANS_MAX: Final = 256  # of each kind
+_SPANS_MAX: Final = 256  # drops, and as many deletions
 _KEY_BYTES_MAX: Final = 64
 # A compaction needs this many deleted bytes, and may rewrite this multiple of them.
 _WORTH: Final = (8 * _MIB, 4)
@@ -26,9 +26,10 @@ class Span(NamedTuple):
 
 
 class Garbage:
-    """The spans that no compaction was asked for yet.
+    """The key ranges with deleted rows for which no compaction was requested yet.
 
-    `drops` are the rows of deleted replicas. `deletions` are all others, which many workloads produce without a pause.
+    `drops` has the rows of deleted replicas. `deletions` has all other deleted rows; many workloads produce these
+    without a pause.
     """
 
     def __init__(self) -> None:
@@ -53,9 +54,10 @@ class Garbage:
         return size >= _worth(pressure)[0]
 
     def take(self, files: list[Span], fixed_bytes: int, pressure: Pressure, *, with_deletions: bool) -> list[Span]:
-        """Remove and return the spans whose compaction costs no more than a multiple of what it frees.
+        """Remove and return the spans whose compaction rewrites no more than a multiple of what it frees.
 
-        `files`: those of the last level, in key order. `fixed_bytes`: what any compaction rewrites in the upper levels.
+        `files` lists the files of the last level, in key order. `fixed_bytes` is what any compaction rewrites in the
+        upper levels.
         """
         least, ratio = _worth(pressure)
         groups = _by_files(sorted(self.drops + self.deletions if with_deletions else self.drops), files)
@@ -79,7 +81,7 @@ def _merged(spans: list[Span]) -> Span:
 
 
 def _fewer(spans: list[Span]) -> list[Span]:
-    """Halve sorted spans. The neighbours with the longest common prefix are merged, since least lies between them."""
+    """Halve the number of sorted spans by merging the closest neighbours, which have the fewest rows between them."""
     nearest = sorted(range(1, len(spans)), key=lambda at: _distance(spans[at - 1].end, spans[at].start))
     joined = set(nearest[: len(spans) // 2])
     groups: list[list[Span]] = []

@@ -28,19 +28,20 @@ _MARGIN_BYTES: Final = 16 * _MIB  # a compaction leaves this much free
 _MEASURED_BYTES_MAX: Final = 4 * _MIB  # a deleted range with more counts as large
 _MEASURE_ROWS: Final = 500  # in one step
 _MEASURE_BYTES: Final = _MIB // 2
-_MEASURE_CHECKS: Final = 10  # of the disk; a range that is not measured by then counts as large
+_MEASURE_CHECKS: Final = 10  # a range that is not measured after this many checks of the disk counts as large
 _SKIPPED_KEYS_MAX: Final = 10_000  # tombstones in a row; a range with more counts as large
-_SAMPLES: Final = 8  # of the deleted rows of one space in a batch, if the disk is low; otherwise one
+_SAMPLES: Final = 8  # deleted rows of one space and batch that are measured if the disk is low; otherwise one
 _DECIDE_MS: Final = 2_000
-_QUIET_MS: Final = 20_000  # without deletions; then a disk with room frees their space too
+_QUIET_MS: Final = 20_000  # after this long without deletions, even a disk with room frees their space
 _RETRY_MS: Final = 15_000  # after a compaction that failed
 _COMPACTION_THREAD: Final = "rocksdb:low\n"  # RocksDB's name of the compaction threads
 
 
 class _DeletedRange:
-    """The rows that a range had before its deletion, and the size of those that were read.
+    """Measures how many bytes a deleted range had, by reading it through an iterator from before the deletion.
 
-    Its iterator keeps RocksDB's files and write buffers of that time, so it lives only until the check `last_check`.
+    The iterator keeps RocksDB's files and write buffers of that time alive. So the measurement is given up at the disk
+    check with the number `last_check`.
     """
 
     def __init__(self, db: rocksdict.Rdict, start: bytes, end: bytes, last_check: int) -> None:
@@ -68,7 +69,11 @@ class _DeletedRange:
 
 
 class RocksSpace:
-    """Implements `zkv.storage.engine.EngineSpace`. The engine reports its deletions to it."""
+    """Tracks the deleted rows of a RocksEngine, and starts compactions that free their space.
+
+    Implements `zkv.storage.engine.EngineSpace`. The engine reports each deletion to it. It also turns RocksDB's own
+    compactions off while they would not fit on the disk.
+    """
 
     def __init__(self, db: rocksdict.Rdict, write: rocksdict.WriteOptions, level_bytes: int) -> None:
         self.blocks_writes: bool = False
@@ -103,7 +108,7 @@ class RocksSpace:
             self._add(Span(neighbours[0], neighbours[-1], sum(sizes) * len(neighbours) // len(sizes)), is_drop=False)
 
     def before_delete_range(self, start: bytes, end: bytes) -> None:
-        """Note a range that is about to be deleted. `next_job` measures what one step leaves."""
+        """Note a range that is about to be deleted, and begin to measure it. `next_job` measures the rest."""
         deleted = _DeletedRange(self._db, start, end, self._checks + _MEASURE_CHECKS)
         if deleted.measure():
             self._add_range(deleted, deleted.size)
@@ -112,7 +117,7 @@ class RocksSpace:
             self._is_changed = True
 
     def check_writable(self) -> None:
-        """Raise the error of RocksDB if it has not recovered yet. Each flush meanwhile would delay that by a second."""
+        """Raise RocksDB's error if it has not recovered from a full disk yet. A flush would delay that by a second."""
         self._db.write(rocksdict.WriteBatch(raw_mode=True), self._write)
 
     def store_garbage(self) -> None:
@@ -209,7 +214,7 @@ class RocksSpace:
             self._add_range(self._unmeasured.popleft(), deleted.size)
 
     def _compact(self, spans: list[Span]) -> None:
-        """Runs in its own thread. `compact_range` releases the GIL, and reports no error."""
+        """Compact the spans, in the job's own thread. `compact_range` releases the GIL, and reports no error itself."""
         errors = self._db.property_int_value("rocksdb.background-errors")
         for span in spans:
             if not self.is_stopped and _succeeds(self.check_writable):
@@ -232,9 +237,10 @@ class RocksSpace:
         return [int(line.split()[2]) * _MIB for line in lines]
 
     def _first_compaction_bytes(self, levels: list[int]) -> int:
-        """Each flushed file spans all keys. So their compaction reads all of them, and the level that it writes to.
+        """Return what a compaction of the flushed files reads: all of them, and the level that it writes to.
 
-        RocksDB chooses that level by the size of the last one. It is empty after a job has moved all rows further down.
+        Each flushed file spans all keys. RocksDB chooses the target level by the size of the last level. The target is
+        empty after a job has moved all rows further down.
         """
         return levels[0] + levels[self._db.property_int_value("rocksdb.base-level") or 1]
 

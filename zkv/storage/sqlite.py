@@ -28,7 +28,7 @@ WAL_BYTES = 32 * 1024 * 1024  # the file of the write-ahead log is truncated to 
 FILE_NAME = "rows.sqlite"
 _CRC_BYTES = 4
 _IDLE_READERS_MAX = 4  # idle connections that are kept for scans
-_VACUUM_BYTES = 4 * 1024 * 1024  # that one job frees; writes wait for it
+_VACUUM_BYTES = 4 * 1024 * 1024  # one job frees this much, and writes wait for it
 _VACUUM_SHARE = 4  # a disk with room gets the free pages when they are a quarter of the file
 _VACUUM_RETRY_MS = 2_000
 _NO_SPACE = (sqlite3.SQLITE_FULL, sqlite3.SQLITE_IOERR_SHMSIZE)
@@ -192,7 +192,7 @@ class SqliteSpace:
         return self._vacuum if self._is_shrinking and now_ms >= self._retry_at_ms else None
 
     def stop_job(self) -> None:
-        """A job is short."""
+        """Do nothing, because each job is short."""
 
     def _vacuum(self) -> None:
         """Move pages from the end of the file into free ones. Only a complete checkpoint then shortens the file."""
@@ -224,7 +224,7 @@ def _checkpoint(connection: sqlite3.Connection) -> bool:
 
 
 def _table_options() -> str:
-    """STRICT only adds a check of the column types. SQLite has it since 3.37, and Python 3.11 accepts older ones."""
+    """Return the options of the table. STRICT only checks column types, and needs SQLite 3.37 or later."""
     return "WITHOUT ROWID, STRICT" if sqlite3.sqlite_version_info >= (3, 37) else "WITHOUT ROWID"
 
 

@@ -1,4 +1,8 @@
-"""Tools for tests: a real cluster of processes. `fixtures` provides it to pytest."""
+"""Tools for the tests of programs that use zkv: a real cluster of processes on this machine.
+
+`Cluster` starts coordinators, nodes and gateways on free ports, and can kill, pause and restart each of them.
+`fixtures` provides it to pytest as `zkv_cluster`.
+"""
 
 from typing import TYPE_CHECKING
 

@@ -58,9 +58,11 @@ _TAIL_LINES = 15
 class Place:
     """Settings of one process that differ from the default. "" and None select the default.
 
-    `within`: a command prefix that ends by executing the process (`nsenter ...`). `advertise`: the address at which
-    other processes reach a node. `join`: the address at which the node reaches the coordinator. `publish`: the
-    broadcast address of a coordinator. `folder`: its data directory.
+    - `listen`: its address. `publish`: the address at which a coordinator broadcasts.
+    - `advertise`: the address at which other processes reach a node.
+    - `join`: the address at which a node reaches the coordinator.
+    - `within`: a command prefix that ends by executing the process, such as `nsenter ...`.
+    - `folder`: its data directory.
     """
 
     listen: str = ""
@@ -74,13 +76,14 @@ class Place:
 class Cluster:
     """Starts `coordinators`, `nodes` and `gateways` on free ports of 127.0.0.1, and returns when all serve.
 
-    The coordinators are named "coordinator", "coordinator2" and so on, the nodes "node1", "node2" and so on, the
-    gateways "gateway1", "gateway2" and so on. `names` has the coordinators and nodes, `gateways` the gateways.
+    The processes are named "coordinator", "coordinator2", ..., "node1", "node2", ..., and "gateway1", "gateway2", and
+    so on. The attribute `names` lists the coordinators and nodes, and `gateways` the gateways. All processes end when
+    Python exits or is killed.
 
-    `data`: the directory for all data directories and logs. None: a temporary one, which `stop` deletes. `options`:
-    extra command line arguments, by process name. `places`: other settings, by process name, also for nodes that are
-    added later. All processes end when Python exits or is killed. `secure`: accept only clients with the key file
-    `keys`.
+    - `data`: the directory for all data directories and logs. By default it is a temporary one, which `stop` deletes.
+    - `options`: extra command line arguments, by process name.
+    - `places`: other addresses or directories, by process name, also for nodes that are added later.
+    - `secure`: accept only clients with keys. The attribute `keys` is then the path of their key file.
     """
 
     def __init__(
@@ -158,22 +161,28 @@ class Cluster:
 
     @property
     def redis_url(self) -> str:
-        """The Redis address of "gateway1". See `gateway`."""
+        """The Redis address of "gateway1", which is started at the first use."""
         return self.gateway().redis_url
 
     @property
     def http_url(self) -> str:
-        """The HTTP address of "gateway1". See `gateway`."""
+        """The HTTP address of "gateway1", which is started at the first use."""
         return self.gateway().http_url
 
     @property
     def mongo_uri(self) -> str:
-        """All gateways as a replica set, so that a driver fails over. Starts "gateway1" if there is none."""
+        """A MongoDB address with all gateways as a replica set, so that a driver fails over.
+
+        It starts "gateway1" if there is no gateway.
+        """
         return replica_set_uri(self.gateways or [self.gateway()])
 
     @property
     def mongos_uri(self) -> str:
-        """All gateways as `mongos`, so that a driver uses each. Starts "gateway1" if there is none."""
+        """A MongoDB address with all gateways as `mongos`, so that a driver uses each of them.
+
+        It starts "gateway1" if there is no gateway.
+        """
         return mongos_uri(self.gateways or [self.gateway()])
 
     def address_of(self, name: str) -> str:
@@ -231,12 +240,12 @@ class Cluster:
             raise Timeout(f"{name} did not stop within {_STOP_S:g} s of SIGTERM") from None
 
     def pause(self, name: str) -> None:
-        """Send SIGSTOP."""
+        """Suspend the process with SIGSTOP, until `resume`."""
         os.kill(self.pid(name), signal.SIGSTOP)
         self._paused.add(name)
 
     def resume(self, name: str) -> None:
-        """Send SIGCONT."""
+        """Let a paused process continue, with SIGCONT."""
         os.kill(self.pid(name), signal.SIGCONT)
         self._paused.discard(name)
 
@@ -281,7 +290,7 @@ class Cluster:
         del self._address[name]
 
     def start_to_end(self, name: str) -> int | None:
-        """Start a process that is expected to refuse. Returns its exit status, or None if it runs."""
+        """Start a process that is expected to refuse to start. Returns its exit status, or None if it runs."""
         if name in self.running():
             raise StartError(f"{name} is running", advice="kill it first")
         self._spawn(name)
@@ -425,7 +434,7 @@ class Cluster:
             time.sleep(_POLL_S)
 
     def _wait_for_map(self, condition: Callable[[zkv.Client], bool], within_s: float, problem: str) -> None:
-        """A client that sends no request can keep an old shard map, so a new one takes its place now and then."""
+        """Wait until the condition holds for a client. An idle client can keep an old map, so it is replaced often."""
 
         def holds() -> bool:
             with suppress(Timeout, Unavailable), self.client(timeout_s=_CLIENT_S) as client:

@@ -18,12 +18,12 @@ class Gateway:
 
     @property
     def redis_url(self) -> str:
-        """For `redis.from_url`, and as the broker of Celery."""
+        """The Redis address, for `redis.from_url` or as the broker of Celery."""
         return f"redis://{HOST}:{self.redis_port}"
 
     @property
     def mongo_uri(self) -> str:
-        """For a MongoDB driver that uses only this gateway. `Cluster.mongo_uri` is for all gateways."""
+        """The MongoDB address of this gateway alone. `Cluster.mongo_uri` has all gateways."""
         return f"mongodb://{HOST}:{self.mongo_port}/?directConnection=true"
 
     @property
@@ -39,10 +39,10 @@ class Gateway:
 
 
 def mongos_uri(gateways: Iterable[Gateway]) -> str:
-    """For a MongoDB driver that spreads its commands over the gateways."""
+    """Return the address for a MongoDB driver that spreads its commands over the gateways."""
     return f"mongodb://{','.join(f'{HOST}:{gateway.mongos_port}' for gateway in gateways)}/"
 
 
 def replica_set_uri(gateways: Iterable[Gateway]) -> str:
-    """For a MongoDB driver that uses the gateways as one replica set."""
+    """Return the address for a MongoDB driver that uses the gateways as one replica set."""
     return f"mongodb://{','.join(f'{HOST}:{gateway.mongo_port}' for gateway in gateways)}/?replicaSet=rs0"

@@ -18,9 +18,10 @@ _NO_TOKEN: Final = bytes((_ARRAY | 3, int(UserRequest.__struct_config__.tag or 0
 
 
 def admitted_frame(frame: bytes, *, must_log_in: bool) -> bytes | None:
-    """Return the frame of a client, or None if only coordinators and nodes send such messages.
+    """Return the frame of a client, or None if only coordinators and nodes may send such a message.
 
-    `must_log_in`: a request without a user becomes a UserRequest without a token.
+    With `must_log_in`, a request without a login is wrapped in a UserRequest with an empty token, which the receiver
+    then refuses.
     """
     tag = _tag_of(frame)
     if tag not in _FROM_CLIENTS:
@@ -29,7 +30,7 @@ def admitted_frame(frame: bytes, *, must_log_in: bool) -> bytes | None:
 
 
 def _tag_of(frame: bytes) -> int:
-    """-1: zkv does not encode a message like this."""
+    """Return the tag of the message in a frame, or -1 if zkv would not have encoded a message like this."""
     if len(frame) < 2 or frame[0] & 0xF0 != _ARRAY:
         return -1
     if frame[1] < _SMALL:

@@ -45,10 +45,11 @@ def create_table(
     delimiter: Bytes | None = None,
     is_restored: bool = False,
 ) -> AdminRequest[None]:
-    """Create a table. It ends when this client's map shows the table.
+    """Create a table. The request ends when this client's map shows the table.
 
-    `nonce`: 62 random bits, the same on each retry. `replicas` None: as many as there are nodes, up to
-    DEFAULT_REPLICAS. `is_restored`: the name is that of a backup.
+    `nonce` has 62 random bits, by which the coordinator recognises a retry. With `replicas` None, the table has one
+    replica for each node, up to DEFAULT_REPLICAS. `is_restored` means that the name comes from a backup, and may end
+    with a line end.
     """
     if not is_restored:
         require_one_line(name)
@@ -82,7 +83,7 @@ def drop_table(name: str) -> AdminRequest[None]:
 
 
 def drop_table_by_id(name: str, table: TableId) -> AdminRequest[None]:
-    """As `drop_table`, but it spares a later table of that name. The result is then NoSuchTable."""
+    """Drop the table with this id. If a later table has taken the name, it stays, and the result is NoSuchTable."""
     return AdminRequest(m.DropTableById(0, _table_name(name), table))
 
 
@@ -131,7 +132,10 @@ def spreading(name: str = "") -> AdminRequest[SpreadAnswer]:
 
 
 def cut_group(name: str, at: Bytes) -> AdminRequest[None]:
-    """As `split_table`, also inside a key group, which then splits as other keys do. Spreading must be allowed."""
+    """Split a shard at the key `at`, even inside a key group. That key group can then be split like other keys.
+
+    The cluster must allow it; see `finish_upgrade`.
+    """
     return AdminRequest(CutGroup(0, _table_name(name), key_bytes(at)))
 
 
@@ -201,7 +205,10 @@ def recover_shard(shard: int, node: str) -> AdminRequest[None]:
 
 
 def force_drop(name: str, table: TableId) -> AdminRequest[None]:
-    """End the wait of a drop for the table's committed transactions. It ends when the deletion of replicas begins."""
+    """Let a drop go on without waiting for the table's committed transactions.
+
+    The request ends when the deletion of the replicas begins.
+    """
     return AdminRequest(ForceDrop(0, _table_name(name), table))
 
 
@@ -289,9 +296,10 @@ def _node_id(node: str) -> NodeId:
 
 
 def require_one_line(*names: object) -> None:
-    """Raise InvalidRequest if a new name has a line end.
+    """Raise InvalidRequest if a new name contains a line end.
 
-    Messages permit one after a name, so that what releases up to 0.2.0 have stored can be used, restored and deleted.
+    The messages themselves accept a trailing line end. Releases up to 0.2.0 have stored such names, and these must
+    remain usable.
     """
     for name in names:
         if isinstance(name, str) and "\n" in name:

@@ -89,7 +89,14 @@ class _Call:
 
 
 class AdminCalls:
-    """The admin requests of one client."""
+    """The unfinished admin requests of one client.
+
+    A command goes to the leading coordinator, and is repeated until its deadline. It ends only when this client's shard
+    map shows the change, so the caller's next request sees it. A drop first asks for the id of its table, so that a
+    retry cannot drop a later table of the same name.
+
+    `_calls` has all unfinished requests. `_in_flight` finds the request for each message that awaits a reply.
+    """
 
     def __init__(self, state: ClientState) -> None:
         self._map_cache, self._endpoints, self._results = state.map_cache, state.endpoints, state.results
@@ -125,7 +132,7 @@ class AdminCalls:
         self.tick(now_ms)
 
     def greet(self, now_ms: int) -> None:
-        """Ask the processes again that have not stated a cluster. Until they do, they get no request (rule 39)."""
+        """Greet again the processes that have not stated their cluster. They get no request until they do (rule 39)."""
         for address, hello in self._endpoints.greetings(now_ms):
             self._outbox.add_message(address, hello)
 
@@ -136,7 +143,10 @@ class AdminCalls:
                 call.next_ms = now_ms
 
     def end_unsent(self, error: ZkvError) -> None:
-        """No address can be used. End the requests that were never sent; the others end at their deadlines."""
+        """End the requests that were never sent with this error, because no address can be used.
+
+        Requests that were sent may still get a reply, and end at their deadlines.
+        """
         for call in list(self._calls.values()):
             if call.version is None and not call.maybe_applied and not self._awaits_reply(call):
                 self._end(call, error)
@@ -174,9 +184,9 @@ class AdminCalls:
             self._end(call, error)
 
     def redirected(self, answer: NotLeader, now_ms: int) -> bool:
-        """A coordinator has ignored the command because it is not the leader. False: it was not one of these requests.
+        """Handle the reply of a coordinator that is not the leader. Returns False if it belongs to no admin request.
 
-        The leader gets the command at once. Without a known leader, or after repeated redirects, there is a pause.
+        The command goes to the leader at once. Without a known leader, or after repeated redirects, it first pauses.
         """
         call = self._in_flight.pop(answer.id, None)
         if call is None:
@@ -195,7 +205,7 @@ class AdminCalls:
             self._forget(call)
 
     def policy_received(self, answer: PolicyAnswer) -> None:
-        """A coordinator has sent the access policy, or None: it has not changed."""
+        """End a request for the access policy. If the answer has no policy, the one that was read last is current."""
         call = self._in_flight.get(answer.id)
         if call is not None:
             if answer.policy is not None:

@@ -1,4 +1,4 @@
-"""The parts of a request and the attempts to get them done."""
+"""The two units in which the router tracks a request: its part for one shard, and one attempt to send parts."""
 
 from zkv.core.client.endpoints import RequestTarget
 from zkv.core.client.request import KeyRequest
@@ -11,17 +11,22 @@ NEVER = 1 << 62  # milliseconds
 
 
 class SubRequest:
-    """A part of a request: those of its items that go to one shard together. A single-key request has one part.
+    """A part of a request: the items that go to one shard together. A request for one key has one part.
 
-    - `first`: the sequence number of the first item; 0 if there is none yet. `sequences`: the range that holds it.
-    - `in_flight`: attempts that were sent and have no reply.
-    - `maybe_applied`: an attempt ended and its effect is unknown.
-    - `tries`: failed attempts. `lost`: consecutive attempts without a reply. `redirects`: since the last pause.
-    - `detail`, `last_error`: message and type of the error that the caller gets if no attempt follows.
-    - `info`: the shard to which the part was sent last.
-    - `alone`: it must not share a group, because the last group was rejected as a whole.
-    - `is_large`: a read that a node has refused alone, for its size or that of other replies. Few are sent at a time.
-    - `asks_headers`: a read that has met a large value, and whose request keeps headers.
+    The part keeps its sequence numbers over all attempts, so that the shard applies a write once.
+
+    - `first` is the sequence number of the first item, or 0 before the first send. `sequences` is the range of numbers
+      that contains it.
+    - `in_flight` counts the attempts that were sent and have no reply.
+    - `maybe_applied` is set once an attempt has ended with an unknown effect.
+    - `tries` counts failed attempts, `lost` consecutive attempts without a reply, and `redirects` the redirects since
+      the last pause.
+    - `detail` and `last_error` are the text and type of the caller's error if no further attempt follows.
+    - `info` is the shard to which the part was sent last.
+    - `alone` means that the part needs its own request group, because its last one was rejected as a whole.
+    - `is_large` marks a read that a node has refused even alone, because its reply or other replies were too large.
+      Only a few such reads are sent at a time.
+    - `asks_headers` marks a read that has met a large value, and now asks for the value's header.
     """
 
     __slots__ = (
@@ -84,18 +89,19 @@ class SubRequest:
         return rest
 
     def copy_history(self, other: "SubRequest") -> None:
-        """Copy what the attempts of `other` have shown."""
+        """Take over the retry state of `other`: its sequence range, shard, counters, last error and possible effect."""
         self.sequences, self.info, self.tries, self.lost = other.sequences, other.info, other.tries, other.lost
         self.detail, self.last_error = other.detail, other.last_error
         self.maybe_applied = other.outcome_unknown
 
 
 class Attempt:
-    """One group that was sent. `spans`: (part, number of its items) in the group's order. `count`: all items.
+    """One sending of a request group, which carries the parts of one or more requests to one shard.
 
-    `superseded`: the parts were sent again. A late reply still counts; a missing reply has no consequence.
-    `forwarding`: the node at `address` may have forwarded the group to the leader.
-    `cached_read`: the group, if it asks for grants.
+    - `spans` lists each part with its number of items, in the order of the request group. `count` is their sum.
+    - `superseded` means that the parts were sent again. A late reply still counts, but a missing one is ignored.
+    - `forwarding` means that the node at `address` may have forwarded the request group to the leader.
+    - `cached_read` is the request group itself, if it asks for the right to cache its rows.
     """
 
     __slots__ = (
@@ -128,7 +134,7 @@ class Attempt:
 
     @property
     def destination(self) -> str:
-        """What did not answer if no reply arrives: the leader, if the group was sent to it through another node."""
+        """Name the process that has not answered, for an error text. With forwarding, that is the shard's leader."""
         leader = self.info.leader_member()
         if not self.forwarding or leader is None:
             return self.address

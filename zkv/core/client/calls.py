@@ -30,7 +30,7 @@ StepsCall = tuple[Steps[T], Duration | None]
 
 
 def result_type(call: Callable[..., Any]) -> object:
-    """The T of a function that returns Call[T] or StepsCall[T]."""
+    """Return the type T of a function that is annotated to return Call[T] or StepsCall[T]."""
     return get_args(get_args(inspect.signature(call).return_annotation)[0])[-1]
 
 
@@ -65,9 +65,9 @@ def expire(
     if_version: int | None = None,
     timeout_s: Duration | None = None,
 ) -> Call[bool]:
-    """Let the row expire after `ttl_s` (None: never), and return whether there is one. Its value and version stay.
+    """Let the row expire after `ttl_s`, or never with None. Returns whether the row exists.
 
-    `if_version`: only this version, else ConditionFailed.
+    Its value and version stay. With `if_version`, a row of another version raises ConditionFailed.
     """
     return ops.expire(key, ttl_s, table=table, if_version=if_version), timeout_s
 
@@ -92,10 +92,11 @@ def increment(
 
 
 def append(prefix: Bytes, value: Value, *, table: str = "default", timeout_s: Duration | None = None) -> Call[bytes]:
-    """Store `value` under a new key below the prefix, and return the key: the prefix and the version, 8 bytes.
+    """Store `value` under a new key that begins with the prefix, and return that key.
 
-    The keys of a prefix are in the order of the appends. Raises InvalidRequest unless the table is a range table with a
-    delimiter, and the prefix contains it.
+    The key is the prefix followed by the row's version in 8 bytes, so the keys of a prefix sort in the order of the
+    appends. The table must be a range table with a delimiter, and the prefix must contain the delimiter. Otherwise the
+    call raises InvalidRequest.
     """
     return ops.append(prefix, value, table=table), timeout_s
 
@@ -108,12 +109,14 @@ def mput(
     ttl_s: Duration | None = None,
     timeout_s: Duration | None = None,
 ) -> Call[dict[bytes, int]]:
-    """Store all rows, each on its own, and return key -> version.
+    """Store all rows and return key -> version. Each row is a separate write, so the call is not atomic.
 
-    `ttl_s`: each row expires after this time. If some writes fail, the error has `.results`.
+    With `ttl_s`, each row expires after that time. If some writes fail, the error's `results` has the outcome of each
+    key.
 
-    A batch has any size. All rows are checked first. Above 1,000 rows or 4 MiB, they are sent in rounds, each with the
-    whole timeout. After a round with a failure, the remaining rows are not sent, and their errors have no effect.
+    A batch can have any size, and all rows are checked before the first is sent. Above 1,000 rows or 4 MiB, they are
+    sent in rounds, each with the whole timeout. After a round with a failure, the remaining rows are not sent, and
+    their errors have the effect "none".
     """
     return ops.mput(rows, table=table, w=w, ttl_s=ttl_s), timeout_s
 
@@ -121,9 +124,9 @@ def mput(
 def mget(
     keys: Iterable[Bytes], *, table: str = "default", r: str = "linearizable", timeout_s: Duration | None = None
 ) -> ReadCall[dict[bytes, bytes | None]]:
-    """Read all keys, each on its own, and return key -> value or None.
+    """Read all keys and return key -> value, or None for a key without a row. Each key is a separate read.
 
-    If some fail, the error has `.results`. Many keys are read in rounds (see `mput`).
+    If some reads fail, the error's `results` has the outcome of each key. Many keys are read in rounds (see `mput`).
     """
     return ops.mget(keys, table=table, r=r), timeout_s
 
@@ -131,10 +134,10 @@ def mget(
 def mdelete(
     keys: Iterable[Bytes], *, table: str = "default", w: Level = "majority", timeout_s: Duration | None = None
 ) -> Call[dict[bytes, bool]]:
-    """Remove all keys, each on its own, and return key -> whether there was a row.
+    """Remove all keys and return key -> whether there was a row. Each key is a separate write.
 
-    If some fail, the error has `.results`. With `w` below a majority, False can also mean unknown (see `delete`).
-    Many keys are removed in rounds (see `mput`).
+    If some writes fail, the error's `results` has the outcome of each key. With `w` below a majority, False can also
+    mean unknown (see `delete`). Many keys are removed in rounds (see `mput`).
     """
     return ops.mdelete(keys, table=table, w=w), timeout_s
 
@@ -167,7 +170,7 @@ def set_quota(
 def merge_shards(name: str, at: Bytes, *, timeout_s: Duration | None = None) -> Call[None]:
     """Merge the two shards of the table `name` that meet at the key `at`; in a hash table, at the slot of this key.
 
-    Requests to the right one wait for a moment. If no shard begins there, nothing changes.
+    Requests to the shard with the higher keys wait for a moment. If no shard begins there, nothing changes.
     """
     return admin.merge_shards(name, at), timeout_s
 
@@ -181,9 +184,10 @@ def split_table(name: str, at: Bytes, *, timeout_s: Duration | None = None) -> C
 
 
 def move_replica(shard: int, source: str, target: str, *, timeout_s: Duration | None = None) -> Call[None]:
-    """Start to move a shard's replica from the node `source` to the node `target`. It continues as an operator.
+    """Start to move a shard's replica from the node `source` to the node `target`.
 
-    Raises NotPossible if the state of the cluster does not allow the move.
+    The call returns when the move is planned, and `zkv operators` shows its progress. Raises NotPossible if the state
+    of the cluster does not allow the move.
     """
     return admin.move_replica(shard, source, target), timeout_s
 
@@ -203,7 +207,7 @@ def shard_map(*, timeout_s: Duration | None = None) -> Call[MapSnapshot]:
     return admin.shard_map(), timeout_s
 
 
-def _warns_of_lone_start(call: Callable[P, T]) -> Callable[P, T]:
+def _warns_of_start_alone(call: Callable[P, T]) -> Callable[P, T]:
     @wraps(call)
     def checked(*args: P.args, **kwargs: P.kwargs) -> T:
         if len(args) == 2 and not kwargs.keys() & {"end", "prefix"}:  # `self` and `start`
@@ -215,7 +219,7 @@ def _warns_of_lone_start(call: Callable[P, T]) -> Callable[P, T]:
 
 
 class Machine(Protocol):
-    """The clock and the random numbers of the shell."""
+    """The clock and the random numbers that the caller passes in, because the core has none."""
 
     wall_s: Callable[[], float]
 
@@ -223,12 +227,12 @@ class Machine(Protocol):
 
 
 class StepCalls:
-    """The methods that need several requests, or the machine."""
+    """The client methods that need several requests, the clock or random numbers. Each returns its Steps."""
 
     def __init__(self, machine: Machine) -> None:
         self._machine = machine
 
-    @_warns_of_lone_start
+    @_warns_of_start_alone
     def delete_range(
         self,
         start: Bytes | None = None,
@@ -255,9 +259,9 @@ class StepCalls:
         table: str = "default",
         timeout_s: Duration | None = None,
     ) -> StepsCall[bool]:
-        """Wait until a row, or any row with a prefix, changes. Returns False if none has within `timeout_s`.
+        """Wait until a row, or any row with a prefix, changes. Returns False if none has changed within `timeout_s`.
 
-        `version`: the version of `key` that the caller has read; 0: there was no row. So no change in between is
+        Pass the `version` of `key` that you have read, or 0 if there was no row. Then a change since that read is not
         missed. Without it, the call waits for the next change. A prefix needs a range table, and all of its rows in one
         shard.
         """
@@ -277,11 +281,13 @@ class StepCalls:
     ) -> StepsCall[None]:
         """Create a table. Raises TableExists if another table has the name, unless `if_not_exists` is set.
 
-        `replicas`: None: as many as there are nodes, up to 3; the number grows when nodes join. `partitioner`: "hash"
-        or "range". `shards`: the initial number of shards of a hash table; None: six, or more for more than three
-        nodes. `splits`: the keys at which the second and later shards of a range table begin. `delimiter`: one byte;
-        keys of a range table that are equal up to the first delimiter stay in one shard, so a transaction of them is
-        cheap.
+        - `partitioner`: "hash" spreads the keys evenly, and "range" keeps them in order.
+        - `replicas`: the number of copies of each shard. By default it is the number of nodes, up to 3, and grows when
+          nodes join.
+        - `shards`: the initial number of shards of a hash table. By default it is six, or more with over three nodes.
+        - `splits`: the keys at which the second and later shards of a range table begin.
+        - `delimiter`: one byte. Keys of a range table that are equal up to the first delimiter stay in one shard, so a
+          transaction on them is cheap.
         """
 
         def create() -> Steps[None]:

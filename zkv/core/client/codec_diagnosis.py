@@ -14,7 +14,10 @@ ENCODING_ERRORS: Final = (TypeError, ValueError, OverflowError, msgspec.EncodeEr
 
 
 def kind_of(value: object) -> str:
-    """The type of the value, for a message. The value itself can be large or private, so only NaN and infinity show."""
+    """Name the type of a value for an error text.
+
+    The value itself can be large or private, so only NaN and infinity are shown.
+    """
     if isinstance(value, float) and not isfinite(value):
         return f"float {value}"
     return "None" if value is None else type(value).__name__

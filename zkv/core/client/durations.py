@@ -10,7 +10,7 @@ Duration: TypeAlias = float | timedelta
 
 
 def seconds(duration: Duration, name: str) -> float:
-    """The duration in seconds. `name`: that of the argument. Raises InvalidRequest if it is no duration."""
+    """Return the duration in seconds. Raises InvalidRequest, with the argument's `name`, if it is not a duration."""
     if isinstance(duration, timedelta):
         return duration.total_seconds()
     try:
@@ -22,5 +22,5 @@ def seconds(duration: Duration, name: str) -> float:
 
 
 def optional_seconds(duration: Duration | None, name: str) -> float | None:
-    """As `seconds`; None stays None."""
+    """Return the duration in seconds as `seconds` does, or None for None."""
     return None if duration is None else seconds(duration, name)

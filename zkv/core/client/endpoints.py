@@ -1,8 +1,9 @@
 """The addresses that a client knows, which of them reply, and which one gets the requests for a shard.
 
-If the leader of a shard is unreachable, it may have failed, or only the client's connection may be broken. The client
-first sends requests to followers without forwarding: after an election they reject at once and name the new leader.
-After FORWARD_MS it lets followers forward. A request that is forwarded to a failed leader costs a whole attempt.
+Normally, a shard's requests go to its leader. If the leader is unreachable, it may have failed, or only the client's
+connection may be broken. The client first sends requests to followers without forwarding: after an election they reject
+at once and name the new leader. After FORWARD_MS it lets followers forward. It waits that long because a request that
+is forwarded to a failed leader costs a whole attempt.
 
 In a small cluster, the client connects to all nodes at once. In a large one, it connects to a node on first use, and
 requests wait for that connection for up to FIRST_USE_MS.
@@ -32,19 +33,22 @@ _OTHER_PROTOCOL_ADVICE: Final = (
     "if it is the port of the console, Redis or MongoDB, give that of a coordinator or node (7400 with `zkv up`); "
     "otherwise check that the process runs"
 )
-_WEIGHT_SLOWER: Final = 0.5  # of a new sample in the moving average of round trips
+_WEIGHT_SLOWER: Final = 0.5  # the weight of a new sample in the moving average of round trips
 _WEIGHT_FASTER: Final = 0.1
 
 
 class RequestTarget(NamedTuple):
-    """The destination of a group. `forwarding`: the node may forward it to the leader."""
+    """The destination of a request group. With `forwarding`, the node there may forward it to the leader."""
 
     address: str
     forwarding: bool
 
 
 class Endpoint:
-    """One address. `silent_since_ms`: the last time at which it was known to reply; None while it replies."""
+    """What the client knows about the process at one address.
+
+    `silent_since_ms` is None while the process replies. Otherwise it is the time since which no reply has arrived.
+    """
 
     __slots__ = (
         "address",
@@ -77,12 +81,12 @@ class Endpoint:
 
     @property
     def usable(self) -> bool:
-        """Connected, replying, and of this cluster and protocol."""
+        """Whether the process is connected, replies, and has this client's cluster and a compatible protocol."""
         return self.connected and self.silent_since_ms is None and not self.reject_reason
 
     @property
     def queueing_ms(self) -> float:
-        """The time for which requests wait in queues: what a round trip takes beyond the shortest one."""
+        """Estimate how long requests wait in queues: the usual round trip minus the shortest one."""
         return max(self.round_trip_ms - self.fastest_ms, 0.0)
 
     def record_round_trip(self, round_trip_ms: int) -> None:
@@ -93,18 +97,28 @@ class Endpoint:
 
 
 class Endpoints:
-    """All addresses of one client. `direct`: requests go to every node; otherwise only to the `given` addresses."""
+    """The addresses of one client, their health, and the choice of a destination for each request.
+
+    Invariants:
+
+    - The addresses that the caller gave are never removed.
+    - `cluster` is set by the first shard map and never changes. A process that states another one is not used.
+    - Addresses are added and removed by replacing `by_address`, and each such change raises `changes`.
+
+    With `direct`, requests go to any node. Without it, they go only to the given addresses. The owner of the sockets
+    follows `by_address`, `publishers` and `to_reconnect`.
+    """
 
     def __init__(self, given: tuple[str, ...], *, direct: bool, now_ms: int) -> None:
         self.seed_addresses = given
         self.direct = direct
-        self.cluster = 0  # of the first map, for the life of the client
-        self.expected_cluster = 0  # that the first map must have; 0: any
+        self.cluster = 0  # the cluster of the first map, for the life of the client
+        self.expected_cluster = 0  # the cluster that the first map must have; 0: any
         self.by_address: dict[str, Endpoint] = {address: Endpoint(address, now_ms) for address in given}
         self.publishers: tuple[str, ...] = ()
         self.coordinators = CoordinatorSelector(given)
         self._redirect = ""  # the leading coordinator's address, as another coordinator reported it
-        self.changes = 0  # of `known` or `publishers`
+        self.changes = 0  # counts the changes of `by_address` and `publishers`
         self.has_news = False  # the published routes may be outdated
         self.to_reconnect: set[str] = set()  # silent connections, to be closed and replaced
         self._next = 0  # round robin over followers
@@ -137,7 +151,7 @@ class Endpoints:
         return self._down - before
 
     def add_nodes(self, addresses: Iterable[str], now_ms: int) -> None:
-        """Also connect to some of these nodes, until the first map names all."""
+        """Connect to some of these nodes too, as long as the client has no shard map that names all nodes."""
         some = islice(addresses, max(limits.CONNECTED_NODES_MAX, limits.REPLICAS_MAX))
         new = {address: Endpoint(address, now_ms) for address in some if address not in self.by_address}
         if new and self.direct and not self.cluster:
@@ -167,7 +181,7 @@ class Endpoints:
         return True
 
     def join(self, cluster: int) -> None:
-        """The first map has arrived: avoid all processes of other clusters."""
+        """Adopt the cluster of the first shard map, and reject all processes that have stated another one."""
         self.cluster = cluster
         for endpoint in self.by_address.values():
             if self.is_foreign(endpoint):
@@ -182,7 +196,10 @@ class Endpoints:
         return bool(endpoint.cluster) and (self.cluster or self.expected_cluster) not in (0, endpoint.cluster)
 
     def greetings(self, now_ms: int) -> list[tuple[str, Hello]]:
-        """A Hello for each process that may have joined a cluster since it was asked, or whose reply was lost."""
+        """Return a Hello for each connected process that has stated no cluster.
+
+        The process may have joined a cluster since it was last asked, or its reply may have been lost.
+        """
         unknown = [one for one in self.by_address.values() if one.connected and not one.cluster]
         due = [one for one in unknown if not one.reject_reason and now_ms - one.greeted_ms >= GREET_AGAIN_MS]
         for endpoint in due:
@@ -205,7 +222,7 @@ class Endpoints:
             self._without_handshake.add(address)
 
     def suspect(self, address: str, now_ms: int) -> bool:
-        """The address did not reply in time. True if it replied until now."""
+        """Mark the address as silent, because it did not reply in time. Returns False if it was marked already."""
         endpoint = self.by_address.get(address)
         if endpoint is None or endpoint.silent_since_ms is not None:
             return False
@@ -214,7 +231,7 @@ class Endpoints:
         return True
 
     def tick(self, now_ms: int) -> None:
-        """Add connections that were silent for SILENT_MS to `renew`."""
+        """Add the connections that have been silent for SILENT_MS to `to_reconnect`."""
         for endpoint in self.by_address.values():
             since_ms = endpoint.silent_since_ms
             if endpoint.connected and since_ms is not None and now_ms - since_ms >= SILENT_MS:
@@ -247,7 +264,7 @@ class Endpoints:
             self.changes += 1
 
     def coordinator(self) -> Endpoint | None:
-        """The leading coordinator of the own cluster, as far as it is known; if none is usable, a connected one."""
+        """Return the coordinator of this cluster that probably leads. If none is usable, return a connected one."""
         connected = {
             one.address: one
             for one in self.by_address.values()

@@ -1,4 +1,4 @@
-"""Finds the key groups that are too large for one shard, so that a gateway can order their first cut."""
+"""Finds the key groups that are too large for one shard, so that a gateway can ask for a split inside them."""
 
 from typing import Final
 
@@ -15,7 +15,7 @@ from zkv.core.shard.large_values.messages import size_of
 from zkv.core.shardmap.key_groups import group_start
 from zkv.core.shardmap.messages import MapSnapshot
 
-_SHARE: Final = 8  # the first group with this part of the shard's bytes is the large one
+_SHARE: Final = 8  # the first key group with over an eighth of the shard's bytes counts as the large one
 
 
 def shards_of(shard_map: MapSnapshot, table: str) -> list[ShardDescriptor]:
@@ -25,7 +25,7 @@ def shards_of(shard_map: MapSnapshot, table: str) -> list[ShardDescriptor]:
 
 
 def keys_to_cut_at(table: str, delimiter: bytes) -> Steps[list[bytes]]:
-    """A key inside each oversized group, after its first row. There are none unless spreading is allowed."""
+    """Return the second key of each oversized key group. Returns none until the cluster's upgrade is finished."""
     answer: SpreadAnswer = yield admin.spreading(table)
     sizes = {size.shard: size.bytes for size in answer.shards if size.oversized_group and answer.is_on}
     found: list[bytes] = []
@@ -36,7 +36,7 @@ def keys_to_cut_at(table: str, delimiter: bytes) -> Steps[list[bytes]]:
 
 
 def _in_large_group(table: str, delimiter: bytes, info: ShardDescriptor, shard_bytes: int) -> Steps[bytes]:
-    """The second key of the group with most bytes of the shard; b"": none. Small groups can precede it."""
+    """Return the second key of the shard's large key group, or b"". Small key groups can precede it."""
     group, second, size = b"", b"", 0
     position: bytes | None = None
     while True:

@@ -8,7 +8,10 @@ from zkv.core.shard.key_counts import KeyCounts, decode_counts
 
 
 def count_keys(table: str) -> Steps[KeyCounts]:
-    """The sums of the shards, one after the other. Each includes all writes that had ended before the call."""
+    """Add up the key counts of all shards, asking one after the other.
+
+    The sum includes all writes that had ended before the call.
+    """
     total = KeyCounts()
     position: bytes | None = b""
     while position is not None:

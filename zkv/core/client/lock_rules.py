@@ -18,9 +18,10 @@ _RETRY_MS_MAX: Final = 500  # between a failed renewal and the next one
 
 
 class Renewable:
-    """A lock or a lease. It is renewed a third of its TTL after the last successful renewal began.
+    """The base of locks, leases and held jobs: something with a TTL that its holder renews.
 
-    A TTL counts from the moment at which the request was sent, because the shard cannot have applied it earlier.
+    A renewal is due a third of the TTL after the last successful one began. A TTL counts from the moment at which its
+    request was sent, because the shard cannot have applied it earlier.
     """
 
     def __init__(self, ttl_s: Duration, clock: Callable[[], int]) -> None:
@@ -41,7 +42,7 @@ class Renewable:
 
     @property
     def is_held(self) -> bool:
-        """Whether the holder has it, and has not given it up."""
+        """Whether the holder has acquired it and not released it. It may have expired nevertheless."""
         raise NotImplementedError
 
     def renew(self) -> Steps[None]:
@@ -53,7 +54,7 @@ class Renewable:
         raise NotImplementedError
 
     def leave(self, error: BaseException | None) -> Steps[None]:
-        """Its block has ended. An error of the release does not replace the exception of the block."""
+        """Release it at the end of its `with` block. An error of the release does not replace the block's exception."""
         try:
             if self.is_held:
                 yield from self.release()
@@ -62,9 +63,10 @@ class Renewable:
                 raise
 
     def keep_alive(self) -> Steps[None]:
-        """Renew. After an error, the next attempt follows soon; the holder's own calls report a loss.
+        """Renew in the background. After an error, schedule another attempt soon.
 
-        Raises InvalidRequest if the client is closed.
+        A loss is not raised here, because the holder's own calls report it. Raises InvalidRequest if the client is
+        closed.
         """
         try:
             yield from self.renew()
@@ -75,9 +77,10 @@ class Renewable:
 
 
 class Acquisition:
-    """One call of `acquire`. While it `is_waiting`, it can be dropped: no request in flight can take the lock.
+    """Lets a cancelled caller stop one call of `acquire` safely.
 
-    `is_abandoned`: the caller was cancelled, so the call does not wait again.
+    While `is_waiting` is set, no request in flight can take the lock, so the call can simply be dropped. The caller
+    sets `is_abandoned` so that the call does not wait again.
     """
 
     def __init__(self) -> None:
@@ -86,7 +89,7 @@ class Acquisition:
 
 
 class LockState(Renewable):
-    """One lock, as its holder knows it. `token` None: it is not held."""
+    """One lock, as its holder knows it. `token` is the version of its row, or None while it is not held."""
 
     def __init__(self, name: bytes, table: str, ttl_s: Duration, clock: Callable[[], int]) -> None:
         super().__init__(ttl_s, clock)
@@ -111,9 +114,10 @@ class LockState(Renewable):
     def acquire(
         self, owner: bytes, wait_s: float | None, *, may_hold: bool = False, call: Acquisition | None = None
     ) -> Steps[bool]:
-        """Take the lock. Returns False if it is not free within `wait_s`; None: wait without a limit.
+        """Take the lock. Returns False if it is not free within `wait_s`; None waits without a limit.
 
-        `owner`: the value of the entry, which no other caller uses. `may_hold`: an earlier call had the same value.
+        `owner` becomes the value of the row, and no other caller may use it. `may_hold` means that an earlier call with
+        the same `owner` may have taken the lock already.
         """
         deadline_ms = None if wait_s is None else self._clock() + wait_s * 1_000
         unanswered: ZkvError | None = None
@@ -172,7 +176,10 @@ class LockState(Renewable):
         return entry is not None and entry.version == self.token
 
     def _take(self, owner: bytes, *, may_hold: bool) -> Steps[int | None]:
-        """One attempt. Returns None if the lock is held now, else the version of its row; 0: there may be none."""
+        """Try once to take the lock. Returns None on success.
+
+        Otherwise returns the version of the other holder's row, or 0 if there may be no row.
+        """
         began_ms, ttl_s = self._clock(), self.ttl_ms / 1_000
         try:
             put = ops.put(self.name, owner, table=self._table, if_absent=True, ttl_s=ttl_s)

@@ -22,7 +22,7 @@ _READ_GROWTH: Final = 8  # from one round to the next, at most
 
 
 def in_rounds(batch: LongBatch[Any], cached: Cached) -> Steps[object]:
-    """The result of the batch, or its error with the result of each key."""
+    """Send the batch in rounds. Returns its results by key, or one error whose `results` has them."""
     results: dict[bytes, object] = {}
     failures: list[ZkvError] = []
     rows_max = limits.ROUND_ROWS_MAX if batch.kind == WRITE else _FIRST_READ_ROWS

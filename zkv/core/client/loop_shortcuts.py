@@ -1,7 +1,7 @@
-"""The lone requests of an event loop. Each takes a Shortcut over the router's own connection (rule 12).
+"""Lets single requests of an event loop take a Shortcut over the router's own connections (rule 12).
 
 The router adopts a call after LOOK_MS, or as soon as it has other work. While requests come in batches, none takes a
-shortcut: in the router's queues they share their groups and frames. No write overtakes those queues.
+shortcut, because in the router's queues they share request groups and frames. No write overtakes those queues.
 """
 
 from typing import Any, Final
@@ -14,16 +14,22 @@ from zkv.core.client.shortcut import LOOK_MS, UNUSUAL, Handover, Shortcut
 from zkv.core.message import Message
 from zkv.core.protocol.frames import ReplyFrame
 
-CALLS_MAX: Final = 8  # at one time, with those that the router has adopted; each path is a session in the shards
-BATCHING_MS: Final = 5  # after a batch
+CALLS_MAX: Final = 8  # calls at a time, including adopted ones; each shortcut is a session in the shards
+BATCHING_MS: Final = 5  # no shortcut call begins for this long after a batch
 
 _Call = tuple[Shortcut, object, int]  # ..., token, sent_ms
 
 
 class LoopShortcuts:
-    """`open`: the calls that the router does not know, by the id of their group, the oldest first.
+    """The shortcut calls of one asyncio client.
 
-    `address`: the receiver of the latest one. `batching_until_ms`: no call begins before. No two calls share a token.
+    Invariants:
+
+    - Each Shortcut is free, has one open call, or waits for the router to end the call that it has adopted.
+    - No two calls share a token.
+
+    `open` has the calls that the router does not know, by the id of their request group, the oldest first. `address` is
+    the receiver of the latest call. No call begins before `batching_until_ms`.
     """
 
     def __init__(self, router: Router) -> None:
@@ -37,7 +43,10 @@ class LoopShortcuts:
     def begin(
         self, request: KeyRequest[Any], token: object, deadline_ms: int, now_ms: int, open_max: int
     ) -> Message | None:
-        """The message to send to `address`. None: submit the request. With `open_max` open calls, a batch begins."""
+        """Begin a call, and return the message to send to `address`. After None, submit the request to the router.
+
+        If `open_max` calls are open already, the requests count as a batch.
+        """
         if now_ms < self.batching_until_ms or deadline_ms - now_ms < LOOK_MS:
             return None
         if request.kind == WRITE and self._router.has_queued:
@@ -57,17 +66,23 @@ class LoopShortcuts:
         return path.frame((group,))
 
     def not_sent(self) -> None:
-        """The message of the latest call could not be sent. Submit its request."""
+        """Undo the latest `begin`, because its message could not be sent.
+
+        The caller submits the request to the router.
+        """
         path = self.open.popitem()[1][0]
         path.not_sent()
         self._free.append(path)
 
     def note_batch(self, now_ms: int) -> None:
-        """Several requests were submitted together, or have ended together."""
+        """Pause the shortcuts, because several requests were submitted together or have ended together."""
         self.batching_until_ms = now_ms + BATCHING_MS
 
     def receive(self, address: str, message: ToClient, now_ms: int, finished: list[Finished]) -> bool:
-        """Add the results of the calls that have ended. False: the router has got the rest, and needs a turn."""
+        """Add the results of the calls that this message ends to `finished`.
+
+        Returns False if the router has got a part of the message, and so needs a turn.
+        """
         if type(message) is not ReplyFrame:
             self.hand_over(now_ms)
             self._router.receive(address, message, now_ms)
@@ -101,7 +116,10 @@ class LoopShortcuts:
             self._submit(path, path.hand_over(None, None, is_lost=False), token, now_ms)
 
     def router_finished(self, finished: list[Finished], now_ms: int) -> None:
-        """The router has ended these requests. Until then, a write on its path would end the retries of a call."""
+        """Free the shortcuts of the adopted calls that the router has ended.
+
+        They were not free earlier, because a new write of a shortcut makes the shard refuse retries of its last one.
+        """
         if len(finished) > 1:
             self.note_batch(now_ms)
         for token, _ in finished if self._adopted else ():

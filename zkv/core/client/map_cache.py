@@ -18,9 +18,11 @@ RETRY_MS: Final = 400  # a request for the map without a reply is repeated after
 
 
 class MapCache:
-    """The map, and whether it lacks a change. Requests for the map are numbered from 1.
+    """The client's copy of the shard map, and the decision when to request it again.
 
-    `changed`: the map has changed; the router handles that and clears the flag.
+    Requests for the map are numbered from 1, and `answered` is the latest one with an answer. So a caller can wait for
+    a map that was requested after it saw a problem. `changed` is set when the map changes; the router then reroutes its
+    requests and clears the flag.
     """
 
     def __init__(self) -> None:
@@ -58,7 +60,7 @@ class MapCache:
         return True
 
     def version_seen(self, version: int, address: str, now_ms: int) -> None:
-        """The process at this address has this version of the map. A newer one is requested after GRACE_MS."""
+        """Note that the process at `address` has this map version. If it is newer, request the map after GRACE_MS."""
         shard_map = self.map
         if shard_map is not None and version > max(shard_map.version, self._version_seen):
             self._version_seen = version
@@ -71,7 +73,11 @@ class MapCache:
         return self._needed
 
     def look_for_table(self, now_ms: int) -> int:
-        """As `request_refresh`, without the pause if the map is small: a table can be absent for each of many calls."""
+        """Request the map because a table is missing in it, and return the request's number.
+
+        For a small map, the usual pause between two requests is shorter, because many calls in a row can each ask for a
+        table that does not exist.
+        """
         self._table_needed = self.request_refresh(now_ms)
         self._hurry(now_ms)
         return self._table_needed

@@ -86,10 +86,13 @@ _CONDITION_MESSAGES: Final = {
 
 
 class Receipt(NamedTuple, Generic[T]):
-    """A result with details of the reply.
+    """The `result` of a request, with details of the reply.
 
-    `version`: 0 if the reply preceded the commit (`w` below majority), or if there is no row. `holders`: the replicas
-    that are known to have the write on disk. `stale_ms`: the maximum age of the result; -1: linearizable.
+    - `version`: the row's version. It is 0 if there is no row, or if the reply preceded the commit.
+    - `shard` and `node`: where the reply came from.
+    - `holders`: the replicas that are known to have the write on disk.
+    - `committed`: False if the reply preceded the commit, which needs a `w` below the majority.
+    - `stale_ms`: the maximum age of the result, or -1 for a linearizable one.
     """
 
     result: T
@@ -108,9 +111,9 @@ class _ReadValue(NamedTuple):
 
 
 class VersionedValue(_ReadValue):
-    """A value with its version and receipt.
+    """A `value` with its `version` and `receipt`, as `get_entry` returns it.
 
-    `ttl_s`: the remaining time; None if the row has no TTL, or if any replica could reply.
+    `ttl_s` is the remaining time to live. It is None if the row has no TTL, or if it was read with `r="any"`.
     """
 
     ttl_s: float | None = None
@@ -151,7 +154,7 @@ def put(
 
 
 def put_keeping_ttl(key: Bytes, value: bytes, *, table: str, if_version: int) -> KeyRequest[int]:
-    """As `put` on the condition of a version, but the expiry time of the row stays. The value must fit into a row."""
+    """Store `value` if the row has this version, and keep the row's expiry time. The value must fit into one row."""
     if len(value) > limits.VALUE_BYTES_MAX:
         raise TooLarge(f"the value has {len(value)} bytes; the maximum that keeps a TTL is {limits.VALUE_BYTES_MAX}")
     operation = PutKeepingTtl(key_bytes(key), value, _expected(if_version, least=1))
@@ -161,7 +164,7 @@ def put_keeping_ttl(key: Bytes, value: bytes, *, table: str, if_version: int) ->
 def expire(
     key: Bytes, ttl_s: Duration | None, *, table: str = "default", if_version: int | None = None
 ) -> KeyRequest[bool]:
-    """Delete the row after `ttl_s`; None: never. Its value and version stay. The result: whether there is one."""
+    """Let the row expire after `ttl_s`, or never with None. The result says whether the row exists."""
     key = key_bytes(key)
     version = ANY_VERSION if if_version is None else _expected(if_version, least=1)
     operation = ExtendTtl(key, 0 if ttl_s is None else ttl_ms(ttl_s), version)
@@ -184,7 +187,7 @@ def ttl_ms(ttl_s: Duration) -> int:
 def delete(
     key: Bytes, *, table: str = "default", if_version: int | None = None, w: Level = "majority"
 ) -> KeyRequest[bool]:
-    """Remove the row. The result: whether there was one; also False if that is unknown (`w` below majority)."""
+    """Remove the row. The result says whether it existed; it is also False if `w` is below the majority."""
     key = key_bytes(key)
     operation = Delete(key) if if_version is None else Delete(key, _expected(if_version, least=1))
     return KeyRequest(WRITE, table, copies_of(w), (operation,), _existed, len(key) + OPERATION_BYTES)
@@ -262,7 +265,7 @@ def mput(
 
 
 def key_twice() -> InvalidRequest:
-    """The error for two keys of an `mput` that are stored alike."""
+    """Return the error for an `mput` with two keys that encode to the same bytes."""
     return InvalidRequest("the batch has a key twice, perhaps as bytes and as str")
 
 
@@ -405,7 +408,7 @@ def all_of(given: Iterable[T], what: str) -> list[T]:
 
 
 def _many(given: Iterable[Any], least: int, most: int, one: Callable[[Any], bytes]) -> list[bytes]:
-    """Apply `one` to each item, unless all are already bytes with `least` to `most` bytes, which is fast to check."""
+    """Convert each item with `one`. If all are bytes with a size from `least` to `most`, skip that, for speed."""
     many = all_of(given, "keys")
     if {*map(type, many)} == {bytes}:
         sizes = {*map(len, many)}

@@ -14,9 +14,10 @@ Fetch = Callable[[Request[T], MakeRequest[T], Duration | None], Pending]  # ...,
 
 
 class ScanPages(Generic[Pending]):
-    """The state of both iterators: the current page, the last returned row, and the prefetched page.
+    """The base of ScanIterator and AsyncScanIterator: the current page, the last returned row, and the next page.
 
-    After an error, the next call requests the page again. StopIteration would look like the end of the table.
+    After an error, the next call requests the page again. A generator would end there, which would look like the end of
+    the table.
     """
 
     def __init__(self, scan: Scan, timeout_s: Duration | None, fetch: Fetch[ScanPage, Pending]) -> None:

@@ -15,7 +15,10 @@ _WHEN_FULL: Final = {one.text: one for one in WhenFull}
 
 
 class TableQuota(NamedTuple):
-    """The quota of a table: `max_bytes` and `when_full`, as set. `used_bytes`: as last reported."""
+    """The quota of a table.
+
+    `max_bytes` and `when_full` are its settings, and `used_bytes` is its last reported size.
+    """
 
     max_bytes: int
     when_full: str

@@ -46,11 +46,15 @@ from zkv.core.shardmap.messages import Partitioner
 from zkv.errors import Conflict, NoSuchTable, QuotaExceeded
 
 _LAST_WAIT_MS: Final = 300  # less time is not worth another request
-_DIVIDED_PARTS_MAX: Final = 16  # a refused group with more reads probably has many small rows, and stays together
+_DIVIDED_PARTS_MAX: Final = 16  # a refused request group with more reads probably has small rows, and stays together
 
 
 class ReplyHandler:
-    """Handles the replies for one router. `unexpected` counts those that match no attempt and no snapshot."""
+    """Matches each reply to its attempt, and then ends the parts of that attempt or retries them.
+
+    Replies without an attempt go to the reservations, the read cache or the snapshots. `unexpected` counts the replies
+    that none of them knows.
+    """
 
     def __init__(self, state: ClientState, read_views: ReadViews, reservations: ReservationCalls) -> None:
         self._read_views, self._reservations = read_views, reservations
@@ -89,7 +93,7 @@ class ReplyHandler:
             endpoint.record_round_trip(now_ms - sent_ms)
 
     def _handle_one(self, attempt: Attempt, reply: GroupReply, node: str, now_ms: int) -> bool:
-        """Returns False if the reply does not match the request."""
+        """Handle the reply to one attempt. Returns False if it does not match the request."""
         if type(reply) is Rejected:
             self._rejected(attempt, reply, now_ms)
             return True
@@ -125,7 +129,7 @@ class ReplyHandler:
         return True
 
     def _need_pieces(self, attempt: Attempt, now_ms: int) -> bool:
-        """A cached read has met a large value. Returns False if all callers accept its header."""
+        """Load the large value that a cached read has met. Returns False if all callers accept its header instead."""
         live = attempt.live_parts()
         if all(part.request.keeps_headers for part in live):
             return False
@@ -201,7 +205,10 @@ class ReplyHandler:
             self._follow(part, action, rule, rejection, now_ms, shared=shared)
 
     def _met_reservation(self, part: SubRequest, now_ms: int, *, shared: bool) -> None:
-        """The commit gives way, or is sent again and then waits. In a shared group, another one may be the cause."""
+        """Handle a write that has met a reservation: it fails with Conflict if it gives way, or else is sent alone.
+
+        In a shared request group, another write may be the cause, so the part is first sent again alone.
+        """
         token = part.request.token
         if isinstance(token, InnerToken) and token.gives_way and not (shared or part.outcome_unknown):
             self._results.part_done(part, Conflict(f"{part.detail} of table {part.request.table}"))
@@ -210,7 +217,7 @@ class ReplyHandler:
             self._redirect(part, now_ms)
 
     def _read_in_pieces(self, part: SubRequest, now_ms: int) -> None:
-        """A row of the group has a large value. The part asks for its header, or a transfer does that."""
+        """Continue a read that has met a large value: ask for the header, or let a transfer load the whole value."""
         request = part.request
         if not request.keeps_headers:
             self._reads_in_pieces.append((part, request.deadline_ms - request.submitted_ms))
@@ -271,7 +278,7 @@ class ReplyHandler:
         self._redirect(part, now_ms)
 
     def _halve(self, part: SubRequest, rule: RetryRule, rejection: Rejected, now_ms: int, *, shared: bool) -> None:
-        """The group was too large. Send each of its parts alone; cut a part in two if it was alone already."""
+        """Handle a request group that was too large: send each part alone, and cut a part in two if it was alone."""
         if not shared and (len(part.items) == 1 or part.request.is_atomic):
             self._results.part_done(part, rejection_error(part, rejection.effect, rule))
             return
@@ -293,7 +300,10 @@ class ReplyHandler:
 
 
 def _may_pass_alone(part: SubRequest, rejection: Rejected, rule: RetryRule) -> bool:
-    """A full disk accepts deletes and their bookkeeping, and a full table all that does not add data."""
+    """Whether a write that was refused in a shared request group may succeed alone.
+
+    A full disk accepts deletes and their bookkeeping, and a table above its quota accepts all writes that add no data.
+    """
     if rule.error is QuotaExceeded:
         return True
     return rejection.reason is Reason.DISK_FULL and any(type(item) is not Put for item in part.items)

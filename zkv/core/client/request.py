@@ -58,7 +58,7 @@ AdminCommand = (
 
 
 class ReplyInfo(NamedTuple):
-    """Which node replied for a group, and which replicas have the write. `stale_ms` -1: linearizable."""
+    """Details of a reply: its shard and node, and the replicas that have the write. See `Receipt`."""
 
     shard: int
     node: str
@@ -68,7 +68,7 @@ class ReplyInfo(NamedTuple):
 
 
 class PieceOf(NamedTuple):
-    """The item of a request for a piece of a large value. `key`: that of the upload."""
+    """Names one piece of a large value: the key under which it was uploaded, the upload's id, and its position."""
 
     key: bytes
     upload: int
@@ -81,9 +81,10 @@ Convert = Callable[[Any, ReplyInfo], object]
 
 
 class Request(Generic[T_co]):
-    """One call. `submit` sets `token`, which identifies the caller, and `deadline_ms`.
+    """One call, whose result has the type T_co. A request can be submitted only once.
 
-    `keeps_headers`: the result of a read has a LargeValue in place of each large value.
+    `Router.submit` sets `token`, which identifies the caller, and `deadline_ms`. With `keeps_headers`, the result of a
+    read has a LargeValue header in place of each large value.
     """
 
     __slots__ = ("deadline_ms", "keeps_headers", "token")
@@ -95,11 +96,16 @@ class Request(Generic[T_co]):
 
 
 class KeyRequest(Request[T_co]):
-    """A call on keys: operations, keys or one ScanWindow, all of one kind, level and table.
+    """A call on the keys of one table. Its `items` are write operations, keys to read, or one ScanWindow.
 
-    `single`: the result is that of the only item; otherwise it is a dict by key. `remaining` counts unfinished items.
-    `is_atomic`: the items must stay together in one group (rule 29). `is_separate`: each item is an atomic batch of its
-    own. `protocol`: a node must have stated it; only requests with the same one share a group.
+    All items have the same `kind` and `level`. `convert` turns the raw results into the caller's result.
+
+    - With `single`, the result is that of the only item. Otherwise it is a dict by key, which `results` collects while
+      `remaining` counts the unfinished items.
+    - With `is_atomic`, the items must stay together in one request group (rule 29). With `is_separate`, each item is an
+      atomic batch of its own.
+    - `protocol` is the lowest version that the node must have stated. Only requests with the same `protocol` share a
+      request group.
     """
 
     is_atomic: ClassVar[bool] = False
@@ -137,9 +143,10 @@ class KeyRequest(Request[T_co]):
 
 
 class LongBatch(KeyRequest[T_co]):
-    """A batch that does not fit one request. It has no `items`: `long_batches` sends its `rows` as `part_class`.
+    """A batch that does not fit one request, so `long_batches` sends it in rounds.
 
-    No two rows have the same key. `is_stopped`: the caller does not wait any more, so no further round is sent.
+    It has `rows` in place of `items`, and each key occurs once. Each round consists of requests of `part_class`.
+    `is_stopped` means that the caller no longer waits, so no further round is sent.
     """
 
     __slots__ = ("is_stopped", "part_class", "rows")
@@ -159,16 +166,16 @@ class LongBatch(KeyRequest[T_co]):
         self.is_stopped = False
 
     def stop(self, _future: object = None) -> None:
-        """Any thread may call this, and so may a future when it is done."""
+        """Send no further round. Any thread may call this, and it can be the done callback of a future."""
         self.is_stopped = True
 
 
 class InnerToken:
-    """The token of a request that is a step of another one. Its result does not go to the caller.
+    """The token of a request that is a step of another request. Its result goes to the router, not to a caller.
 
-    `must_restart`: the step had no effect, and can succeed only with other shards or sequence numbers. `is_poll`: it is
-    a request of a changefeed, otherwise of a transaction. `table_id`: the only table that may get it; 0: any table of
-    the name.
+    - `must_restart` means that the step had no effect, and can succeed only with other shards or sequence numbers.
+    - `is_poll` marks a request of a changefeed. Other steps belong to transactions.
+    - `table_id` is the only table that may get the step, or 0 for any table of that name.
     """
 
     is_poll: ClassVar[bool] = False
@@ -186,7 +193,7 @@ class InnerToken:
 
 
 class BatchRole(IntEnum):
-    """What an atomic batch does for its transaction: all of it, or one step in one shard."""
+    """The role of an atomic batch: a whole transaction, or its prepare, commit or release in one shard."""
 
     SINGLE = 1
     PREPARE = 2
@@ -197,8 +204,8 @@ class BatchRole(IntEnum):
 class AtomicRequest(KeyRequest[T_co]):
     """An atomic batch in one shard. `convert` gets all results at once and returns the caller's result.
 
-    `commit_shard` and `participants`: see AtomicBatch. They are set for the parts of a transaction over several shards.
-    `is_unchanged`: it is a wait for which the leader had no change near the deadline (see `wait_probes`).
+    `commit_shard` and `participants` are set for the parts of a transaction over several shards; see AtomicBatch.
+    `is_unchanged` marks a wait for which the leader had no change shortly before the deadline (see `wait_probes`).
     """
 
     __slots__ = ("commit_shard", "is_unchanged", "participants")
@@ -223,7 +230,7 @@ class AtomicRequest(KeyRequest[T_co]):
 
     @property
     def role(self) -> BatchRole:
-        """Only batches of one role share a group, so that a commit or a release never waits for a lock."""
+        """The role of the batch. Only batches of one role share a request group, so no commit waits for a lock."""
         if self.commit_shard is not None:
             return BatchRole.PREPARE
         if self.participants:
@@ -240,7 +247,7 @@ class AtomicRequest(KeyRequest[T_co]):
 
 
 class SeparateBatches(AtomicRequest[T_co]):
-    """Writes that need an atomic batch, each on its own. `convert` and the result are those of other batches."""
+    """A batch of independent writes, each of which is sent as its own atomic batch, such as puts with a TTL."""
 
     __slots__ = ()
     is_separate: ClassVar[bool] = True
@@ -254,9 +261,9 @@ class PartRequest(AtomicRequest[T_co]):
 
 
 class Holding:
-    """What the router keeps of a Reservation. It sets `holder` and `began_ms` for the first request.
+    """The router's state of one Reservation. The router sets `holder`, its id, and `began_ms` at the first request.
 
-    `shards`: those that may have the reservation. `is_held`: each request so far has got its keys.
+    `shards` lists the shards that may have the reservation. `is_held` means that each request so far has got its keys.
     """
 
     def __init__(self, age_ms: int) -> None:
@@ -267,14 +274,16 @@ class Holding:
 
 
 class CommitRequest(Request[T_co]):
-    """A transaction: operations on any tables, with the conditions on what it has read first.
+    """The commit of a transaction: first the conditions on what it has read, then its writes, on any tables.
 
-    `items`: (table, operation). `convert` gets all results in the order of the items.
-    `extension_ms`: by how much `extend` can still postpone the deadline.
-    `reservation`: that of the attempt. The commit passes it, and ends it.
-    `gives_way`: fail with Conflict if another transaction has reserved a written key, because the caller will repeat
-    the transaction with a reservation. Others wait. A commit whose reservation is held gives way in the first second
-    of its transaction. Later it waits too, so a holder that claims to be older cannot refuse it for ever.
+    - `items` are pairs of a table and an operation. `convert` gets all results in their order.
+    - `extension_ms` is how far `extend` can still postpone the deadline.
+    - `reservation` is the reservation of this attempt, if it has one. It does not delay this commit, which ends it.
+    - With `gives_way`, the commit fails with Conflict if another transaction has reserved a written key. The caller
+      then repeats it with its own reservation. Without the flag, the commit waits.
+
+    A commit that holds a reservation gives way only in the first second of its transaction. Later it waits too, so that
+    a holder that claims to be older cannot refuse it for ever.
     """
 
     __slots__ = ("convert", "extension_ms", "gives_way", "items", "reservation", "size", "submitted_ms", "timeout_ms")
@@ -290,7 +299,7 @@ class CommitRequest(Request[T_co]):
         self.reservation: Holding | None = None
 
     def extend(self, now_ms: int) -> None:
-        """A step has succeeded, so the next one has the whole timeout again."""
+        """Give the next step the whole timeout again, because a step has succeeded."""
         if now_ms < self.deadline_ms:
             added_ms = max(0, min(now_ms + self.timeout_ms - self.deadline_ms, self.extension_ms))
             self.deadline_ms += added_ms
@@ -304,10 +313,10 @@ class NewUploadId(Request[int]):
 
 
 class AdminRequest(Request[T_co]):
-    """A command for the coordinator; its message id is set when it is sent.
+    """A request about the cluster. Normally it carries a `command` for the coordinator.
 
-    Without a command, the request reads the shard map, or with `all_nodes` the statistics of every process. With
-    `database`, the name of a table, it reads only its DatabaseLook.
+    Without a command, it reads the client's shard map. With `all_nodes`, it reads the statistics of every process
+    instead. With `database`, the name of a table, it reads only the DatabaseLook of that table.
     """
 
     __slots__ = ("all_nodes", "command", "database")

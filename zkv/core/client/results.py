@@ -13,7 +13,11 @@ Finished = tuple[object, object]  # (token, result or ZkvError)
 
 
 class Results:
-    """Counts unfinished requests and collects finished ones. Each part and each request ends exactly once."""
+    """Counts unfinished requests and collects the results of finished ones.
+
+    Each part and each request ends exactly once. The results for callers wait in `finished`. Those of the router's own
+    steps wait in `inner` and `polls`, and are not counted in `awaited`.
+    """
 
     def __init__(self) -> None:
         self.finished: list[Finished] = []
@@ -22,7 +26,7 @@ class Results:
         self.polls: list[tuple[InnerToken, object]] = []  # results of the requests of changefeeds
 
     def group_done(self, attempt: Attempt, results: Sequence[object], reply: ReplyInfo) -> None:
-        """Distribute the results of a group to its parts."""
+        """Distribute the results of an answered request group to its parts."""
         position = 0
         finished = self.finished
         for part, count in attempt.spans:

@@ -43,7 +43,7 @@ class RetryAction(Enum):
     REROUTE = 1  # send it to the new leader at once
     PAUSE = 2  # send it again after a pause
     RENUMBER = 3  # the sequence numbers are void: use a new session if the write cannot have taken effect
-    HALVE = 4  # send smaller groups at once
+    HALVE = 4  # send smaller request groups at once
     FAIL = 5  # every other attempt would end alike
 
 
@@ -87,7 +87,7 @@ def pause_ms(tries: int, hint_ms: int, rng: Rng) -> int:
 
 
 def budget_of(left_ms: int) -> int:
-    """The time that a group states for its request. A node drops the whole frame if it is negative or too large."""
+    """Return the time limit that a request group states. A node would drop the whole frame for an invalid one."""
     return min(max(left_ms, 0), limits.DEADLINE_MS_MAX)
 
 
@@ -159,7 +159,10 @@ def not_sent(cause: ZkvError) -> ZkvError:
 
 
 def combined_error(results: dict[bytes, object], failures: list[ZkvError], failed: int, *, writes: bool) -> ZkvError:
-    """As `batch_error`. `failures`: each error of the results at least once. `failed`: the number of their keys."""
+    """Return one error for a batch with these results by key, whose effect covers the whole batch.
+
+    `failures` has each error of the results at least once, and `failed` is the number of keys that failed.
+    """
     worst = max(failures, key=lambda failure: failure.effect == "unknown")
     in_part = f"{failed} of {len(results)} keys failed (see `.results`): "
     error = type(worst)(f"{in_part if failed < len(results) else ''}{worst.what}")

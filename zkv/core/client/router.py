@@ -1,9 +1,8 @@
 """The client's logic without sockets: where to send each request, how to handle each reply, when to retry.
 
-The owner submits requests, passes in the messages that arrive, calls `tick`, sends what `take` returns, and passes
-finished requests to their callers. All requests of one turn for one node leave in one message; throughput depends on
-that. Nothing here reads a clock: `now_ms` is an argument. Every request ends by its deadline; each piece of a
-large value and each round of a long batch has its own.
+In each turn, the owner submits requests, passes in the messages that have arrived, and calls `tick`. It then sends what
+`take_messages` returns, and gives the results of `finished` to the callers. All requests of one turn for one node leave
+in one message; throughput depends on that. Nothing here reads a clock: `now_ms` is an argument.
 """
 
 from typing import Final
@@ -54,12 +53,20 @@ ToClient = ReplyFrame | m.Welcome | m.MapAnswer | LoginReply | AdminReply | KeyS
 
 
 class Router:
-    """One client. Input: submit, receive, heard, connected, disconnected, returned, tick. Output: take, finished.
+    """Takes the requests of one client to their shards, and retries them until they have a result.
 
-    `addresses`: coordinators or nodes, in order of preference. `direct` False: the client sends only to these
-    addresses, and the first node among them forwards its requests. `wall_ms`: milliseconds since 1970, for the
-    timestamp in the client id. With `credentials`, the owner sends what `user.wrap` returns for each message.
-    `cache`: the capacity of the read cache in bytes. The owner asks `cache.answer` before it submits a plain read.
+    Invariants:
+
+    - `finished` returns each submitted request exactly once, by its deadline. Each piece of a large value and each
+      round of a long batch has its own deadline.
+    - A retried write keeps its sequence numbers, unless it cannot have taken effect (rules 12 and 13).
+    - An error has the effect "none" only if no attempt can have written anything.
+
+    The work is done by handlers that share one ClientState. The owner of the sockets also uses these fields:
+
+    - `endpoints` has the addresses to connect to.
+    - `cache` is the read cache. The owner asks `cache.answer` before it submits a read of keys.
+    - `user` is the login, if there are `credentials`. The owner sends what `user.wrap` returns for each message.
     """
 
     def __init__(
@@ -73,6 +80,11 @@ class Router:
         credentials: Credentials | None = None,
         cache: int = 0,
     ) -> None:
+        """`addresses` are coordinators or nodes, in order of preference.
+
+        Without `direct`, the client sends only to them, and the first node among them forwards its requests. `wall_ms`
+        is the time since 1970, for the timestamp in the client id. `cache` is the capacity of the read cache in bytes.
+        """
         state = ClientState(addresses, direct=direct, rng=rng, wall_ms=wall_ms, now_ms=now_ms, cache=cache)
         self.cache, self._holder = state.cache, state.holder
         self.user = UserSession(credentials, rng) if credentials is not None else None
@@ -113,7 +125,7 @@ class Router:
 
     @property
     def extended_ms(self) -> int:
-        """The latest deadline of a step. A call with pieces, parts or rounds can outlast its own."""
+        """The latest deadline of any step. A call with pieces, parts or rounds can outlast its own deadline."""
         return max(self.transfers.until_ms, self._commits.until_ms)
 
     def _submit_other(self, request: Request[object], now_ms: int) -> None:
@@ -138,9 +150,9 @@ class Router:
             self._read_views.submit(request, now_ms)
 
     def new_shortcut(self, *, shares_thread: bool = False) -> Shortcut:
-        """A new shortcut. Keep it for further calls: its first write creates a session in the shard.
+        """Create a Shortcut. Keep it for further calls, because its first write creates a session in the shard.
 
-        `shares_thread`: it runs in the router's thread, so it can fill the read cache and release its keys.
+        With `shares_thread`, it runs in the router's thread, and so can fill the read cache and release its keys.
         """
         holder = self._holder if shares_thread and self.cache.capacity else None
         self._shortcuts_created += 1
@@ -152,7 +164,7 @@ class Router:
         return () if routes is None else routes.starts
 
     def _adopt(self, call: Handover, now_ms: int) -> None:
-        """Continue as if the router had sent the attempt."""
+        """Take over a call from a Shortcut, as if the router itself had sent its first attempt."""
         request, attempt, frame = call.request, call.attempt, call.frame
         request.token = call.token
         self._publish()
@@ -167,7 +179,7 @@ class Router:
         self._routing.place(part, now_ms)
 
     def reject(self, token: object, error: Exception) -> None:
-        """`submit` has raised this error: the request was not created by `zkv.requests`."""
+        """End a request with InvalidRequest, because it is malformed and `submit` has raised `error` for it."""
         invalid = InvalidRequest(f"the request was not created by zkv.requests: {error!r}")
         invalid.__cause__ = error
         self._results.complete(token, invalid)
@@ -327,7 +339,7 @@ class Router:
         return soonest
 
     def take_messages(self, now_ms: int) -> list[tuple[str, Message]]:
-        """(address, message) of everything to send now. The owner passes what it cannot send to `returned`."""
+        """Return (address, message) for everything to send now. The owner reports a failed send by `send_failed`."""
         if self.map_cache.changed:
             self._follow_map(now_ms)
         if self.endpoints.has_news:
@@ -440,7 +452,7 @@ class Router:
             self._outbox.add_message(endpoint.address, m.MapRequest(number))
 
     def _follow_map(self, now_ms: int) -> None:
-        """The map has changed. Reroute what waited for that, and what waits for a node that is down or not leader."""
+        """Adapt to a changed map: update the addresses, and reroute requests that wait for a map or an old leader."""
         self.map_cache.changed, self.endpoints.has_news = False, True
         shard_map = self.map_cache.map
         assert shard_map is not None
@@ -467,7 +479,7 @@ class Router:
 
 
 def _with_refusal(result: object, refusal: str) -> object:
-    """A process only sees that a request has no login. The client knows why."""
+    """Replace a node's error about a missing login by the reason for which this client's login was refused."""
     if not isinstance(result, AccessDeniedError) or result.what != NO_LOGIN:
         return result
     error = AccessDeniedError(refusal, effect=result.effect, advice=LOGIN_ADVICE)

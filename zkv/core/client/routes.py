@@ -14,7 +14,7 @@ from zkv.ids import NodeId
 
 
 class Route:
-    """A usable connection. `protocol`: as the node has stated it. `attempt_ms`: the timeout of a first attempt."""
+    """The connection for a shard's requests, with the node's `protocol` and the timeout of a first attempt."""
 
     __slots__ = ("address", "attempt_ms", "forwarding", "protocol")
 
@@ -34,7 +34,11 @@ class TableRoutes(NamedTuple):
 
 
 class Routes:
-    """The routes at one moment. `token`: of the login; None: the client has no user."""
+    """An unchanging copy of the shard map's tables and the usable connections.
+
+    `token` is the token of the login, or None if the client has no user. Until the client has a map and is logged in,
+    `tables` is empty, so no call takes a shortcut.
+    """
 
     __slots__ = ("_forwarder", "_nodes", "cluster", "map_version", "tables", "token")
 

@@ -104,9 +104,9 @@ def page_of(window: ScanWindow, page: Page, info: ShardDescriptor, partitioner: 
 
 
 def must_fetch_again(error: ZkvError, ahead_s: float, left_s: float) -> bool:
-    """Whether a request that failed is repeated for the consumer of an iterator.
+    """Whether a prefetched request that has failed is sent again for the consumer of an iterator.
 
-    `ahead_s`: how long before the consumer's call it was sent. `left_s`: what is left of the timeout of that call.
+    `ahead_s` is how long before the consumer's call the request was sent. `left_s` is the rest of that call's timeout.
     """
     return is_temporary(error) and ahead_s >= _AHEAD_S_MIN and left_s > 0
 
@@ -220,7 +220,7 @@ def _bound(given: Bytes | None, what: str) -> bytes:
 
 
 def encode_cursor(position: bytes | None, *, reverse: bool) -> str:
-    """The cursor for the position of a page. That can be longer than a key, so it is no valid `start`."""
+    """Encode a position as a cursor. A position can be longer than a key, so it could not be passed as `start`."""
     encoded = b"" if position is None else b"+" + position
     return ("r" if reverse else "f") + urlsafe_b64encode(encoded).decode()
 

@@ -30,10 +30,11 @@ _SWEEP_MS: Final = 10  # the minimum between sweeps: each one searches the whole
 
 
 class ShardRouting:
-    """The queue of each shard, and the parts that have no shard yet.
+    """Routes each part to the queue of its shard, and holds the parts that have no shard yet.
 
-    `without_shard`: parts for which the map has no shard; the router lets them wait. `sweep_at`: when to search for
-    expired parts; no part here has an earlier deadline.
+    `queues` has a queue for each shard that was used, and `nonempty` those with parts. `without_table` has the parts
+    that wait for a map with their table. `without_shard` has the parts for whose key the map has a gap; the router lets
+    them wait. `sweep_at` is when to search for parts whose deadline has passed.
     """
 
     def __init__(self, map_cache: MapCache, results: Results) -> None:
@@ -80,9 +81,10 @@ class ShardRouting:
             self._place_batch(part, shard_map, table)
 
     def place_at(self, part: SubRequest, info: ShardDescriptor | None, now_ms: int) -> None:
-        """As `place`, but faster if `info` has all keys of the part, and the map still has that range.
+        """Queue a part whose keys are all in the shard `info`, without a lookup if the map still has that range.
 
-        The version of the map cannot show that: the reply of a node can add a split to the same version.
+        The check compares range versions. The version of the map would not do, because the reply of a node can add a
+        split to a map without changing its version.
         """
         shard_map = self._map_cache.follower.map
         present = shard_map.shards.get(info.shard) if shard_map is not None and info is not None else None
@@ -235,7 +237,7 @@ class ShardRouting:
 
 
 def restart(part: SubRequest) -> None:
-    """The part is a step of a transaction, and only a new beginning can help."""
+    """If the part is a step of a transaction, mark that the transaction must begin again."""
     if isinstance(part.request.token, InnerToken):
         part.request.token.must_restart = True
 

@@ -1,11 +1,11 @@
-"""The shortcut of a lone request: one group to the leader and one reply, without the router's queues and timers.
+"""The shortcut for a single call: one request group to the leader and one reply, without the router's queues.
 
-A Shortcut has one call at a time, and a session of its own. It only reads published routes, so it can run in any
-thread. It makes the first attempt of a call and knows only success. The router adopts every other case as a Handover:
-an attempt that has the numbers, the session and the shard of the first one (rule 12).
+A Shortcut has one call at a time, and its own write session. It only reads the routes that the router has published, so
+it can run in any thread. It makes the first attempt of a call, and handles only success. In every other case the router
+adopts the call as a Handover, and retries it with the same session, sequence numbers and shard (rule 12).
 
-A call has one key, or it is a read or an atomic batch with a few keys in one shard. Each operation of a batch has a
-sequence number of its own, so a batch takes consecutive numbers.
+A call has one key, or it is a read or an atomic batch with a few keys in one shard. Each operation of a batch has its
+own sequence number, so a batch takes consecutive numbers.
 """
 
 from bisect import bisect_right
@@ -44,9 +44,9 @@ from zkv.core.shardmap.partitioner import hash_partition
 from zkv.ids import ClientId, ShardId
 
 UNUSUAL: Final = object()  # in place of a result: hand the call over
-LOOK_MS: Final = 20  # the owner asks `is_waiting` at this interval
-IDS_PER_SHORTCUT: Final = 1 << 44  # group ids; those of the router are in the first such block
-KEYS_MAX: Final = 8  # of one call; the window of a session has room for so many numbers
+LOOK_MS: Final = 20  # while it waits for a reply, the caller asks `is_waiting` at this interval
+IDS_PER_SHORTCUT: Final = 1 << 44  # each shortcut has a block of request group ids; the router has the first
+KEYS_MAX: Final = 8  # keys of one call; the window of a session has room for this many sequence numbers
 BATCH_OPERATIONS: Final = frozenset({CheckVersion, Put, PutWithTtl, Delete})  # the kinds that a batch can have
 
 _KEY_OF: Final = attrgetter("key")
@@ -54,9 +54,10 @@ _WITH_TTL: Final = frozenset({PutWithTtl, ExtendTtl, IncrementWithTtl})
 
 
 class Handover(Request[Any]):
-    """A call whose first attempt a Shortcut has sent. Its result is that of `request`.
+    """A call whose first attempt a Shortcut has sent, and which the router must finish.
 
-    `frame`: the reply, if there is one. `is_lost`: no reply can reach the router.
+    Its result is that of `request`. `frame` has the reply, if one has arrived. `is_lost` means that no reply can reach
+    the router, because the attempt used another connection.
     """
 
     __slots__ = ("attempt", "frame", "is_lost", "request", "route")
@@ -71,11 +72,13 @@ class Handover(Request[Any]):
 
 
 class Shortcut:
-    """One call at a time: `begin`, then `end`, `hand_over` or `not_sent`. Create it by `Router.shortcut`.
+    """Sends the first attempt of one call at a time. `Router.new_shortcut` creates it.
 
-    `address` and `id`: the receiver and the id of the latest group. After a handover, the next call should wait until
-    the router has ended this one. A later write makes the shard refuse retries of the earlier one.
-    Without a `holder`, it leaves the reads that fill the cache to the router.
+    The owner calls `begin`, and then `end`, `hand_over` or `not_sent`. After a handover, the next call should wait
+    until the router has ended this one, because a later write makes the shard refuse retries of the earlier write.
+
+    `address` and `id` are the receiver and the id of the latest request group. Without a `holder`, the shortcut leaves
+    reads that fill the cache to the router.
     """
 
     __slots__ = (
@@ -98,20 +101,23 @@ class Shortcut:
     _request: KeyRequest[Any]
     _info: ShardDescriptor
     _route: Route
-    _cached_read: CachedRead  # of a request with the flag CACHED
+    _cached_read: CachedRead  # the request group, if the request has the flag CACHED
 
     def __init__(self, source: RouteSource, sessions: ClientSessions, first_id: int, holder: Holder | None) -> None:
         self._source, self._sessions, self._holder = source, sessions, holder
         self._release: ReleaseGrants | None = None  # it precedes the next group
         self._routes = source.routes
-        self._known: dict[ShardId, Route] = {}  # by `_routes`
+        self._known: dict[ShardId, Route] = {}  # computed from `_routes`
         self._client = b""  # the id of the session, from the first write on
         self._sequence = 0  # of the last operation of the latest write
         self.address = ""
         self.id = first_id
 
     def begin(self, request: KeyRequest[Any], deadline_ms: int, now_ms: int) -> Group | None:
-        """The group to send to `address`. None: the request needs the router, and nothing has changed."""
+        """Begin a call, and return the request group to send to `address`.
+
+        Returns None, and changes nothing, if the request needs the router.
+        """
         routes = self._source.routes
         if routes is not self._routes:
             self._known = {}
@@ -148,7 +154,10 @@ class Shortcut:
         return group
 
     def frame(self, groups: tuple[Group, ...]) -> Message:
-        """The message for `address`, with the token of the login. It can have the groups of other paths, too."""
+        """Wrap request groups in the message for `address`, with the login's token.
+
+        Other shortcuts' groups may join.
+        """
         routes = self._routes
         if self._release is not None:
             groups, self._release = (self._release, *groups), None
@@ -156,7 +165,7 @@ class Shortcut:
         return frame if routes.token is None else UserRequest(routes.token, frame)
 
     def end(self, reply: GroupReply, frame: ReplyFrame) -> object:
-        """The result or ZkvError for the reply with `id`. UNUSUAL: give this reply to `hand_over`."""
+        """Return the result or ZkvError for the reply with `id`. After UNUSUAL, give the reply to `hand_over`."""
         request = self._request
         if frame.map_version > self._routes.map_version:
             return UNUSUAL  # the router requests the newer map
@@ -181,17 +190,17 @@ class Shortcut:
         return batch_error(results, writes=False) or results
 
     def is_waiting(self, now_ms: int) -> bool:
-        """Whether to wait longer for the reply. Not after the timeout of the attempt, or for another leader."""
+        """Whether to go on waiting for the reply: the attempt has not timed out, and the shard's route is unchanged."""
         request = self._request
         is_in_time = now_ms < min(request.deadline_ms, request.submitted_ms + self._route.attempt_ms)
         return is_in_time and is_current(self._source.routes, request.table, self._info, self._route)
 
     def not_sent(self) -> None:
-        """The group could not be sent. The request can be submitted as a new one."""
+        """Undo `begin` because nothing could be sent. The request can then be submitted as a new one."""
         self._request.deadline_ms = 0
 
     def hand_over(self, reply: GroupReply | None, frame: ReplyFrame | None, *, is_lost: bool = True) -> Handover:
-        """The call as a request for the router. `is_lost` False: it was sent over the router's own connection."""
+        """Return the call as a request for the router. Pass `is_lost=False` if it used the router's own connection."""
         request, route = self._request, self._route
         part = SubRequest(request, request.items, request.size)
         if request.kind == WRITE:
@@ -215,16 +224,16 @@ class Shortcut:
         self, request: KeyRequest[Any], info: ShardDescriptor, route: Route, budget_ms: int, now_ms: int
     ) -> Group | None:
         items: Any = request.items
-        number, is_plain = self.id + 1, type(request) is KeyRequest
+        number, is_simple = self.id + 1, type(request) is KeyRequest
         if request.kind == READ:
-            if is_plain and request.level & CACHED:
+            if is_simple and request.level & CACHED:
                 return self._read_for_cache(request, info, route, budget_ms)
-            if is_plain and request.level == WITH_TTL and route.protocol >= OLDEST_PROTOCOL:
+            if is_simple and request.level == WITH_TTL and route.protocol >= OLDEST_PROTOCOL:
                 return GetWithTtl(number, info.shard, info.range_version, budget_ms, False, items)
             return None
         if request.level != MAJORITY or request.size > limits.VALUE_BYTES_MAX:
             return None
-        if not is_plain and (route.protocol < request.protocol or (request.single and not _is_with_ttl(request))):
+        if not is_simple and (route.protocol < request.protocol or (request.single and not _is_with_ttl(request))):
             return None
         if not self._client:
             self._client = self._sessions.id_above(b"", now_ms)
@@ -233,7 +242,7 @@ class Shortcut:
         shard, version, client = info.shard, info.range_version, self._client
         if self._holder is not None:
             self._release = self._holder.before_write(shard, items)
-        if is_plain:
+        if is_simple:
             return WriteGroup(number, shard, version, budget_ms, client, first, first, MAJORITY, False, items)
         batches = (AtomicBatch(first, items),)
         return AtomicGroup(number, shard, version, budget_ms, client, first, MAJORITY, False, batches)
@@ -241,7 +250,10 @@ class Shortcut:
     def _read_for_cache(
         self, request: KeyRequest[Any], info: ShardDescriptor, route: Route, budget_ms: int
     ) -> Group | None:
-        """Only the router opens a lease. If the shard grants nothing, the request loses its flag."""
+        """Build a read that fills the cache, or return None if the shard has no lease yet: only the router opens one.
+
+        If the shard grants nothing now, the request loses its flag CACHED and becomes an ordinary read.
+        """
         holder, number = self._holder, self.id + 1
         lease = holder.leases.get(info.shard) if holder is not None else None
         if holder is None or lease is None or lease.address != route.address or route.forwarding:

@@ -1,6 +1,6 @@
-"""Keys that scatter the key groups of a range table over its shards, while each group stays in key order.
+"""Keys that scatter the key groups of a range table over its shards, while each key group stays in order.
 
-Keys in order, such as dates or rising numbers, would otherwise all be written to one shard.
+Without this, keys that rise, such as dates or counters, would all be written to one shard.
 """
 
 from typing import Final
@@ -15,9 +15,10 @@ _SPREAD_CHARACTERS: Final = b"0123456789abcdef."
 
 
 def spread(key: Bytes, delimiter: Bytes = "/") -> bytes:
-    """Return the key with the hash of its group in front: b"user7/cart" becomes b"81ac.user7/cart".
+    """Return the key with a hash in front, which scatters rising keys: b"user7/cart" becomes b"81ac.user7/cart".
 
-    Keys that are equal up to the first delimiter get the same hash. Use the delimiter of the table.
+    Keys that are equal up to the first delimiter get the same hash, and so stay together. Use the delimiter of the
+    table.
     """
     byte = plain_bytes(delimiter, "delimiter")
     if len(byte) != 1 or byte in _SPREAD_CHARACTERS:

@@ -16,11 +16,11 @@ from zkv.core.raft.ready import Rng
 
 
 class ClientState:
-    """Shared by the router, the batcher, the reply handler, the timeout handler and the admin calls.
+    """The state that the router shares with its handlers for sending, replies, timeouts and admin calls.
 
     A part of a request waits in `routing` until it is sent, in `in_flight` for a reply, and in `backoff` for its next
-    attempt. `results` counts the requests and collects those that have ended. `reads_in_pieces`: reads that have met a
-    large value, each with its timeout; see `large_values.transfers`.
+    attempt. `results` counts the requests and collects those that have ended. `outbox` has the messages of this turn.
+    `reads_in_pieces` has the reads that have met a large value, each with its timeout; see `large_values.transfers`.
     """
 
     __slots__ = (

@@ -13,7 +13,7 @@ Steps: TypeAlias = Generator[Request[Any], Any, T]
 
 
 class Together(Request[Any]):
-    """Requests that do not depend on each other. The result is a list with the result or the ZkvError of each."""
+    """A step that sends independent requests at once. Its result lists the result or ZkvError of each."""
 
     __slots__ = ("requests",)
 
@@ -23,7 +23,7 @@ class Together(Request[Any]):
 
 
 class TimeLimited(Request[Any]):
-    """A request that waits for something. At its own time limit, its result says that nothing has happened."""
+    """A step with its own timeout, for a request that waits for a change and reports none when the time is over."""
 
     __slots__ = ("request", "timeout_s")
 
@@ -34,7 +34,7 @@ class TimeLimited(Request[Any]):
 
 
 class Pause(Request[None]):
-    """Continue after this time."""
+    """A step that sends nothing, and lets the operation continue after `pause_s`."""
 
     __slots__ = ("pause_s",)
 

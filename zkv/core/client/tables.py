@@ -1,4 +1,4 @@
-"""What a table handle does to the keys and values of a client's calls."""
+"""Encodes the arguments and decodes the results of a table handle's calls."""
 
 from collections.abc import Iterable, Mapping
 from typing import Generic, NamedTuple, TypeVar, cast
@@ -47,21 +47,21 @@ class TableCodec(ValueCodec[T]):
         self.name = table
 
     def value(self, key: Bytes, data: bytes | None, default: R) -> T | R:
-        """The result of `get`."""
+        """Decode the result of `get`, or return `default` if there is no row."""
         return default if data is None else self.decode(key, data)
 
     def entry(self, key: Bytes, entry: VersionedValue | None) -> TableEntry[T] | None:
-        """The result of `get_entry`."""
+        """Decode the result of `get_entry`."""
         return None if entry is None else TableEntry(self.decode(key, entry.value), entry.version, entry.ttl_s)
 
     def encode_all(self, rows: Mapping[K, T]) -> dict[K, bytes]:
-        """The argument of `mput`."""
+        """Encode the rows of `mput`."""
         if not isinstance(rows, Mapping):
             raise InvalidRequest(f"rows must be a mapping of keys to values, not {type(rows).__name__}")
         return {key: self.encode(key, value) for key, value in rows.items()}
 
     def values(self, keys: Iterable[K], found: Mapping[bytes, bytes | None]) -> dict[K, T]:
-        """The result of `mget`: only the keys that have a row."""
+        """Decode the result of `mget`, and leave out the keys without a row."""
         return {key: self.decode(key, data) for key, data in as_given(keys, found).items() if data is not None}
 
 
@@ -93,5 +93,5 @@ class RowCodec(Generic[K, T]):
 
 
 def as_given(keys: Iterable[K], results: Mapping[bytes, R]) -> dict[K, R]:
-    """The results of a batch under the caller's keys."""
+    """Return the results of a batch under the keys as the caller gave them, str or bytes."""
     return {key: results[key_bytes(key)] for key in keys}

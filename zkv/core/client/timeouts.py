@@ -79,14 +79,17 @@ class TimeoutHandler:
                 self._backoff.back_off(part, now_ms)
 
     def adopt(self, attempt: Attempt, timeout_ms: int, now_ms: int, *, is_given_up: bool) -> None:
-        """The attempt was sent by a shortcut. `is_given_up`: retry it now, unless its timer is due anyway."""
+        """Track an attempt that a Shortcut has sent.
+
+        With `is_given_up`, retry it now, unless its timer is due anyway.
+        """
         request = attempt.spans[0][0].request
         self._in_flight.start(attempt, request.submitted_ms, timeout_ms)
         if is_given_up and now_ms < min(attempt.timeout_ms, request.deadline_ms):
             self._retry(attempt, f"the route to {attempt.destination} has changed", now_ms)
 
     def wait_for_node(self, parts: Iterable[SubRequest], detail: str, now_ms: int) -> None:
-        """No node can be reached for these parts. A new map or connection wakes them.
+        """Let parts wait for which no node can be reached, until a new map or connection wakes them.
 
         Otherwise they are retried together every _UNREACHABLE_RETRY_MS. Separate timers for many parts would keep the
         process busy while the cluster is down.

@@ -1,4 +1,4 @@
-"""Tells a wait with a late reply from a wait whose shard is unreachable.
+"""Decides whether a wait for a change that gets no reply ends with False or with Timeout.
 
 A leader replies to a wait shortly before its deadline. If thousands of waits end together, many replies are late. So
 the client sends a probe after the waits of a shard, near their deadline. If the leader answers the probe, it has no

@@ -1,7 +1,8 @@
 """Sequence numbers, by which a shard recognises a retried write (rules 12 and 13).
 
-A session is a client id and the numbers allotted under it. A write keeps its number on every retry. Each group carries
-the lowest number that still awaits a reply. No number is allotted a whole window or more above that one.
+A session is a client id and the numbers allotted under it. A write keeps its number on every retry. Each request group
+carries the lowest number that still awaits a reply. No number is allotted a whole window or more above that one, which
+bounds the results that a shard must keep.
 """
 
 from collections import deque
@@ -69,15 +70,19 @@ def client_id(created_ms: int, rng: Rng) -> ClientId:
 
 
 def timestamp_above(floor: bytes, wall_ms: int) -> int:
-    """A creation time above the shard's floor: `wall_ms`, or one above the floor if this clock is behind.
+    """Return a creation time for a client id above the shard's `floor`, up to which it has evicted sessions.
 
-    Leaders reject ids that are more than a hundred years ahead. So no floor comes near the largest timestamp.
+    That is `wall_ms`, unless this clock is behind. Leaders reject ids that are more than a hundred years ahead, so no
+    floor comes near the largest timestamp.
     """
     return min(max(wall_ms, int.from_bytes(floor[:TIMESTAMP_BYTES], "big") + 1), _TIMESTAMP_MS_MAX)
 
 
 class ClientSessions:
-    """The session that allots numbers to new writes. Writes with older numbers finish in their own session."""
+    """The write sessions of one client. New writes get their numbers from `current`.
+
+    When a session is replaced, its unfinished writes keep it. Large transactions use a session of their own.
+    """
 
     def __init__(self, rng: Rng, wall_ms: int, now_ms: int) -> None:
         self._rng = rng

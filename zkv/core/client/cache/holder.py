@@ -1,6 +1,7 @@
 """Keeps the promises of a read cache to the leaders: renews leases, stores granted rows, and releases keys (rule 61).
 
-Each release raises the serial. So it ends the grants of all earlier reads of its keys, and of no later one.
+Reads and releases carry a serial number, which each release raises. So a release ends the grants of all earlier reads
+of its keys, and of no later read, in whatever order the messages arrive.
 """
 
 from collections.abc import Sequence
@@ -39,7 +40,15 @@ _WITHOUT_WRITE: Final = (CheckVersion, CheckRange, ReleaseLocks)
 
 
 class Holder:
-    """The leases of one cache, in the thread of its router. `next_ms`: when `tick` is due."""
+    """The side of a read cache that speaks with the leaders. It runs in the thread of the router.
+
+    Invariants:
+
+    - A row is dropped from the cache before its release is sent.
+    - A row is stored only under the lease that granted it, and only if its key was not released since the read.
+
+    `leases` has one lease for each shard that was read recently. `next_ms` is when `tick` is due.
+    """
 
     def __init__(self, cache: ReadCache, outbox: Outbox, rng: Rng) -> None:
         self.leases: dict[ShardId, ShardLease] = {}
@@ -53,7 +62,7 @@ class Holder:
         self._ticked_ms = 0
 
     def open(self, table: str, info: ShardDescriptor, address: str, now_ms: int) -> ShardLease:
-        """The lease for a read at this address. The request for a new one leaves before the read."""
+        """Return the shard's lease from the node at `address`. If it is new, its request is sent before the read."""
         lease = self.leases.get(info.shard)
         if lease is not None and lease.address == address:
             return lease
@@ -68,7 +77,10 @@ class Holder:
     def read(
         self, lease: ShardLease, range_version: int, number: int, budget_ms: int, keys: tuple[bytes, ...]
     ) -> CachedRead | None:
-        """The group for a read that fills the cache; its reply goes to `store`. None: the shard grants nothing now."""
+        """Build a read that asks for grants, whose reply goes to `store`.
+
+        Returns None if the shard grants nothing now.
+        """
         lease.is_used = True
         if lease.is_refused:
             return None
@@ -92,7 +104,10 @@ class Holder:
                 lease.asked.setdefault(key, self._serial)
 
     def before_write(self, shard: ShardId, operations: Sequence[object]) -> ReleaseGrants | None:
-        """Give up the keys of an own write. If the result precedes the write, that waits for no invalidation."""
+        """Drop the cached rows that this client is about to write, and return their release, if there are any.
+
+        The caller sends the release before the write, so that the write need not wait for an invalidation.
+        """
         lease = self.leases.get(shard)
         if lease is None:
             return None
@@ -101,7 +116,7 @@ class Holder:
         return self._release(shard, keys) if keys else None
 
     def receive(self, address: str, node: str, reply: GroupReply, now_ms: int) -> bool:
-        """Handle an invalidation, or the reply to a renewal. False: it is neither."""
+        """Handle an invalidation, or the reply to a renewal. Returns False for any other reply."""
         if isinstance(reply, Invalidate):
             self._invalidate(address, reply, now_ms)
             return True
@@ -189,7 +204,10 @@ class Holder:
             self.next_ms = NEVER
 
     def _release(self, shard: ShardId, keys: tuple[bytes, ...]) -> ReleaseGrants:
-        """Drop the rows, and store no reply for them to a read that was sent already."""
+        """Drop the rows of these keys, or all without keys, and return the message that releases them.
+
+        Replies to reads that were sent before are no longer stored for these keys.
+        """
         lease = self.leases.get(shard)
         if lease is not None and not keys:
             self._drop_rows(lease)
@@ -211,12 +229,12 @@ class Holder:
 
 
 def release_bytes(release: ReleaseGrants) -> int:
-    """Upper bound on its size in a frame."""
+    """Return an upper bound on the size of a release in a frame."""
     return GROUP_BYTES + sum(map(len, release.keys)) + OPERATION_BYTES * len(release.keys)
 
 
 def rows_for(level: int, reply: Values) -> tuple[bytes | None, ...]:
-    """The rows of the reply to a CachedRead, as another read of this level returns them."""
+    """Return the rows of a reply to a CachedRead with or without their TTL, as the caller's `level` asks."""
     if level & WITH_TTL:
         return reply.rows
     return tuple([with_expiry(row, None) if row is not None and row[FLAGS_AT] else row for row in reply.rows])

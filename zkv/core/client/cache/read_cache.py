@@ -12,14 +12,14 @@ from zkv.core.shard.key_layout import with_expiry
 from zkv.ids import ShardId, TableId
 
 MISS: Final = object()
-_ROW_SHARE: Final = 4  # a larger row than this part of the capacity is not cached
+_ROW_SHARE: Final = 4  # a row above a quarter of the capacity is not cached
 
 
 class CacheStatistics(NamedTuple):
-    """The read cache of a client in this process.
+    """The counters of a client's read cache in this process.
 
-    `hits` and `misses` count keys that were read, `invalidations` cached keys that a write has ended. `keys` and
-    `size_bytes` are what it has now.
+    `hits` and `misses` count the keys that were read. `invalidations` counts the cached keys that were dropped because
+    of a write. `keys` and `size_bytes` are the present content of the cache.
     """
 
     hits: int
@@ -30,10 +30,13 @@ class CacheStatistics(NamedTuple):
 
 
 class ShardLease:
-    """The lease for one shard from the node at `address`. `number` 0: there is none yet.
+    """The lease under which the cache keeps rows of one shard, from the node at `address`.
 
-    `asked`: keys without a row that the node may have granted, each with the lowest serial whose reply may be stored.
-    `is_refused`: the latest renewal got no lease. `is_used`: by a read since the last round of renewals.
+    - `number` is the node's number for the lease, or 0 before the first reply. The lease is valid until `until_ms`.
+    - `rows` has the cached rows. `asked` has the keys that are not cached although the node may have granted them, each
+      with the lowest serial whose reply may still be stored.
+    - `is_refused` means that the latest renewal got no lease. `is_used` means that a read has used the lease since the
+      last round of renewals.
     """
 
     __slots__ = (
@@ -69,9 +72,12 @@ class ShardLease:
 
 
 class CachedRow:
-    """`stored`: as a plain read returns it; None: there is no row. `until_ms`: the end of its use; 0: it is dropped.
+    """One key in the read cache.
 
-    `expires_ms`: its expiry time by the client's clock, or None. `hits_seen`: `hits` when eviction last spared it.
+    - `stored` is the row in its stored form without its TTL, or None if the key has no row.
+    - `until_ms` is the time until which it may be returned. It is 0 once the row is dropped.
+    - `expires_ms` is the end of its TTL by the client's clock, or None.
+    - `hits_seen` is the value of `hits` when eviction last spared the row.
     """
 
     __slots__ = ("expires_ms", "hits", "hits_seen", "key", "lease", "size", "stored", "until_ms")
@@ -90,7 +96,11 @@ class CachedRow:
 
 
 class ReadCache:
-    """At most `capacity` bytes of rows; 0: the cache is off. It evicts old rows without a recent hit first."""
+    """The cached rows of one client, with at most `capacity` bytes. A capacity of 0 turns the cache off.
+
+    A row is returned only while both the row and the lease of its shard are valid. Only the router's thread adds and
+    drops rows. To make room, the cache evicts the oldest rows that have had no hit since it last looked at them.
+    """
 
     def __init__(self, capacity: int) -> None:
         self.capacity = capacity
@@ -103,9 +113,10 @@ class ReadCache:
         self._invalidations = 0
 
     def answer(self, request: KeyRequest[Any], now_ms: int) -> object:
-        """The result of a read of keys, if all are cached. Otherwise MISS, and the request will fill the cache.
+        """Return the result of a read if all its keys are cached.
 
-        `now_ms` must be read after the caller has begun. In the thread of the router, the rows show one moment.
+        Otherwise return MISS, and mark the request so that its reply fills the cache, unless a key is written too
+        often. `now_ms` must be read after the call has begun. In the thread of the router, all rows are of one moment.
         """
         level, keys = request.level, request.items
         if request.single:
@@ -123,7 +134,7 @@ class ReadCache:
         return MISS
 
     def stored(self, table: str, key: bytes, now_ms: int) -> object:
-        """As `answer`, without a request: the row as a plain read returns it, or MISS. It counts no miss."""
+        """Return one cached row in its stored form without its TTL, or MISS. It counts no miss."""
         row = self._usable(table, key, now_ms)
         if row is None:
             return MISS
@@ -136,7 +147,7 @@ class ReadCache:
         return CacheStatistics(self._hits, self._misses, self._invalidations, len(self._by_age), self._size)
 
     def add(self, row: CachedRow) -> list[CachedRow]:
-        """Add or replace a row. Returns the rows that have no room, perhaps this one."""
+        """Add or replace a row. Returns the rows that were evicted for it, or the row itself if it is too large."""
         lease = row.lease
         old = self._tables.get(lease.table, {}).get(row.key)
         if old is not None:
@@ -160,7 +171,7 @@ class ReadCache:
         return evicted
 
     def drop(self, row: CachedRow) -> None:
-        """End the use of a row, also by a thread that has found it already."""
+        """Remove a row, and mark it as invalid for any thread that has found it already."""
         row.until_ms = 0
         lease = row.lease
         rows = self._tables[lease.table]
@@ -170,7 +181,7 @@ class ReadCache:
         self._size -= row.size
 
     def invalidated(self, row: CachedRow, now_ms: int) -> None:
-        """A write waits for this row. If it had few hits, its key is not cached for some time."""
+        """Count that a write waits for this row. If the row had few hits, its key is not cached for some time."""
         self._invalidations += 1
         if row.hits < limits.CACHE_HITS_MIN:
             bypassed, name = self._bypassed, (row.lease.table, row.key)

@@ -44,7 +44,10 @@ class Change:
 
     @property
     def value(self) -> bytes | None:
-        """None: the row was deleted, or has expired. Raises ValueReplaced for a large value that is stored no more."""
+        """The new value, or None if the row was deleted or has expired.
+
+        Raises ValueReplaced for a large value that a later write has replaced or deleted.
+        """
         if isinstance(self.stored, LargeValue):
             what = f"the large value of version {self.version} was replaced or deleted before the changefeed read it"
             raise ValueReplaced(what, advice="continue: a later change of the key follows")
@@ -52,7 +55,7 @@ class Change:
 
     @property
     def size(self) -> int:
-        """The bytes of the value, also of one that is stored no more."""
+        """The size of the value in bytes, even for a large value that is no longer stored."""
         return 0 if self.stored is None else size_of(self.stored)
 
     @property
@@ -67,7 +70,10 @@ class Change:
 
 
 class ChangeBatch(NamedTuple):
-    """The next changes, and the cursor after them. `causes`: for a feed that wants them, a byte for each change."""
+    """The next changes of a feed, and the cursor after them.
+
+    If the feed asked for causes, `causes` has one byte for each change; see CausedChanges.
+    """
 
     changes: list[Change]
     cursor: str
@@ -75,9 +81,10 @@ class ChangeBatch(NamedTuple):
 
 
 class ChangeWindow(NamedTuple):
-    """The arguments of one request to a shard. `table`: the id that the cursor names; 0: any.
+    """The arguments of one request for the changes of a shard.
 
-    `is_retry`: the last request has failed. The shard replies at once, so that the error is not reported later.
+    `table` is the id of the table that the cursor names, or 0 for any. `is_retry` means that the last request has
+    failed. The shard then replies at once, so that the old error is not reported after the shard has recovered.
     """
 
     start: bytes
@@ -103,9 +110,10 @@ class ChangePage(NamedTuple):
 
 @dataclass(slots=True, eq=False)
 class FeedRange:
-    """A range of partition keys. `position`: after the last change that the caller has got.
+    """The state of a changefeed for one range of partition keys.
 
-    `page`: changes that the caller gets next. `error`: the last request has failed.
+    `position` lies after the last change that the caller has got. `page` has changes that have arrived but are not
+    handed out yet. `is_asked` means that a request is in flight, and `error` that the last one has failed.
     """
 
     start: bytes
@@ -123,7 +131,11 @@ class FeedRange:
 
 
 class Changefeed:
-    """Owned by one consumer. `next_request` returns the request for the next changes; one at a time."""
+    """The position of one consumer in the changes of a table. It has one request at a time, from `next_request`.
+
+    `ranges` covers all partition keys in order, without gaps. The position of a range passes a change only when
+    `take_batch` hands that change to the caller.
+    """
 
     def __init__(
         self,
@@ -135,9 +147,10 @@ class Changefeed:
         headers: bool = False,
         causes: bool = False,
     ) -> None:
-        """`headers`: large values are not loaded; `Change.stored` has their headers.
+        """Check the arguments of `watch`. `after` is a cursor, or None to begin now.
 
-        `causes`: see ChangeBatch. It implies `headers`, and needs nodes of protocol 4.
+        With `headers`, large values are not loaded, and `Change.stored` has their headers. `causes` asks for
+        `ChangeBatch.causes`; it implies `headers`, and needs nodes of protocol 4.
         """
         self.headers = headers or causes
         self.wants_causes = causes
@@ -159,7 +172,10 @@ class Changefeed:
         return ChangesRequest(self, is_start=False)
 
     def add_page(self, place: int, page: ChangePage) -> None:
-        """A shard has replied for a range, or for the first keys of it."""
+        """Record a shard's reply for the range at `place`.
+
+        If the shard has only its first keys, the range is cut there.
+        """
         one = self.ranges[place]
         if page.end and page.end != one.end:
             self.ranges.insert(place + 1, one.cut(page.end))

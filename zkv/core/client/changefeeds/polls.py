@@ -41,7 +41,11 @@ class Poll(InnerToken):
 
 
 class ChangefeedPolls:
-    """The changefeeds of one client."""
+    """Runs the changefeeds of one client, with at most one request in flight for each range of a feed.
+
+    `_requests` has the feeds whose callers wait now. After a temporary error, a range is asked once more before the
+    caller gets the error.
+    """
 
     def __init__(self, state: ClientState) -> None:
         self._map_cache, self._routing, self._results = state.map_cache, state.routing, state.results
@@ -85,9 +89,9 @@ class ChangefeedPolls:
                 self._complete(feed, result)
 
     def _advance(self, feed: Changefeed, now_ms: int) -> None:
-        """Return the changes that have arrived, and ask for the next ones.
+        """Give the caller the changes that have arrived, and ask the shards for the next ones.
 
-        Without a request of the caller, nothing is asked: the feed may be abandoned.
+        While no caller waits, nothing is asked, because the feed may be abandoned.
         """
         request, table = self._requests.get(feed), self._table(feed.table)
         if request is None:
@@ -151,7 +155,7 @@ class ChangefeedPolls:
 
 
 def change_page(window: ChangeWindow, reply: Changes, info: ShardDescriptor, table: TableInfo) -> ChangePage:
-    """Convert a reply. `info`: the shard that was read."""
+    """Convert the reply of the shard `info` into a page, which says up to which key it covers the window."""
     _, high = needed_keys(window, table.partitioner)
     is_last = not info.end or (high and high <= info.end)
     end = window.end if is_last else info.end
@@ -166,5 +170,5 @@ def _is_needed(feed: Changefeed, one: FeedRange, table: TableInfo) -> bool:
 
 
 def _is_inside(key: bytes, one: FeedRange) -> bool:
-    """Whether the range can be cut here: it has no request or page that covers the keys behind."""
+    """Whether the range can be cut at this key: the key lies inside it, and it has no open request or unread page."""
     return one.start < key and (not one.end or key < one.end) and not one.is_asked and one.page is None

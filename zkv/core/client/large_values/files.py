@@ -60,7 +60,7 @@ class ValueReading:
         return b"".join(parts)
 
     def _fill(self, value: StoredValue, position: int) -> Steps[None]:
-        """Pieces are read from the leader: another replica may lack them."""
+        """Load the pieces at this position into the buffer. They come from the leader, as others may lack them."""
         piece_bytes = value.piece_bytes if isinstance(value, LargeValue) else len(value)
         start = position - position % piece_bytes
         self._buffer = yield from read_range(
@@ -70,7 +70,7 @@ class ValueReading:
 
 
 class ValueWriting:
-    """Writes one value. `version`: that of the row after `store`; before, None."""
+    """Writes one value as a file. `version` is None until `store` has succeeded, and then the row's version."""
 
     def __init__(
         self, key: Bytes, table: str, *, if_version: int | None, if_absent: bool, w: Level, ttl_s: Duration | None
@@ -90,7 +90,7 @@ class ValueWriting:
         return self.upload.size - before
 
     def store(self) -> Steps[None]:
-        """Write the row, once."""
+        """Send the last pieces and write the row. A second call does nothing."""
         if not self.is_open:
             return
         self.is_open = False
@@ -102,7 +102,7 @@ class ValueWriting:
             raise
 
     def discard(self) -> Steps[None]:
-        """Leave the row as it is."""
+        """End the upload without changing the row."""
         if self.is_open:
             self.is_open = False
             yield from self.upload.discard()
@@ -119,7 +119,10 @@ def open_value(
     w: Level,
     ttl_s: Duration | None,
 ) -> ValueReading | ValueWriting:
-    """The state of a file. Raises InvalidRequest for another mode, and for an option of the other mode."""
+    """Return the state of a file for `client.open`.
+
+    Raises InvalidRequest for an unknown mode, and for an option that belongs to the other mode.
+    """
     if mode == "rb" and if_version is None and not if_absent and w == "majority" and ttl_s is None:
         return ValueReading(key, table, r)
     if mode == "wb" and r == "linearizable":

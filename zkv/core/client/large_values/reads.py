@@ -17,7 +17,7 @@ R = TypeVar("R", bound=Request[Any])
 
 
 class Header(NamedTuple):
-    """A row whose large value is not loaded. `ttl_s`: as in VersionedValue."""
+    """A row whose large value is not loaded: `value` is then its header. `ttl_s` is the remaining TTL, or None."""
 
     value: StoredValue
     version: int
@@ -80,7 +80,10 @@ def read_range(
 
 
 def _with_first(value: LargeValue, offset: int, piece: bytes) -> bytes:
-    """The first bytes of a value are those in its header. So a write can change them and keep the pieces."""
+    """Replace the beginning of a piece by the first bytes in the header, which take precedence.
+
+    So a write can change the first bytes of a value, and keep its pieces.
+    """
     first = value.first[offset : offset + len(piece)]
     return piece if piece.startswith(first) else first + piece[len(first) :]
 

@@ -21,7 +21,7 @@ Submit = Callable[[Request[object], object, int, int], None]  # `Router.submit`
 
 
 class _Transfer:
-    """`done` gets the result or the error. `answers`: of the requests of the present step."""
+    """One running operation. `answers` collects the results of its present step, and `done` gets its outcome."""
 
     __slots__ = ("answers", "done", "is_together", "steps", "timeout_ms", "unanswered")
 
@@ -45,7 +45,10 @@ class _Token:
 
 
 class Transfers:
-    """`running`: their number. `until_ms`: the latest deadline of a step."""
+    """Runs the operations of several requests that the router itself performs for a caller's single request.
+
+    `running` counts them. `until_ms` is the latest deadline of any step, which can lie after the caller's own.
+    """
 
     def __init__(self, state: ClientState) -> None:
         self.running = 0
@@ -78,7 +81,7 @@ class Transfers:
         return 0 if self._ready or self._reads else self._now_ms + 1 if self._paused else NEVER
 
     def take_answers(self) -> None:
-        """Remove the results of the steps from those for the callers."""
+        """Take the results that belong to transfers out of the finished requests, so that no caller gets them."""
         finished, self._results.finished = self._results.finished, []
         for token, result in finished:
             if not isinstance(token, _Token):
@@ -138,7 +141,7 @@ class Transfers:
             submit(request, _Token(transfer, place), now_ms + transfer.timeout_ms, now_ms)
 
     def _cached(self, submitted_ms: int, request: KeyRequest[Any]) -> object:
-        """A turn can have read its clock before the call began."""
+        """Look up a read in the cache. The time is at least that of the call, which the turn's clock can precede."""
         return self._cache.answer(request, max(self._now_ms, submitted_ms))
 
     def _part_read(self, part: SubRequest, results: object) -> None:

@@ -22,13 +22,13 @@ from zkv.core.shard.commands import MAJORITY, OPERATION_BYTES, Put, PutIf
 from zkv.core.shard.large_values.messages import FIRST_BYTES, LargeValue, StoredValue, encode
 from zkv.errors import InvalidRequest, ZkvError
 
-PIECES_AT_ONCE: Final = 2  # that a client sends or asks for before it waits; more would delay other clients
+PIECES_AT_ONCE: Final = 2  # a client has this many pieces in flight; more would delay other clients
 
 
 class Upload:
-    """The pieces of one value of one key. No reader sees them before a write names the result of `finish`.
+    """Sends one value of one key in pieces. Readers see it only after a write stores the header from `finish`.
 
-    `size`: the bytes so far. `piece_bytes` is smaller in simulations.
+    `size` counts the bytes so far. After any error the upload has ended. Simulations pass a smaller `piece_bytes`.
     """
 
     def __init__(
@@ -69,7 +69,10 @@ class Upload:
         self._is_open = True
 
     def finish(self) -> Steps[StoredValue]:
-        """Send the rest, and return the header. A value that fits into a row is returned itself, and was not sent."""
+        """Send the remaining bytes, and return the header to store.
+
+        If the value fits into one row, nothing was sent, and the value itself is returned.
+        """
         self._begin_call()
         if self._rest:
             self._end_piece()
@@ -80,7 +83,7 @@ class Upload:
         return LargeValue(self._id, self.size, self._piece_bytes, self._first)
 
     def discard(self) -> Steps[None]:
-        """Let the shard delete the pieces soon, unless a row names them. If this fails, it does that later."""
+        """Tell the shard to delete the pieces soon, unless a row names them. If this fails, it deletes them later."""
         self._is_open, self._full, self._rest = False, [], bytearray()
         if self._id:
             yield from end_upload(self._key, self._id, self._table)
@@ -106,7 +109,7 @@ class Upload:
 
 
 def end_upload(key: bytes, upload: int, table: str) -> Steps[None]:
-    """See `Upload.discard`."""
+    """Tell the shard that an upload has ended, so that it deletes unused pieces. Errors are ignored."""
     with suppress(ZkvError):
         yield _request(table, EndUpload(key, upload), 0, MAJORITY)
 

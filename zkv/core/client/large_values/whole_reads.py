@@ -1,6 +1,6 @@
-"""Reads that have met a large value: repeats them for the headers, and puts the values in their place.
+"""Completes reads that have met a large value: reads the headers, loads the pieces, and returns whole values.
 
-Pieces never change. So the result is that of the moment at which the headers were read.
+Pieces never change, so the result shows the moment at which the headers were read.
 """
 
 from collections.abc import Callable, Sequence
@@ -48,7 +48,7 @@ def read_part(part: SubRequest) -> Steps[list[object]]:
 
 
 def read_snapshot_page(request: PageRequest) -> Steps[EntryPage]:
-    """A page of a snapshot. A node that has pinned a table keeps its pieces."""
+    """Read a page of a snapshot with its large values. The nodes keep their pieces while the snapshot is open."""
     page: EntryPage = yield with_headers(PageRequest(request.snapshot, request.pin, request.number, request.table))
     values, entries = _Values(request.table), []
     for entry in page.entries:
@@ -60,7 +60,10 @@ def read_snapshot_page(request: PageRequest) -> Steps[EntryPage]:
 
 
 def _until_loaded(part: SubRequest, read: Callable[[SubRequest, int, _Values], Steps[T]]) -> Steps[T]:
-    """After the first try, only the leader is asked: another replica may have an old header."""
+    """Repeat the read while its large values are replaced meanwhile.
+
+    After the first try, only the leader is asked, because another replica may have an old header.
+    """
     level, values = part.request.level, _Values(part.request.table)
     values.r = "any" if level == ANY_REPLICA else "linearizable"
     for _ in range(_TRIES):
@@ -108,7 +111,7 @@ def _read_page(part: SubRequest, level: int, values: _Values) -> Steps[list[obje
 
 
 def _read_changes(part: SubRequest) -> Steps[list[object]]:
-    """A change keeps its header if the pieces are deleted already."""
+    """Read a page of changes with their large values. If the pieces are deleted already, a change keeps its header."""
     request, changes = part.request, []
     again = type(request)(request.kind, request.table, request.level, part.items, request.convert, 0, single=False)
     page: ChangePage = yield with_headers(again)

@@ -32,7 +32,10 @@ def needs_pieces(request: Write) -> bool:
 
 
 def write_in_pieces(request: Write, unfinished: list[Upload]) -> Steps[object]:
-    """The result of the request. `unfinished` gets the uploads that may be left without a row."""
+    """Upload the large values of a write, send it with their headers, and return its result.
+
+    After a failure, `unfinished` has the uploads that perhaps no row names. The caller discards them.
+    """
     copies = request.level if isinstance(request, KeyRequest) else 0
     items: list[tuple[str, AtomicOperation]] = []
     try:

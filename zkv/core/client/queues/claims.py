@@ -1,4 +1,4 @@
-"""How a worker finds a job, and waits for one. Only the conditions of its batches matter for safety (rule 52).
+"""How a worker finds a job, and waits for one. Safety rests only on the conditions of its batches (rule 52).
 
 Workers avoid each other in two ways, so that a job costs about as many requests with many workers as with one:
 
@@ -25,13 +25,17 @@ from zkv.errors import Overloaded, QuotaExceeded, Timeout, Unavailable, ZkvError
 
 _CHOICES_MAX: Final = 512
 _CHOICES_KEPT: Final = 7 / 8  # after a claim; then about one of six claims is lost, with any number of workers
-_SPARE_ROWS: Final = 8  # that a survey requests, beyond those that it expects
+_SPARE_ROWS: Final = 8  # a survey requests this many rows beyond those that it expects
 _WAIT_MS_MIN: Final = 100  # a leader answers a shorter wait almost at once, so the worker pauses
 _WAIT_MS_MAX: Final = 60_000  # also how long the client's clock counts a delay
 
 
 class Survey(NamedTuple):
-    """What a worker has read. `expired`: held jobs without a lease. `conditions` hold until one of the rows changes."""
+    """The jobs that a worker has seen in one look at the queue.
+
+    `expired` has held jobs whose lease is gone, and `timed` has delayed jobs. `conditions` hold until one of the rows
+    changes, so the worker can wait on them.
+    """
 
     ready: Sequence[ScanRow]
     expired: Sequence[ScanRow] = ()
@@ -47,7 +51,7 @@ class Place(NamedTuple):
 
 
 class Claims:
-    """The claims of one handle. Its state is only a hint, so threads share it without a lock."""
+    """Claims jobs for one handle of a queue. Its state is only a hint, so threads share it without a lock."""
 
     def __init__(self, rows: QueueRows, policy: Policy, around: Surroundings) -> None:
         self._rows = rows
@@ -172,9 +176,10 @@ class Claims:
         self._contended_ms = self._now_ms() + self._around.place_ms
 
     def _line_up(self, end_ms: float) -> Steps[Place | None]:
-        """Take the last place in the line. Returns when the place before it is gone, at `end_ms`, or at its own end.
+        """Take the last place in the line of idle workers, wait there, and return the place.
 
-        None: the table or a disk has no room for a place, so the worker watches the queue itself.
+        The wait ends when the place before it is gone, at `end_ms`, or when its own place expires. Returns None if the
+        table or a disk has no room for a place; the worker then watches the queue itself.
         """
         rows, place_ms = self._rows, self._around.place_ms
         try:

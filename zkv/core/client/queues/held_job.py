@@ -1,4 +1,4 @@
-"""A job that a worker has claimed. Each way to finish it deletes the version of its lease (rule 52)."""
+"""A job that a worker has claimed. Every way to finish it requires and deletes the worker's lease row (rule 52)."""
 
 from typing import Final
 
@@ -18,9 +18,10 @@ _REPEAT_S: Final = 0.1  # between two attempts to finish a job
 
 
 class HeldJob(Renewable):
-    """One attempt of a job, as its worker knows it. It is created before the claim is sent.
+    """One attempt of a job, as its worker knows it.
 
-    `token`: the version of the lease. `data`: the stored value.
+    It is created before the claim is sent, so that the lease counts from then. `token` is the version of the lease row,
+    and `data` is the job's encoded value. `failure` is the error that kept `leave` from finishing the job.
     """
 
     def __init__(self, rows: QueueRows, policy: Policy, around: Surroundings, record: Record) -> None:
@@ -64,7 +65,7 @@ class HeldJob(Renewable):
             self._renewed_ms, self._expires_ms = began_ms, began_ms + ttl_ms
 
     def extend(self, lease_s: Duration | None) -> Steps[None]:
-        """Renew, now and later with this length; None: with the same. Raises LeaseLost."""
+        """Renew the lease. With `lease_s`, this and later renewals use that length. Raises LeaseLost."""
         if lease_s is not None:
             self.ttl_ms = lease_ms(lease_s)
         return self.renew()
@@ -99,9 +100,9 @@ class HeldJob(Renewable):
         return self._release(self.record.interrupts)
 
     def leave(self, error: BaseException | None) -> Steps[None]:
-        """Finish the job after a `with` block, with its exception. Sets `failure` if an error prevents that.
+        """Finish the job at the end of its `with` block: acknowledge it, or after `error` retry or release it.
 
-        Then the lease expires, or has expired, and the job is claimed again.
+        If that fails, `failure` is set. The lease then expires, or has expired, and the job is claimed again.
         """
         while (steps := self._ending(error)) is not None:
             try:
@@ -116,7 +117,7 @@ class HeldJob(Renewable):
                 yield Pause(_REPEAT_S)
 
     def _is_acknowledged(self, failure: ZkvError) -> bool:
-        """Whether the job's own transaction explains the lost lease."""
+        """Whether the lease is gone because a transaction of this worker has probably acknowledged the job."""
         return isinstance(failure, LeaseLost) and self._transaction is not None and self._transaction.may_have_effect
 
     def _ending(self, error: BaseException | None) -> Steps[None] | None:

@@ -89,7 +89,7 @@ class WorkQueue(Generic[T]):
         return (yield from self._claims.claim(limit_s))
 
     def next_job(self, timeout_s: Duration | None, report: Callable[[str, ZkvError], None]) -> Steps[HeldJob | None]:
-        """As `claim`, but it reports an outage with the name of the queue, and begins again."""
+        """Claim a job as `claim` does. After a temporary error, call `report` with the queue's name, and try again."""
         while True:
             try:
                 return (yield from self.claim(timeout_s))
@@ -104,7 +104,7 @@ class WorkQueue(Generic[T]):
         return self._codec.decode(self._rows.body_key(job.record.id), job.data)
 
     def counts(self) -> Steps[QueueCounts]:
-        """Count the records. Counters would make all transactions of a queue conflict with each other."""
+        """Count the jobs by reading their records. Stored counters would make all transactions of a queue conflict."""
         yield from self._require_table()
         rows = self._rows
         timed, _ = yield from self._count(rows.timed)

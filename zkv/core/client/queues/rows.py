@@ -44,9 +44,10 @@ _TIME_BYTES: Final = 8
 
 
 class Record(msgspec.Struct, frozen=True, array_like=True):
-    """The state of a job. `attempts`: the claims so far. `error`: why it is a dead letter.
+    """The stored state of a job.
 
-    `interrupts`: the claims that an interrupt has ended, and that `attempts` does not include.
+    `attempts` counts its claims so far, except those that an interrupt has ended, which `interrupts` counts. `error`
+    says why the job is a dead letter.
     """
 
     id: str
@@ -124,7 +125,10 @@ class QueueRows:
         return (yield from self.enqueue_by_key(record, delay_ms))
 
     def enqueue_by_key(self, record: Record, delay_ms: int) -> Steps[Put]:
-        """As `enqueue`, for a transaction over several shards, which cannot append."""
+        """Return a put that enqueues the record under an explicit key.
+
+        Transactions use it in place of `enqueue`, because a transaction over several shards cannot append.
+        """
         if delay_ms:
             return Put(self.timed_key((yield from self._start_ms()) + delay_ms + 1, record.id), record.encode())
         version = yield from result_of(ops.put(self._prefix + b"version", b"", table=self.table))
@@ -156,10 +160,10 @@ class QueueRows:
         return AtomicRequest(WAIT, self.table, LINEARIZABLE, tuple(conditions), _has_changed, size, single=False)
 
     def _start_ms(self) -> Steps[int]:
-        """A time from which a delay can count.
+        """Return a time of the queue from which a delay can safely count.
 
-        A new leader shows an earlier time until it logs its clock, and the next leader can show the later one again.
-        A write with a TTL logs the clock, even if its condition fails.
+        A new leader shows an earlier time until it logs its clock, and the next leader can show the later time again.
+        So this first sends a write with a TTL, which logs the clock even if its condition fails.
         """
         yield from self._create_clock(0)
         return (yield from self.now_ms())
@@ -189,7 +193,10 @@ def is_appended_job(key: bytes) -> bool:
 
 
 def key_with_id(key: bytes, value: bytes) -> bytes:
-    """For an appended job: the key that no other job can have, as in `enqueue_by_key`. Any other row keeps its key."""
+    """Add the job's id to the key of an appended job, so that no other job can get the same key.
+
+    The result has the form that `enqueue_by_key` uses. A row that is not a record keeps its key.
+    """
     try:
         return key + msgspec.msgpack.decode(value, type=Record).id.encode()
     except ValueError:
@@ -197,7 +204,7 @@ def key_with_id(key: bytes, value: bytes) -> bytes:
 
 
 def shifted_key(key: bytes, by_ms: int) -> bytes:
-    """The key of a row for a clock that is ahead by so much. Only those of delayed jobs change."""
+    """Return the key of a delayed job with its due time moved by `by_ms`. Other keys are returned unchanged."""
     start = name_of(key) + DELIMITER + _TIMED
     time, job_id = key[len(start) :][:_TIME_BYTES], key[len(start) + _TIME_BYTES :]
     if not key.startswith(start) or not job_id:

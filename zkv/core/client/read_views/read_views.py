@@ -44,7 +44,7 @@ from zkv.ids import NodeId, ShardId, TableId
 
 RENEW_MS: Final = KEPT_MS // 6
 _PAUSE_MS: Final = 400  # a leader that has not paused its writes by then is asked again, for a new snapshot
-_RETRY_MS: Final = 20  # between two attempts, at least; so most of the time writes are not paused
+_RETRY_MS: Final = 20  # the least time between two attempts, so that writes are not paused most of the time
 _RETRY_MS_MAX: Final = 500
 
 
@@ -64,10 +64,11 @@ class _Attempt:
 
 
 class _Opening:
-    """A snapshot that is being taken. `commit_tables`: further tables, which decide transactions.
+    """A snapshot that is being taken.
 
-    `failed`: a shard that could not be paused. The others are paused only after it has replied. Otherwise one shard
-    without a leader would delay the writes of all shards in each attempt.
+    `commit_tables` has further tables that must be paused too, because they decide prepared transactions. `failed` is a
+    shard that could not be paused in the last attempt. The next attempt pauses the others only after that shard has
+    replied. Otherwise one shard without a leader would delay the writes of all shards in each attempt.
     """
 
     __slots__ = (
@@ -95,7 +96,7 @@ class _Opening:
 
 
 class _Kept:
-    """An open snapshot, and one pinned shard on each of its nodes."""
+    """An open snapshot that needs renewals. `nodes` has one of its shards for each node, to address the renewal."""
 
     __slots__ = ("nodes", "renew_ms", "snapshot")
 
@@ -106,7 +107,14 @@ class _Kept:
 
 
 class ReadViews:
-    """The snapshots of one client."""
+    """Takes, reads, renews and closes the snapshots of one client.
+
+    A snapshot is taken in two steps: all shards pause their writes, and then all resume them. It is valid only if every
+    shard confirms that it has not changed in between. Otherwise the attempt is repeated until the deadline.
+
+    `_openings` has the snapshots that are being taken. `_kept` refers weakly to the open ones, so a snapshot that the
+    caller has dropped is closed at its next renewal.
+    """
 
     def __init__(self, state: ClientState) -> None:
         self._map_cache, self._results, self._rng = state.map_cache, state.results, state.rng
@@ -205,7 +213,7 @@ class ReadViews:
         return None
 
     def _existing(self, tables: Iterable[TableId]) -> list[TableId]:
-        """Without those that the map lacks. While a prepared write names such a table, no attempt succeeds."""
+        """Return the tables that the map still has. While a prepared write names a missing one, no attempt succeeds."""
         shard_map = self._map_cache.map
         return [table for table in tables if shard_map is not None and table in shard_map.tables]
 

@@ -21,7 +21,7 @@ _SHARDS_AT_A_TIME: Final = 4  # each with a page of up to 1 MiB
 
 
 class ViewPages(Generic[Pending]):
-    """The pages of some readers. The next page of a reader is requested while the caller processes the last one."""
+    """Requests the pages of several readers of a snapshot, each ahead of its use, and returns them in order."""
 
     def __init__(
         self, readers: list[TableReader], fetch: Fetch[EntryPage, Pending], timeout_s: Duration | None
@@ -38,7 +38,7 @@ class ViewPages(Generic[Pending]):
         return self._asked[0][1] if self._asked else None
 
     def take(self, page: EntryPage) -> tuple[SnapshotEntry, ...]:
-        """That page has arrived. Returns its rows."""
+        """Accept the page that `next_page` has promised, request its reader's next one, and return its rows."""
         reader, _ = self._asked.popleft()
         reader.add_page(page)
         self._ask(reader)
@@ -50,7 +50,7 @@ class ViewPages(Generic[Pending]):
 
 
 class ViewReading(Generic[Pending]):
-    """The state of both snapshots."""
+    """The base of Snapshot and AsyncSnapshot: the open snapshot, and which of its tables have been read."""
 
     def __init__(self, tables: tuple[str, ...], fetch: Fetch[EntryPage, Pending], timeout_s: Duration | None) -> None:
         self._request = SnapshotRequest(tables)

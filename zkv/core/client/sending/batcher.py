@@ -1,4 +1,4 @@
-"""Cuts the queues into groups at the end of a turn, and sends each group as an attempt.
+"""Cuts the shards' queues into request groups at the end of a turn, and sends each as an attempt.
 
 If nothing is in flight and many rows are to be read, the reads leave in two frames of equal size. The node reads one
 half while the client processes the other. A client that repeats its reads stays in this rhythm, and neither side idles.
@@ -51,23 +51,27 @@ _HALVED_ROWS_MIN: Final = 64  # fewer rows are not worth two frames
 
 
 class Batcher:
-    """Sends what is queued. `unreachable`: parts without a connected node of their shard; the router lets them wait."""
+    """Sends the queued parts of all shards, once in each turn.
+
+    Parts that it cannot send are left for the router, which lets them wait. `unreachable` has those without a connected
+    node of their shard, and `outdated` those whose node has not stated the protocol that they need.
+    """
 
     def __init__(self, state: ClientState) -> None:
         self._map_cache, self._endpoints, self._routing = state.map_cache, state.endpoints, state.routing
         self._in_flight, self._sessions, self._outbox = state.in_flight, state.sessions, state.outbox
         self._probes, self._backoff, self._holder = state.probes, state.backoff, state.holder
         self.unreachable: list[SubRequest] = []
-        self.outdated: list[SubRequest] = []  # what a node has not stated that it knows
+        self.outdated: list[SubRequest] = []
         self._gate = FrameGate(state.in_flight.attempts)
         self._half = 0  # rows that still go into the first half; 0: the reads are not halved
 
     def next_ms(self) -> int:
-        """When a request that waits for a reply to others leaves at the latest; NEVER if none does."""
+        """When the requests that the frame gate holds back must leave; NEVER if it holds none."""
         return self._gate.next_ms
 
     def cut(self, now_ms: int) -> None:
-        """Send everything that is queued, except new writes beyond the window, and what waits for a better frame."""
+        """Send everything that is queued, except writes beyond the session's window and what the frame gate holds."""
         queues, self._routing.nonempty = self._routing.nonempty, {}
         rows = 0 if self._in_flight.attempts else sum([queue.rows_to_read() for queue in queues.values()])
         self._half = (rows + 1) // 2 if rows >= _HALVED_ROWS_MIN else 0
@@ -205,9 +209,10 @@ class Batcher:
         return kind_of_read(attempt.id, info.shard, info.range_version, budget_ms, stale, keys)
 
     def _may_fill_cache(self, attempt: Attempt, part: SubRequest) -> bool:
-        """Only a first attempt at the leader does. In an election, each retry would open and end a lease.
+        """Whether this read may ask for grants, which only a first attempt at the leader does.
 
-        A read that has met a large value does not either, because such a value is never granted.
+        During an election, each retry would open and end a lease. A read that has met a large value does not ask
+        either, because such a value is never granted.
         """
         leader, node = attempt.info.leader_member(), self._endpoints.by_address[attempt.address].node
         return (

@@ -27,9 +27,10 @@ class _Frame:
 
 
 class FrameGate:
-    """The last frame on each route. `next_ms`: when a request that waits may leave at the latest; NEVER if none waits.
+    """Decides whether new requests for a node wait for the reply to its last frame.
 
-    A frame is under way until the first reply to one of its attempts, so one slow shard does not delay the others.
+    It remembers the last frame for each node and kind of request. A frame is under way until the first reply to one of
+    its attempts, so one slow shard does not delay the others. `next_ms` is when a held request must leave, or NEVER.
     """
 
     def __init__(self, in_flight: dict[int, Attempt]) -> None:
@@ -39,15 +40,15 @@ class FrameGate:
         self.next_ms = NEVER
 
     def begin_turn(self) -> None:
-        """The requests that waited are checked again."""
+        """Begin a turn, in which the requests that were held back are checked again."""
         self._turn += 1
         self.next_ms = NEVER
 
     def holds(self, address: str, kind: int, now_ms: int) -> bool:
-        """Whether new requests must wait.
+        """Whether new requests of this kind for this node must wait, because its last frame is under way.
 
-        If reads are under way to only one node, a second frame keeps it busy. Writes always wait: the replies to reads
-        would release them a few at a time, and each frame costs a flush.
+        Reads do not wait if no other node has reads under way, because a second frame keeps the only node busy. Writes
+        always wait: the replies to reads would release them a few at a time, and each frame costs a flush.
         """
         route = (address, kind)
         if not self._is_under_way(route, now_ms) or self._frames[route].turn == self._turn:
@@ -60,9 +61,9 @@ class FrameGate:
         return True
 
     def sent(self, attempt: Attempt, queueing_ms: float) -> None:
-        """The attempt leaves in this turn. `queueing_ms`: for which requests to this node wait in queues.
+        """Record an attempt that leaves in this turn. `queueing_ms` is how long requests wait in the node's queues.
 
-        Requests that would only wait there can as well wait here, where they gather.
+        A busy node gets a longer hold: requests that would only wait there can as well wait here and share a frame.
         """
         route = (attempt.address, attempt.kind)
         frame = self._frames.get(route)

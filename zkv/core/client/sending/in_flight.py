@@ -11,7 +11,7 @@ from zkv.core.shard.descriptor import ShardDescriptor
 
 
 class InFlight:
-    """Attempts by group id, each with a timer."""
+    """The attempts that await a reply, by the id of their request group, each with a timer."""
 
     def __init__(self) -> None:
         self.attempts: dict[int, Attempt] = {}
@@ -19,7 +19,7 @@ class InFlight:
         self._next_id = 1
 
     def make(self, kind: int, info: ShardDescriptor, parts: list[SubRequest], target: RequestTarget) -> Attempt:
-        """Create an attempt. Its id is also the id of the group."""
+        """Create an attempt. Its id is also the id of its request group."""
         attempt = Attempt(self._next_id, kind, target, info, parts)
         self._next_id += 1
         return attempt

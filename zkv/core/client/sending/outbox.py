@@ -1,4 +1,4 @@
-"""The messages of one turn. All groups for one node share a RequestFrame as far as its size allows."""
+"""The messages of one turn. All request groups for one node share a RequestFrame as far as its size allows."""
 
 from typing import Final
 
@@ -12,7 +12,7 @@ _FRAME_BYTES: Final = limits.FRAME_BYTES_MAX - 256 * 1024  # the rest is for the
 
 
 class Outbox:
-    """Messages by receiver, in order. Groups are collected until `take` puts them into frames."""
+    """Messages by receiver, in order. Request groups are collected until `take` puts them into frames."""
 
     def __init__(self) -> None:
         self._messages: list[tuple[str, Message]] = []
@@ -21,11 +21,11 @@ class Outbox:
         self._full: list[tuple[RequestTarget, list[Group]]] = []
 
     def add_message(self, address: str, message: Message) -> None:
-        """Send a message that is not a group."""
+        """Send a message that is not a request group."""
         self._messages.append((address, message))
 
     def add_group(self, target: RequestTarget, group: Group, size: int) -> None:
-        """Send a group of about `size` bytes in the next frame that has room for it."""
+        """Send a request group of about `size` bytes in the next frame that has room for it."""
         groups = self._groups.get(target)
         if groups is None:
             groups = self._groups[target] = []
@@ -38,7 +38,7 @@ class Outbox:
         self._sizes[target] = filled + size
 
     def end_frames(self) -> None:
-        """Put all later groups into new frames."""
+        """Put all later request groups into new frames."""
         self._full += self._groups.items()
         self._groups, self._sizes = {}, {}
 

@@ -1,9 +1,10 @@
-"""The requests that wait for one shard. At the end of a turn, the queue is cut into groups.
+"""The requests that wait for one shard. At the end of a turn, the queue is cut into request groups.
 
-A write group has consecutive sequence numbers, one write level and one retry flag, and fits the limits of a batch. A
-group of atomic batches has numbers in rising order, because a transaction over several shards gets all of its numbers
-at once.
-Numbers are allotted when a group is cut, so that they are consecutive (rule 12).
+The writes of one request group have consecutive sequence numbers, one write level and one retry flag, and fit the
+limits of a batch. New writes get their numbers only when they are cut, which makes them consecutive (rule 12).
+
+Atomic batches in one request group need only rising numbers, because a transaction over several shards gets all of its
+numbers at once.
 """
 
 from collections import deque
@@ -18,11 +19,15 @@ from zkv.core.client.sending.in_flight import BackoffQueue
 from zkv.core.client.write_sessions import ClientSession
 from zkv.core.shard.descriptor import ShardDescriptor
 
-LARGE_BYTES: Final = 4 * 1024  # a part or group of this size neither waits for others nor holds them up
+LARGE_BYTES: Final = 4 * 1024  # a part or request group of this size neither waits for others nor holds them up
 
 
 class ShardQueue:
-    """The queue of one shard. `info`: the descriptor by which the parts were routed."""
+    """The parts that wait to be sent to one shard, sorted by how they can be packed together.
+
+    `info` is the descriptor by which the parts were routed. A part that has ended can still be in the queue, and is
+    skipped.
+    """
 
     __slots__ = ("any_replica", "info", "is_urgent", "large", "large_sent", "new_writes", "reads", "retries")
 
@@ -69,7 +74,7 @@ class ShardQueue:
         return parts
 
     def cut_retries(self) -> list[list[SubRequest]]:
-        """Cut groups of writes that keep their numbers: by session, each with consecutive numbers."""
+        """Cut the retried writes into request groups of one session and consecutive numbers, which they keep."""
         parts = sorted((part for part in self.retries if not part.done), key=_order)
         self.retries = []
         groups: list[list[SubRequest]] = []
@@ -85,7 +90,10 @@ class ShardQueue:
         return groups
 
     def cut_new_writes(self, session: ClientSession, now_ms: int) -> list[list[SubRequest]]:
-        """Cut groups of new writes and allot their numbers. Writes beyond the window, or too late, stay queued."""
+        """Cut new writes into request groups and number them.
+
+        Writes beyond the window or their deadline stay queued.
+        """
         new_writes, groups = self.new_writes, []
         room = session.room()
         while new_writes and room > 0:
@@ -103,7 +111,7 @@ class ShardQueue:
         return groups
 
     def cut_large(self, in_flight: dict[int, Attempt], backoff: BackoffQueue, now_ms: int) -> list[list[SubRequest]]:
-        """Cut a group of each large read that may be sent now. A node would refuse more of them again."""
+        """Give each large read that may be sent now its own request group. A node would refuse more of them again."""
         self.large_sent = [one for one in self.large_sent if one.id in in_flight and not one.superseded]
         groups: list[list[SubRequest]] = []
         while self.large and len(groups) + len(self.large_sent) < limits.LARGE_READS_IN_FLIGHT:
@@ -121,7 +129,7 @@ class ShardQueue:
     def cut_reads(
         self, parts: list[SubRequest], count_max: int = limits.BATCH_OPERATIONS_MAX
     ) -> list[list[SubRequest]]:
-        """Cut groups of reads of one level with up to `count_max` operations. A scan has a group of its own."""
+        """Cut reads into request groups of one level and up to `count_max` keys. Each scan is sent alone."""
         groups: list[list[SubRequest]] = []
         group: list[SubRequest] = []
         level = -1  # of the last group; -1: the group is closed
@@ -143,7 +151,7 @@ class ShardQueue:
         return groups
 
     def _take_group(self, room: int, now_ms: int) -> tuple[list[SubRequest], int]:
-        """Take the next group of new writes with at most `room` operations. Returns it and its operation count."""
+        """Take new writes for one request group of at most `room` operations. Returns them and their count."""
         new_writes = self.new_writes
         group: list[SubRequest] = []
         count = size = level = protocol = 0
@@ -199,7 +207,7 @@ def _order(part: SubRequest) -> tuple[bytes, int, int]:
 
 
 def _can_follow(part: SubRequest, previous: SubRequest) -> bool:
-    """Whether the part can stand directly behind `previous` in one group."""
+    """Whether the part can stand directly behind `previous` in one request group."""
     assert part.sequences is not None
     assert previous.sequences is not None
     return (

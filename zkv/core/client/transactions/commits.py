@@ -29,7 +29,17 @@ _SHARDS_MAX = 64  # a limit from release 0.2.0, whose nodes accepted no more par
 
 
 class Commits:
-    """The transactions that one client commits. `until_ms`: the latest deadline of one with parts."""
+    """Drives the commits of one client from their first batch to their result.
+
+    Invariants:
+
+    - The commit shard gets its batch only after all other shards have prepared.
+    - Once that batch is sent, only the commit shard's reply decides the outcome (rule 31).
+    - The batches of a transaction over several shards keep the sequence numbers that they got at first (rule 29).
+
+    `_waiting` has the commits that wait for room in the session's window. `until_ms` is the latest deadline of a commit
+    whose timeout was extended.
+    """
 
     def __init__(self, state: ClientState, reservations: ReservationCalls) -> None:
         self._reservations = reservations
@@ -96,7 +106,7 @@ class Commits:
             self._read(read.validation, now_ms)
 
     def _probe(self, commit: Commit, place: int, now_ms: int) -> None:
-        """Begin again when the map has the shard of this operation."""
+        """Send a probe for the operation at `place`, whose shard is unknown. The commit begins again after it."""
         commit.begin(probe(commit, place))
         self._send(commit.parts[0], now_ms)
 
@@ -158,7 +168,10 @@ class Commits:
         self._routing.place_at(sub_request, part.info, now_ms)
 
     def _announce(self, holding: Holding, part: Part, sub_request: SubRequest, now_ms: int) -> None:
-        """The leader knows the batch of a holder by its first sequence number. So it gets a group of its own."""
+        """Tell the leader that this batch is the commit of its reservation.
+
+        The leader recognises the batch by its first sequence number, so the batch gets its own request group.
+        """
         shard_map = self._map_cache.map
         info = part.info or (shard_map.locate(part.table_id, part.start) if shard_map is not None else None)
         if info is None or info.shard not in holding.shards:

@@ -1,7 +1,7 @@
-"""The rows for which the transactions of a client queue at present (rule 74).
+"""Remembers the rows on which the transactions of a client have had conflicts recently (rule 74).
 
-A first attempt on such a row would fail again, and only cost the time of its requests. So it reserves the row in place
-of its read.
+A first attempt on such a hot row would probably fail again, and waste its requests. So it reserves the row when it
+reads it.
 """
 
 from typing import Final, NamedTuple
@@ -22,8 +22,9 @@ class _HotRow(NamedTuple):
 
 
 class HotRows:
-    """At most one row for each function, which is known by its code. So a report never reserves the row of a buyer.
+    """The hot row of each transaction function, which is identified by its code object.
 
+    Each function has at most one. So a function that only reads never reserves the row that another function writes.
     `by_code` is replaced and never changed, because threads share it.
     """
 
@@ -41,7 +42,7 @@ class HotRows:
             self.by_code = dict([*kept, (code, _HotRow((table, check.key), now_s + _HOT_S))])
 
     def begin(self, code: object, first: TransactionBuffer, attempts: Attempts, now_s: float) -> Reservation | None:
-        """Let a first attempt reserve the hot row of its function when it reads that row. None: there is none."""
+        """Let a first attempt reserve its function's hot row when it reads it. Returns the reservation, or None."""
         self.by_code = {own: hot for own, hot in self.by_code.items() if now_s < hot.until_s}
         found = self.by_code.get(code)
         if found is None:

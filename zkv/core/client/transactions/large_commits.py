@@ -1,8 +1,9 @@
 """Commits a transaction that has several parts for each shard, or very many shards (rule 54).
 
-The first part of the first shard commits. All others prepare before, also those of that shard. Each shard has one part
-in flight, and all shards together only a few, so that no turn of a node takes long. All sequence numbers are allotted
-first. After a split, a part that has had no effect is cut, and the pieces share its numbers.
+The first part of the first shard is the commit. All other parts prepare before it, including those of the same shard.
+Each shard has one part in flight, and all shards together only a few, so that no turn of a node takes long. All
+sequence numbers are allotted at the start. After a split, a part that has had no effect is cut, and its pieces share
+its numbers.
 """
 
 from collections import deque
@@ -32,23 +33,23 @@ from zkv.ids import ShardId
 
 RELEASE_MS: Final = 1_000  # later, the shards end the locks by themselves
 _LOAD_MAX: Final = 2.0  # full parts in flight
-_LOAD_MIN: Final = 1 / 32  # of the smallest part
+_LOAD_MIN: Final = 1 / 32  # even the smallest part counts as this share of a full one
 
 Plan = Generator[None, None, list[list[PlannedPart]]]
 
 
 class LargePart(InnerToken):
-    """A part with its first sequence number. `lane`: the parts of its shard that follow it."""
+    """A part with its first sequence number. `backlog` has the unsent parts of its shard."""
 
-    __slots__ = ("attempt", "first", "is_release", "lane", "planned")
+    __slots__ = ("attempt", "backlog", "first", "is_release", "planned")
 
-    def __init__(self, attempt: "_Attempt", planned: PlannedPart, first: int, lane: "deque[LargePart]") -> None:
+    def __init__(self, attempt: "_Attempt", planned: PlannedPart, first: int, backlog: "deque[LargePart]") -> None:
         super().__init__()
         self.table_id = planned.table.table
         self.attempt = attempt
         self.planned = planned
         self.first = first
-        self.lane = lane
+        self.backlog = backlog
         self.is_release = False
 
     @property
@@ -58,9 +59,11 @@ class LargePart(InnerToken):
 
 
 class _Attempt:
-    """One attempt to commit. `numbers` stay unanswered until it ends; the last of them are for releases.
+    """One attempt to commit a large transaction.
 
-    `ready`: the lanes without a part in flight. `error` or `has_failed`: it will not be committed.
+    `numbers` has all its sequence numbers, which stay unanswered until it ends; the last ones are for releases. `home`
+    is the part that commits. `ready` has the backlogs of the shards without a part in flight. Once `error` or
+    `has_failed` is set, the attempt will not be committed.
     """
 
     def __init__(self, commit: Commit, shards: list[list[PlannedPart]], numbers: SequenceRange, version: int) -> None:
@@ -71,13 +74,13 @@ class _Attempt:
         self.participants = participants_of(shards)
         self.commit_shard = CommitShard(shards[0][0].table.table, shards[0][0].start, numbers.first, version)
         self.next_number = numbers.first
-        lanes: list[deque[LargePart]] = [deque() for _ in shards]
-        for lane, parts in zip(lanes, shards, strict=True):
+        backlogs: list[deque[LargePart]] = [deque() for _ in shards]
+        for backlog, parts in zip(backlogs, shards, strict=True):
             for planned in parts:
-                lane.append(LargePart(self, planned, self.next_number, lane))
+                backlog.append(LargePart(self, planned, self.next_number, backlog))
                 self.next_number += len(planned.operations)
-        self.home: LargePart | None = lanes[0].popleft()  # None: it was sent
-        self.ready = deque(filter(None, lanes))
+        self.home: LargePart | None = backlogs[0].popleft()  # None: it was sent
+        self.ready = deque(filter(None, backlogs))
         self.in_flight: dict[LargePart, None] = {}
         self.may_lock: list[PlannedPart] = []
         self.error: ZkvError | None = None
@@ -86,9 +89,10 @@ class _Attempt:
 
 
 class LargeCommits:
-    """The large transactions of one client. `planning`: those that are still being cut into parts.
+    """Commits the large transactions of one client. `planning` has those that are still being cut into parts.
 
-    `begin_again` and `probe` return a transaction to its owner; `probe` with the place of an operation without a shard.
+    Two callbacks return a transaction to `Commits`: `begin_again` for a new attempt, and `probe` with the place of an
+    operation whose shard is unknown.
     """
 
     def __init__(
@@ -133,8 +137,8 @@ class LargeCommits:
         elif not (part.must_restart and result.effect == "none" and self._cut(part, is_home=is_home)):
             attempt.error = attempt.error or result
             attempt.must_restart = attempt.must_restart and part.must_restart
-        if part.lane:
-            attempt.ready.append(part.lane)
+        if part.backlog:
+            attempt.ready.append(part.backlog)
         self._continue(attempt, now_ms)
 
     def _plan(self, commit: Commit, plan: Plan, now_ms: int) -> None:
@@ -190,15 +194,18 @@ class LargeCommits:
             return False
         first, parts = part.first, []
         for planned in pieces:
-            parts.append(LargePart(part.attempt, planned, first, part.lane))
+            parts.append(LargePart(part.attempt, planned, first, part.backlog))
             first += len(planned.operations)
         if is_home:
             part.attempt.home = parts.pop(0)
-        part.lane.extendleft(reversed(parts))
+        part.backlog.extendleft(reversed(parts))
         return True
 
     def _by_shards(self, planned: PlannedPart) -> list[PlannedPart]:
-        """As `cut_by_shards`. The part stays whole if its table was dropped, or a range that it checks was split."""
+        """Cut a part by the present shards.
+
+        It stays whole if its table was dropped, or a range that it checks is split.
+        """
         shard_map = self._map_cache.map
         info = shard_map.locate(planned.table.table, planned.start) if shard_map is not None else None
         if info is not None and (not info.end or b"" < planned.end <= info.end):
@@ -269,20 +276,20 @@ class LargeCommits:
 
 
 def with_reply(results: Sequence[object], reply: ReplyInfo) -> object:
-    """The result of a batch that is a step of a transaction."""
+    """Convert the results of a transaction's batch: keep them unchanged, and add the details of the reply."""
     return results, reply
 
 
 def _release_deadline(attempt: _Attempt, now_ms: int) -> int:
-    """If a new attempt follows, the caller still waits, and so its deadline holds."""
+    """Return the deadline of a release. If a new attempt follows, the waiting caller's deadline also applies."""
     is_awaited = attempt.must_restart and not attempt.has_failed
     return min(now_ms + RELEASE_MS, attempt.commit.request.deadline_ms if is_awaited else NEVER)
 
 
 def _close(attempt: _Attempt) -> None:
-    """Free the numbers, and the parts: they refer to their attempt and lane, which only a garbage collection frees."""
+    """Free the attempt's sequence numbers, and break the reference cycles between the attempt and its parts."""
     attempt.numbers.unanswered = 0
-    for lane in attempt.ready:
-        lane.clear()
+    for backlog in attempt.ready:
+        backlog.clear()
     attempt.ready.clear()
     attempt.home = None

@@ -29,7 +29,11 @@ class LeasedRow(NamedTuple):
 
 
 class LeaseKeys(Renewable):
-    """The keys of a lease. A key leaves the lease if another client deletes it or writes it again."""
+    """The state of one lease. `rows` has the keys that it has written, with their versions.
+
+    Each renewal and deletion requires that version. So a key leaves the lease if another client deletes it or writes it
+    again.
+    """
 
     def __init__(self, ttl_s: Duration, clock: Callable[[], int]) -> None:
         super().__init__(ttl_s, clock)

@@ -17,10 +17,11 @@ class ShardPin(NamedTuple):
 
 
 class ShardPosition(NamedTuple):
-    """A shard at a point of a continuous backup: its first partition key, and its version counter.
+    """Where one shard stands at a point of a continuous backup.
 
-    `deciding`: the tables of the commit shards of its prepared writes. `clock_ms`: the shard clock; None: a process of
-    protocol 4 was involved. For `is_whole` and `has_old_records`, see ChangesPinned.
+    `start` is its first partition key, and `counter` its version counter. `deciding` has the tables of the commit
+    shards of its prepared writes. `clock_ms` is the shard clock, or None if a process of protocol 4 was involved. For
+    `is_whole` and `has_old_records`, see ChangesPinned.
     """
 
     start: bytes
@@ -34,11 +35,10 @@ class ShardPosition(NamedTuple):
 
 @dataclass(frozen=True, eq=False)
 class OpenSnapshot:
-    """A snapshot that can be read. `tables`: each with its shards in order. `newest`: no row has a higher version.
+    """A snapshot that can be read. The client renews it as long as this object exists.
 
-    `positions`: of the same shards, by table; only after a PointRequest.
-
-    The client renews it while this object exists, for example not after a cancelled call.
+    `tables` has each table with its shards in order. No row has a higher version than `newest`. After a PointRequest,
+    `positions` has the position of each of these shards, by table.
     """
 
     number: int

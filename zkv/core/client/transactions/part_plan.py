@@ -22,8 +22,8 @@ from zkv.core.shardmap.shard_map import ShardMap
 from zkv.errors import Conflict, InvalidRequest, TooLarge
 from zkv.ids import ShardId
 
-_SLICE_OPERATIONS: Final = 1_000  # between two pauses
-_BOUNDS_BYTES_MAX: Final = 512 * 1024  # of the participants in the entry that commits
+_SLICE_OPERATIONS: Final = 1_000  # the plan pauses after this many operations
+_BOUNDS_BYTES_MAX: Final = 512 * 1024  # the key ranges of all participants in the entry that commits
 _UNPREPARED: Final = (Append, ExtendTtl, RaiseVersion)  # a record of prepared writes cannot hold these
 
 Items = Sequence[tuple[str, AtomicOperation]]
@@ -149,13 +149,13 @@ def participants_of(shards: Sequence[Sequence[PlannedPart]]) -> tuple[Participan
 
 
 class _Obstacles:
-    """Finds the operations that need all others in the same batch. It gets them in their order."""
+    """Finds operations that keep a transaction from being cut into parts. It must get them in their order."""
 
     def __init__(self) -> None:
         self._has_written = False
 
     def of(self, operation: AtomicOperation) -> str:
-        """What the operation does that parts cannot do, or ""."""
+        """Say why this operation cannot be in a transaction with parts, or return ""."""
         if isinstance(operation, CheckRange):
             return "checks a range after a write" if self._has_written else ""
         self._has_written = self._has_written or not isinstance(operation, CheckVersion)
@@ -163,7 +163,11 @@ class _Obstacles:
 
 
 def _by_key(items: Items) -> Generator[None, None, tuple[list[int], dict[int, list[int]]]]:
-    """The place of each range, and of the first operation on each key. By the latter, the places of the others."""
+    """Sort the operations by key, as places in the transaction.
+
+    Returns the places of the range checks and of the first operation on each key. It also returns a dict from each such
+    first place to the places of the later operations on that key.
+    """
     firsts: list[int] = []
     later: dict[int, list[int]] = {}
     seen = defaultdict[str, dict[bytes, int]](dict)
@@ -183,7 +187,7 @@ def _by_key(items: Items) -> Generator[None, None, tuple[list[int], dict[int, li
 
 
 def _of_one_key(operations: list[Placed]) -> list[Placed]:
-    """Operations with the same effect that fit one batch. Raises TooLarge."""
+    """Shorten the operations on one key to fit one batch, with the same effect. Raises TooLarge if they cannot."""
     if _fits(operations):
         return operations
     kept = operations[:1]

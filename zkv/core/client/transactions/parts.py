@@ -20,10 +20,11 @@ _NOT_APPLIED = Failed(ConditionError.NOT_APPLIED, 0)
 
 
 class Part(InnerToken):
-    """The batch of one shard. `places`: those of its operations in the transaction.
+    """The atomic batch of a transaction for one shard.
 
-    [start, end) covers its partition keys. `key` is one of its user keys. `info`: the shard when the part was made.
-    None: the shard must be found when the batch is sent.
+    `places` has the positions of its operations in the transaction. [start, end) covers its partition keys, and `key`
+    is one of its user keys. `info` is the shard when the part was made, or None if it must be looked up when the batch
+    is sent.
     """
 
     __slots__ = (
@@ -67,7 +68,7 @@ class Part(InnerToken):
 
     @property
     def gives_way(self) -> bool:
-        """See CommitRequest."""
+        """Whether the batch fails with Conflict if it meets a reservation; see CommitRequest."""
         holding = self.commit.request.reservation
         if holding is None:
             return self.commit.request.gives_way
@@ -81,9 +82,10 @@ class Part(InnerToken):
 
 
 class Commit:
-    """One transaction. The first of `parts` is that of the commit shard.
+    """The progress of one commit. The first of `parts` goes to the commit shard.
 
-    `is_probe`: the only part has no effect. It waits until the client's map has the table and shard of a key.
+    `unfinished` counts the parts in flight. With `is_probe`, the only part is a probe without an effect, which waits
+    until the client's map has the table and the shard of a key.
     """
 
     __slots__ = ("is_probe", "parts", "reply", "request", "results", "unfinished")
@@ -97,7 +99,7 @@ class Commit:
         self.reply = ReplyInfo(0, "")
 
     def begin(self, parts: Sequence[Part]) -> None:
-        """Begin with these parts. All but the first are sent now, or the only one."""
+        """Start over with these parts. The caller then sends all but the first, or the only one."""
         self.parts = parts
         self.results = [_NOT_APPLIED] * len(self.request.items)
         self.unfinished = max(1, len(parts) - 1)
@@ -179,7 +181,7 @@ def find_parts(commit: Commit, shard_map: ShardMap | None) -> list[Part] | ZkvEr
 
 
 def _only_part(commit: Commit, shard_map: ShardMap) -> Part | None:
-    """The part of a transaction on keys of one shard. None: it may have several parts, or needs further checks."""
+    """Return the single part of a transaction on keys of one shard, as a shortcut. None: use the general path."""
     items = commit.request.items
     name = items[0][0]
     table = shard_map.tables_by_name.get(name)

@@ -21,10 +21,10 @@ class ReadValue(NamedTuple):
 
 
 class ReservedReads:
-    """Reserves each key and range before its first read, and reads it only once.
+    """The reads of an attempt with a reservation: it reserves each key and range first, and reads each only once.
 
-    `is_reserving` False: the reservation has ended, and only what was read before is kept. With a `hot` row, it
-    reserves only that one, for a write.
+    Once `is_reserving` is False, it reserves nothing further, but still returns what it has read before. With a `hot`
+    row, it reserves only that row, for a write.
     """
 
     def __init__(self, reservation: Reservation, hot: RowKey | None = None) -> None:
@@ -35,7 +35,7 @@ class ReservedReads:
         self._pages: dict[KeyRange, list[ScanPage]] = {}
 
     def rows(self, table: str, keys: Sequence[bytes]) -> Steps[list[ReadValue]]:
-        """As `read_rows`."""
+        """Reserve the keys and return their rows. Rows that came with the reservation need no further read."""
         if self.is_reserving:
             yield from self.reservation.keys(table, keys)
         elif self._hot is not None and self._hot[0] == table and self._hot[1] in keys:
@@ -51,7 +51,7 @@ class ReservedReads:
         return [known[table, key] for key in keys]
 
     def pages(self, table: str, start: bytes, end: bytes) -> Steps[list[ScanPage]]:
-        """As `read_pages`."""
+        """Reserve the range [start, end) and return all its pages. A second call returns the same pages."""
         scan = Scan(table, start=start, end=end)  # it refuses the bounds that a node could not decode
         if (table, start, end) not in self._pages:
             if self.is_reserving:
@@ -61,7 +61,7 @@ class ReservedReads:
         return self._pages[table, start, end]
 
     def forget(self) -> None:
-        """Some rows have changed since they were read."""
+        """Drop all rows that were read, because some of them have changed."""
         self.reservation.rows.clear()
         self._rows.clear()
         self._pages.clear()

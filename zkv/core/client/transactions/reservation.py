@@ -17,11 +17,14 @@ KeyRange = tuple[str, bytes, bytes]  # table, start, end
 Rows = dict[RowKey, tuple[bytes | None, int]]  # value and version; None and 0: there is no row
 
 _WAIT_S_MAX: Final = limits.RESERVATION_WAIT_MS / 1_000
-_ROWS_S: Final = 0.1  # for which the rows of a reply replace a read; later, the reservation may have ended
+_ROWS_S: Final = 0.1  # the rows of a reply replace reads for this long; later, the reservation may have ended
 
 
 class ReserveCall(Request[Rows]):
-    """Reserve keys and ranges at their leaders. The result has some of the `read` rows; see also `holding.is_held`."""
+    """Reserve keys and ranges at their leaders.
+
+    The result has the rows of some of the `read` keys. If a leader refuses, `holding.is_held` becomes False.
+    """
 
     __slots__ = ("holding", "ranges", "read", "wait_ms", "written")
 
@@ -47,10 +50,11 @@ class ReleaseCall(Request[None]):
 
 
 class Reservation(Holding):
-    """`age_s`: the time since the first attempt began. `wait_s`: the longest wait of one step for other transactions.
+    """The keys and ranges that one attempt of a transaction has reserved.
 
-    Set the reservation on the CommitRequest, and always end the attempt with `release`. Give a `clock` if the attempt
-    can use `rows` long after it has reserved them.
+    Set it on the CommitRequest, and always end the attempt with `release`. `age_s` is the time since the first attempt
+    began. `wait_s` limits how long one step waits for other transactions. Give a `clock` if the attempt can use `rows`
+    long after it has reserved them.
     """
 
     def __init__(self, age_s: float, wait_s: float = _WAIT_S_MAX, clock: Callable[[], float] = lambda: 0.0) -> None:
@@ -64,7 +68,10 @@ class Reservation(Holding):
 
     @property
     def rows(self) -> Rows:
-        """Linearizable reads of recent replies. With older ones, each commit of a slow attempt could fail."""
+        """The rows that came with recent replies, which count as linearizable reads.
+
+        Older rows are dropped, because they could make each commit of a slow attempt fail.
+        """
         now_s = self._clock()
         if not self._rows or now_s > self._rows_until_s:
             self._rows, self._rows_until_s = {}, now_s + _ROWS_S
@@ -99,7 +106,7 @@ class Reservation(Holding):
         yield from self._reserve([], [], [(table, start, end)])
 
     def release(self) -> Steps[None]:
-        """End what the commit has not ended."""
+        """End the reservation in the shards where the commit has not ended it."""
         if self.shards:
             try:
                 yield ReleaseCall(self)
@@ -128,7 +135,7 @@ class Reservation(Holding):
             self.rows.update(rows)
 
     def _has_range(self, table: str, start: bytes, end: bytes) -> bool:
-        """Whether the reserved ranges cover this one. A scan has left one for each page."""
+        """Whether the reserved ranges together cover this one. A scan leaves one range for each page."""
         for own_table, first, after in sorted(self._ranges):
             if own_table == table and first <= start:
                 if not after or b"" < end <= after:

@@ -25,7 +25,9 @@ from zkv.core.shardmap.shard_map import ShardMap
 from zkv.ids import ShardId
 
 _FIRST_ID: Final = 3 << 61  # above the ids of attempts and snapshots, with which these share the frames
-_KEYS_MAX: Final = limits.BATCH_OPERATIONS_MAX // 4  # of each kind in one request, so that the longest fit a frame
+_KEYS_MAX: Final = (
+    limits.BATCH_OPERATIONS_MAX // 4
+)  # read keys, and written keys, in one request; the longest fit a frame
 
 
 class _Wanted:
@@ -151,7 +153,7 @@ class ReservationCalls:
             ranges = ()
 
     def _target(self, info: ShardDescriptor, now_ms: int) -> RequestTarget | None:
-        """None: no node can be reached, or it does not know reservations and would drop the whole frame."""
+        """Return where to send a reservation, or None if no node is reachable or the node is too old to decode it."""
         shard_map = self._map_cache.map
         assert shard_map is not None
         target = self._endpoints.target(info, shard_map.nodes, now_ms, any_replica=False)

@@ -1,7 +1,7 @@
 """Begins an attempt of `transact` after a conflict: it reserves what the last attempt has read and written (rule 74).
 
 If the last attempt has written nothing, the new one first reads the same rows, validates them, and ends its
-reservation. Its function then gets these rows, which show one moment. So a long report delays no write.
+reservation. Its function then gets these consistent rows. So a long read-only transaction delays no write.
 """
 
 from zkv.core.client.steps import Steps
@@ -13,10 +13,10 @@ from zkv.errors import ZkvError
 
 
 def repeat(buffer: TransactionBuffer, last: TransactionBuffer, reservation: Reservation) -> Steps[None]:
-    """Wait for the turn of the transaction. The caller releases the reservation at the end of the attempt.
+    """Reserve the rows of the last attempt for this one, waiting for other transactions if needed.
 
-    If reading ahead has not helped the last attempt, this one keeps its reservation, because its function may read
-    other rows each time.
+    The caller releases the reservation at the end of the attempt. If reading ahead has not helped the last attempt,
+    this one keeps its reservation, because its function may read other rows each time.
     """
     reads = buffer.reserved = ReservedReads(reservation)
     yield from reservation.take([*last.checks, *last.own_writes()])
@@ -34,7 +34,7 @@ def repeat(buffer: TransactionBuffer, last: TransactionBuffer, reservation: Rese
 
 
 def _read_again(ahead: TransactionBuffer, last: TransactionBuffer) -> Steps[None]:
-    """Raises Conflict unless the rows show one moment."""
+    """Read into `ahead` what the last attempt has read. Raises Conflict unless these rows are of one moment."""
     keys: dict[str, list[bytes]] = {}
     for table, check in last.checks:
         if isinstance(check, CheckVersion):

@@ -10,12 +10,18 @@ from zkv.errors import Conflict
 _PAUSE_S: Final = 0.002  # before the first repetition; it doubles each time
 _PAUSE_S_MAX: Final = 0.25
 _LEAST_S: Final = 0.001
-_REPLY_S: Final = 2.0  # for a request of a repeated attempt; so contention does not end as Timeout
-_AT_ONCE_MAX: Final = 4  # repetitions without a pause; reservations do not help against what causes more
+_REPLY_S: Final = (
+    2.0  # the least timeout for a request of a repeated attempt, so that contention does not end as Timeout
+)
+_AT_ONCE_MAX: Final = 4  # repetitions without a pause; if more are needed, reservations do not help
 
 
 class Attempts:
-    """The attempts within `timeout_s`. Each runs in `with attempts.repeating(...)`. `conflict`: that of the last."""
+    """Schedules the attempts of one transaction within `timeout_s`.
+
+    The caller loops over `pauses`, and runs each attempt inside `with attempts.repeating(...)`. If the loop ends, it
+    raises `conflict`, the error of the last attempt.
+    """
 
     def __init__(self, timeout_s: float, clock: Callable[[], float], random: Callable[[], float]) -> None:
         self.conflict: Exception = Conflict("other writes interfered until the timeout")
@@ -35,9 +41,10 @@ class Attempts:
         return max(self._rest_s(), min(self._timeout_s, _REPLY_S) if self._repetitions else _LEAST_S)
 
     def pauses(self) -> Iterator[float]:
-        """The pause before each attempt, while the rest of the time is enough for one.
+        """Yield the pause before each attempt, as long as enough time is left for one.
 
-        The pauses are random and double. There is none before the first attempt, or while reservations are given.
+        The first attempt has no pause, and neither have the next few while they get their reservations. Later pauses
+        are random, and double each time.
         """
         yield 0.0
         # The first attempt may have waited for an election. So it does not decide alone how long an attempt takes.

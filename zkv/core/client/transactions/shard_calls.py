@@ -1,4 +1,4 @@
-"""Requests of snapshots to single nodes. Each is repeated until its reply, because a repetition changes nothing."""
+"""Sends the requests of snapshots to single nodes. Each is repeated until its reply, which is harmless."""
 
 from collections.abc import Callable
 from typing import Final
@@ -20,13 +20,16 @@ from zkv.ids import NodeId
 _FIRST_ID: Final = 1 << 62  # above the ids of all attempts, with which these share the frames
 _UNREACHABLE_MS: Final = 20
 
-MakeGroup = Callable[[int, int], PauseWrites | PinnedGroup]  # of the id and the remaining time
+MakeGroup = Callable[[int, int], PauseWrites | PinnedGroup]  # gets the id and the remaining time
 CallResult = SnapshotReply | AccessDeniedError | str  # the reply, or why there is none
 Done = Callable[[CallResult], None]
 
 
 class ShardCall:
-    """One request. `node` "": the leader of the shard; a rejection then ends the call."""
+    """One request of a snapshot to `node`, which `make` builds. `done` gets the outcome.
+
+    If `node` is "", the request goes to the shard's leader, and a rejection ends the call.
+    """
 
     __slots__ = ("deadline_ms", "detail", "done", "info", "lost", "make", "next_ms", "node")
 

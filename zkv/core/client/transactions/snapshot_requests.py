@@ -1,4 +1,4 @@
-"""Consistent snapshots: requests, what belongs to one, and the order in which a table is read (rule 35)."""
+"""The requests of consistent snapshots, and the rules for which writes a snapshot includes (rule 35)."""
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Container, Iterable, Mapping, Sequence
@@ -17,7 +17,7 @@ from zkv.ids import ShardId, TableId
 
 
 class SnapshotEntry(NamedTuple):
-    """A row of a snapshot. `ttl_s`: the time that it had left; None: it has no TTL."""
+    """A row of a snapshot. `ttl_s` is the time to live that it had left then, or None without a TTL."""
 
     key: bytes
     value: bytes
@@ -38,9 +38,10 @@ class SnapshotRequest(Request[OpenSnapshot]):
 
 
 class PointRequest(SnapshotRequest):
-    """Take a snapshot of all tables, with only the changes since these positions where a shard knows them (rule 70).
+    """Take a snapshot of all tables for a point of a continuous backup (rule 70).
 
-    The shards keep their further changes for `keep_ms`.
+    A shard that still has its changes since the last point's `positions` returns only those. The shards keep their
+    further changes for `keep_ms`.
     """
 
     __slots__ = ("keep_ms", "positions")
@@ -51,9 +52,10 @@ class PointRequest(SnapshotRequest):
         self.keep_ms = keep_ms
 
     def since(self, info: ShardDescriptor, tables: Container[TableId]) -> tuple[tuple[bytes, int], ...]:
-        """See PinChanges. `tables`: those that exist.
+        """Return the positions from which this shard's changes are wanted, or () for all its rows; see PinChanges.
 
-        If the table of a commit shard is dropped, prepared writes of the last point may never have been applied.
+        `tables` has the tables that exist. If the table of a commit shard was dropped, prepared writes of the last
+        point may never have been applied, so all rows are needed.
         """
         own = self._overlapping(info)
         if any(one.has_old_records or not all(table in tables for table in one.deciding) for one in own):
@@ -61,10 +63,10 @@ class PointRequest(SnapshotRequest):
         return tuple([(one.start, one.counter) for one in own])
 
     def has_clock_of(self, info: ShardDescriptor) -> bool:
-        """Whether the last point has read the clock that the shard's rows have had ever since.
+        """Whether the shard's rows have kept the same shard clock since the last point read it.
 
-        A split keeps the clock, but a merge moves rows to another one. Two steps of the range version can be a split
-        and a merge that leave the same range.
+        A split keeps the clock, but a merge moves rows to another clock. Two steps of the range version can be a split
+        and a merge that leave the same range, so at most one step is accepted.
         """
         own = self._overlapping(info)
         return len(own) == 1 and own[0].clock_ms is not None and info.range_version - own[0].range_version in (0, 1)

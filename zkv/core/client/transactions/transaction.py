@@ -58,8 +58,14 @@ class Appended:
 class TransactionBuffer:
     """The reads and writes of one transaction, in memory until the commit.
 
-    `checks`: the conditions that its reads give. `gives_way`: see CommitRequest. An attempt after a conflict has
-    `reserved`, and can have checks that were `validated` together before it began; see `repeated`.
+    Invariants:
+
+    - A row is read from the store at most once by key, and later reads return it with the transaction's own writes.
+    - Each checked read is a condition in `checks`, which the commit sends before the writes.
+    - After `is_finished`, no write is accepted. After `may_have_effect`, the transaction must not be repeated.
+
+    For `gives_way`, see CommitRequest. An attempt after a conflict reads through `reserved`. Its `validated` has the
+    checks that were confirmed together before it began; see `reserved_attempt`.
     """
 
     def __init__(self) -> None:
@@ -70,7 +76,7 @@ class TransactionBuffer:
         self._reads: dict[RowKey, ReadValue] = {}
         self._unchecked: dict[RowKey, None] = {}  # reads that are no conditions
         self.checks: list[tuple[str, AtomicOperation]] = []
-        self._consistent = 1  # so many of the first checks are known to show one moment
+        self._consistent = 1  # this many of the first checks are known to be consistent with each other
         self._writes: list[tuple[str, AtomicOperation]] = []
         self._by_key: dict[RowKey, list[Operation | PutWithTtl | PutLarge]] = {}
         self._failures: dict[int, Callable[[], ZkvError]] = {}  # by the place in `_writes`
@@ -133,7 +139,7 @@ class TransactionBuffer:
             raise
 
     def leave(self, error: BaseException | None) -> Steps[None]:
-        """The block of the transaction has ended, with this exception or without one."""
+        """End the transaction's block: commit if there is no `error`, and otherwise validate the reads if needed."""
         if error is None and not self.is_finished:
             yield from self.run_commit()
         self.is_finished = True
@@ -158,7 +164,10 @@ class TransactionBuffer:
         return bool(self._writes)
 
     def own_writes(self) -> list[tuple[str, AtomicOperation]]:
-        """The writes without the conditions of the caller and the rows of jobs. Their leases must stay renewable."""
+        """Return the writes that a repeated attempt reserves.
+
+        The caller's conditions are left out, and so are the leases of jobs, which must stay renewable.
+        """
         writes = enumerate(self._writes)
         return [one for place, one in writes if place not in self._failures and type(one[1]) is not CheckVersion]
 
@@ -177,7 +186,7 @@ class TransactionBuffer:
             self.rely_on(table, key)
 
     def rely_on(self, table: str, key: bytes) -> None:
-        """If the row was read, the commit must find the same version."""
+        """Make the commit require that this row is unchanged, if it was read from the store."""
         if (table, key) in self._unchecked:
             del self._unchecked[table, key]
             self._add(self.checks, table, CheckVersion(key, self._reads[table, key].version))
@@ -261,16 +270,17 @@ class TransactionBuffer:
         return request
 
     def commit_failed(self, error: ZkvError) -> None:
-        """The request of `commit` has ended with this error.
+        """Record that the commit has ended with this error.
 
-        A failed condition is a read of a later moment. Its shard can refuse before the others have checked their rows.
+        After ConditionFailed, the reads need a validation. The failed condition is a read of a later moment, and its
+        shard can refuse before the other shards have checked their rows.
         """
         self.may_have_effect = error.effect != "none"
         if isinstance(error, ConditionFailed):
             self._consistent = 0
 
     def needs_validation(self, error: BaseException | None) -> bool:
-        """Whether `validation` must precede the end of the transaction: with this exception, or without one."""
+        """Whether the reads must be validated before the caller gets this exception, or a result if it is None."""
         if self.may_have_effect or len(self.checks) <= self._consistent or self._was_validated():
             return False
         return error is None or (
@@ -280,7 +290,8 @@ class TransactionBuffer:
     def validation(self) -> Steps[None]:
         """Raise Conflict if something that was read has changed, or the error that prevents the check.
 
-        Rows that exist have each version only once. So they can be checked in several requests, after all else.
+        With many checks, those of existing rows are sent last and in several requests. That is safe because a row never
+        gets the same version twice.
         """
         checks, most = [*self.checks], limits.TRANSACTION_OPERATIONS_MAX
         batches = [checks]
@@ -367,7 +378,7 @@ def require_awaited(calls: list[str] | None) -> None:
 
 
 def parts_s(count: int, size: int) -> float:
-    """The time that a transaction with so many operations and bytes may take, beside that of a small one."""
+    """Return how much longer than a small transaction one with this many operations and bytes may take."""
     return parts_ms(count // limits.PART_OPERATIONS_MAX + size // limits.TIMED_PART_BYTES) / 1_000
 
 

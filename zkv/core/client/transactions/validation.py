@@ -15,7 +15,7 @@ from zkv.core.shard.commands import OPERATION_BYTES, ConditionError, Failed
 from zkv.core.shard.key_layout import VERSION_BYTES
 from zkv.errors import ZkvError
 
-_READS_MAX: Final = 4  # of a transaction at a time
+_READS_MAX: Final = 4  # requests in flight for one transaction
 
 
 class VersionRead(InnerToken):
@@ -30,7 +30,7 @@ class VersionRead(InnerToken):
 
 
 class Validation:
-    """One transaction without writes. `can_validate` must hold for its items."""
+    """Checks a transaction without writes by reading its rows again. `can_validate` must hold for its items."""
 
     def __init__(self, request: CommitRequest[object]) -> None:
         self.request = request

@@ -1,4 +1,4 @@
-"""The calls of a transaction that only add to it. They are the same in the synchronous and the asyncio client."""
+"""The methods of a transaction that send no request. The synchronous and the asyncio client share them."""
 
 from typing import cast
 
@@ -29,8 +29,8 @@ class TransactionWrites:
         ttl_s: Duration | None = None,
     ) -> None:
         """Store `value` at the commit. The conditions and `ttl_s` are those of `Client.put`."""
-        is_plain = type(table) is str and if_version is None and not if_absent and ttl_s is None
-        if is_plain and not isinstance(value, LargeValue):  # the usual case, for speed
+        is_simple = type(table) is str and if_version is None and not if_absent and ttl_s is None
+        if is_simple and not isinstance(value, LargeValue):  # the usual case, for speed
             if type(key) is not bytes or not 0 < len(key) <= limits.KEY_BYTES_MAX:
                 key = key_bytes(key)
             if type(value) is not bytes or len(value) > limits.VALUE_BYTES_MAX:
@@ -45,9 +45,9 @@ class TransactionWrites:
         self._buffer.write(table, ops.operation_of(ops.delete(key, table=table, if_version=if_version)))
 
     def increment(self, key: Bytes, by: int = 1, *, table: str = "default", ttl_s: Duration | None = None) -> None:
-        """Add `by` to the decimal integer under `key` at the commit. This does not depend on the present value.
+        """Add `by` to the decimal integer under `key` at the commit. This does not read the present value.
 
-        `ttl_s`: the TTL of the row if this creates it, as for `Client.increment`.
+        `ttl_s` is the TTL of the row if this creates it, as in `Client.increment`.
         """
         self._buffer.write(table, ops.operation_of(ops.increment(key, by, table=table, ttl_s=ttl_s)))
 
@@ -61,11 +61,14 @@ class TransactionWrites:
         return self._buffer.append(table, cast(Append, ops.operation_of(ops.append(prefix, value, table=table))))
 
     def check(self, key: Bytes, *, table: str = "default", version: int | None = None) -> None:
-        """Require this version of a row at the commit; 0: no row; None: a row of any version."""
+        """Make the commit require that the row has this version. 0 requires no row, and None any existing row."""
         self._buffer.check(table, key_bytes(key), version)
 
     def version_read(self, key: Bytes, *, table: str = "default") -> int:
-        """The version with which this transaction has read a row; 0: there was none. Raises KeyError if it has not."""
+        """Return the version that a row had when this transaction read it, or 0 if there was no row.
+
+        Raises KeyError if the transaction has not read the key.
+        """
         return self._buffer.version(table, key_bytes(key))
 
     @property

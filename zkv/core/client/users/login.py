@@ -1,7 +1,7 @@
 """The login of one client. All of its requests carry the token that the login returns.
 
-A process that does not know the token replies that the login has ended. Then the client logs in again: the process may
-only know the user a moment later. Until that login is refused, the client keeps the token.
+If a process does not know the token, it replies that the login has ended, and the client logs in again. The client
+keeps its token until that new login is refused, because the process may only be late in learning of the user.
 """
 
 from typing import Final
@@ -22,14 +22,17 @@ _NONCE_MAX: Final = 2**128
 
 
 class UserSession:
-    """Logs in one client. `token` b"": it is not logged in. `refusal`: why the last login was refused, or ""."""
+    """Logs one client in, and again whenever a process reports that the login has ended.
+
+    `token` is b"" while the client is not logged in. `refusal` says why the last login was refused, or is "".
+    """
 
     def __init__(self, credentials: Credentials, rng: Rng) -> None:
         self.token = b""
         self.refusal = ""
         self._credentials = credentials
         self._rng = rng
-        self._is_needed = True  # a login
+        self._is_needed = True  # a login must begin
         self._login: ClientLogin | None = None  # the one in progress
         self._has_proved = False
         self._number = _FIRST_ID
@@ -52,7 +55,7 @@ class UserSession:
         return [Login(self._number, self._login.first)]
 
     def postpone(self, now_ms: int) -> None:
-        """There is no connection yet."""
+        """Delay the login briefly, because there is no connection yet."""
         self._next_ms = now_ms + REDIRECT_MS
 
     def redirected(self, number: int, leader: str, now_ms: int) -> None:

@@ -18,7 +18,7 @@ M = TypeVar("M", bound=Message)
 
 
 def add_user(name: str, verifier: Verifier, roles: Iterable[str] = ()) -> AdminRequest[None]:
-    """Add a user. The verifier is that of its password (`make_verifier`), which never leaves the client."""
+    """Add a user. `verifier` comes from `make_verifier`, so the password itself never leaves the client."""
     require_one_line(name)
     return AdminRequest(_valid(PutUser(0, name, verifier, tuple(roles), True)))
 
@@ -56,7 +56,7 @@ def revoke(role: str, right: Right, tables: str) -> AdminRequest[None]:
 
 
 def restore_user(user: User, *, is_new: bool) -> list[AdminRequest[None]]:
-    """Add or replace a user of a backup, by these requests in their order."""
+    """Return the requests that add or replace a user from a backup. Send them in their order."""
     first, *second = user.verifiers
     put: AdminRequest[None] = AdminRequest(PutUser(0, user.name, first, user.roles, is_new))
     return [put, *[AdminRequest(AddPassword(0, user.name, one)) for one in second]]

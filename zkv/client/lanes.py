@@ -143,7 +143,7 @@ class Lanes:
         self._lanes = tuple([_Lane(loop.router.new_shortcut(), self._orders) for _ in range(limits.CLIENT_LANES)])
         self._users: dict[_Lane, list[int]] = {}  # `setdefault` takes a lane in one step; the value has the thread
         self._lines: dict[tuple[_Lane, str], _Line] = {}
-        self._followed_changes = 0  # of the router's endpoints
+        self._followed_changes = 0  # the value of the endpoints' `changes` that the connections match
         self._is_stopped = False
 
     def call(self, request: KeyRequest[Any], deadline_ms: int, now: int) -> object:

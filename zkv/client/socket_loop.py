@@ -86,7 +86,7 @@ class SocketLoop:
         self._subscribed_for: frozenset[str] = frozenset()  # the addresses of `_ports` at that time
         self._followed_changes = -1  # the value of the endpoints' `changes` that the sockets match
         self._retry_ms = NEVER  # when to retry sockets that could not be created
-        self._owners: dict[Socket, Link | None] = {}  # of dealers and monitors; None for a subscriber
+        self._owners: dict[Socket, Link | None] = {}  # the link of each dealer and monitor; None for a subscriber
         self._collected = Collected(self._open.abandon)
         try:
             self._update_connections()

@@ -1,7 +1,7 @@
 """Kills the processes of a cluster when the process that started them ends, even by kill -9.
 
 The reaper is the leader of the process group that contains all processes of one cluster. Its stdin is a pipe, and only
-the owner holds the other end. At end of file it kills the group, and deletes a temporary directory. It runs as a plain
+the owner holds the other end. At end of file it kills the group, and deletes a temporary directory. It runs as a
 script without imports from zkv, so it starts in 20 ms.
 """
 

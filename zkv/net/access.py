@@ -51,15 +51,16 @@ def answer_request(
 
 
 def access_control(context: zmq.Context[zmq.Socket[bytes]], poller: Poller) -> "AccessControl | None":
-    """The access control of a context, or None if it has no keys. The owner of the poller must call `answer`."""
+    """Create the access control of a context, or return None if it has no keys. The caller must call `answer`."""
     keys = sockets.keys_of(context)
     return AccessControl(context, poller, keys.classes()) if keys is not None else None
 
 
 class AccessControl:
-    """Answers for all sockets of one context that listen. `refused`: the number of frames that `check` has refused.
+    """Decides for all listening sockets of one context which keys may connect, and what each peer may send.
 
-    `has_users`: whether clients must log in.
+    `refused` counts the frames that `check` has refused. The owner sets `has_users` to a function that tells whether
+    clients must log in.
     """
 
     def __init__(
@@ -67,7 +68,7 @@ class AccessControl:
     ) -> None:
         self.refused = 0
         self.has_users: Callable[[], bool] = lambda: False
-        self._hosts: dict[bytes, str] = {}  # of clients, by routing id
+        self._hosts: dict[bytes, str] = {}  # the host of each client, by routing id
         self._accepted = accepted
         self._context = context
         self._poller = poller
@@ -96,7 +97,10 @@ class AccessControl:
         return [warning(f"refused a connection from {refused}: its key is not one of this cluster")]
 
     def check(self, peer: bytes, frame: zmq.Frame) -> bytes | None:
-        """The body of a frame as its sender may send it. None: only coordinators and nodes may send it."""
+        """Return the body of a frame if its sender's key allows that message, and otherwise None.
+
+        A request of a client that must log in is wrapped as `admitted_frame` describes.
+        """
         proved = frame.get(_KEY_CLASS)
         if proved == KeyClass.SERVER:
             return frame.bytes

@@ -1,7 +1,7 @@
-"""Limits the connections to the sockets of a process, for libzmq has no limit.
+"""Limits the number of connections to the sockets of a process, because libzmq has no such limit.
 
-libzmq reports each connection with its descriptor. The process shuts down those above the limits. libzmq itself closes
-a connection whose handshake takes longer than a second (ZMQ_HANDSHAKE_IVL), with or without keys.
+libzmq reports each connection with its descriptor, and the process shuts down those above the limits. libzmq itself
+closes a connection whose handshake takes longer than a second (ZMQ_HANDSHAKE_IVL), with or without keys.
 """
 
 import os
@@ -36,7 +36,7 @@ def connections_max() -> int:
 
 
 class Connections:
-    """The connections to all sockets that `watch` has received. The owner of the poller must call `update`."""
+    """Counts the connections to the watched sockets, and closes those above the limits. The owner calls `update`."""
 
     def __init__(self, context: zmq.Context[Socket], poller: Poller, most: int | None = None) -> None:
         self.counts = ConnectionCounts(connections_max() if most is None else most)

@@ -13,7 +13,7 @@ from zkv.net import socket_io, sockets
 from zkv.wire import codec
 
 _RESEND_S: Final = 0.5
-_CONNECT_S: Final = 0.3  # with keys: then the other port is tried
+_CONNECT_S: Final = 0.3  # without a connection by then, a new socket tries again; with keys, at the other port
 _POLL_MS: Final = 50
 
 

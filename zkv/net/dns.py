@@ -46,7 +46,7 @@ class Resolver:
 
     @contextmanager
     def without_waiting(self) -> Iterator[None]:
-        """For the event loop of a server: no call waits within the block."""
+        """Within the block, no call waits for a lookup. The event loop of a server runs in it."""
         self._serving += 1
         try:
             yield
@@ -54,7 +54,7 @@ class Resolver:
             self._serving -= 1
 
     def reset_after_fork(self) -> None:
-        """For a forked process: the lookup threads do not exist in the child."""
+        """Forget the running lookups in a forked child, which does not have their threads."""
         self._looked_up_s, self._lookups = {}, {}
 
     def _start_lookup(self, host: str, wait_s: float) -> None:

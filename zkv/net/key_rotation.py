@@ -57,7 +57,7 @@ def _make_next(present: ClusterKeys, following: Path) -> None:
 
 
 def _naming(own: ClusterKeys, other: ClusterKeys) -> ClusterKeys:
-    """The keys `own`, with the public keys of `other` beside theirs."""
+    """Return the keys `own`, changed so that they also accept the public keys of `other`."""
     servers = (own.node.public, other.node.public)
     node = replace(
         own.node,
@@ -69,7 +69,7 @@ def _naming(own: ClusterKeys, other: ClusterKeys) -> ClusterKeys:
 
 
 def _alone(own: ClusterKeys) -> ClusterKeys:
-    """The keys without those of another cluster key."""
+    """Return the keys `own`, changed so that they accept no other keys."""
     servers = (own.node.public,)
     node = replace(own.node, servers=servers, accepts=(own.node.public, own.admin.public), clients=(own.client.public,))
     return ClusterKeys(node, replace(own.admin, servers=servers), replace(own.client, servers=servers))

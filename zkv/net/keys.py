@@ -1,8 +1,8 @@
 """The keys of a secured cluster: their files, and the keys that this process uses.
 
-CURVE has no certificates. All coordinators and nodes therefore share one key pair, the cluster's. It proves a server to
-its clients, and a peer to other peers. Administrators share a second pair, and users a third one, with which a client
-can connect and log in. The file of the nodes names both.
+CURVE has no certificates, so all coordinators and nodes share one key pair, the cluster's. It proves a server to its
+clients and to other servers. Administrators share a second pair. Users share a third pair, which only lets a client
+connect and log in. The key file of the nodes lists the public keys of both other pairs.
 """
 
 import logging
@@ -47,9 +47,10 @@ class KeyClass(StrEnum):
 class Keys:
     """The content of a key file. All keys are in Z85, 40 characters each.
 
-    `public`, `secret`: the own pair. `servers`: the public keys that prove a server of the cluster, one or two.
-    `accepts`: the public keys of peers and administrators; () in the file of a client. `clients`: the public keys with
-    which a client must log in.
+    - `public` and `secret` are the holder's own pair.
+    - `servers` has the public keys that prove a server of the cluster: one, or two during a rotation.
+    - `accepts` has the public keys of servers and administrators. It is empty in the file of a client.
+    - `clients` has the public keys with which a client must log in.
     """
 
     public: str
@@ -177,9 +178,9 @@ def _are_valid(keys: Keys) -> bool:
 
 
 class ProcessKeys:
-    """The keys and the user of all connections of this process that are given none. Only a command sets them.
+    """The default keys and user for the connections of this process. Only a `zkv` command sets them.
 
-    Its child processes find the name of the file in ZKV_KEYS, and the user in ZKV_USER and ZKV_PASSWORD.
+    Its child processes find the name of the key file in ZKV_KEYS, and the user in ZKV_USER and ZKV_PASSWORD.
     """
 
     def __init__(self) -> None:

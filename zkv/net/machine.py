@@ -1,6 +1,7 @@
-"""The machine's clocks, random numbers and temporary files, for simulated code: gateways and the asyncio client.
+"""The machine's clocks, random numbers and temporary files, in a form that the simulator can replace.
 
-Callers write `machine.wall_s()` and do not import the functions, so that `replaced` reaches each of them.
+Gateways and the asyncio client use them, because they also run in simulations. Callers write `machine.wall_s()` and do
+not import the functions, so that `replaced` reaches each call.
 """
 
 import random as _random
@@ -30,7 +31,7 @@ thread_cpu_s: Callable[[], float] = time.thread_time  # only for work that a sim
 
 
 class Machine(NamedTuple):
-    """The functions of this module."""
+    """A set of replacements for the functions of this module; see `replaced`."""
 
     wall_s: Callable[[], float]
     monotonic_s: Callable[[], float]

@@ -105,11 +105,11 @@ class Poller:
             self._by_name.discard(source)
 
     def sent(self, socket: Socket) -> None:
-        """To be called after a send on this socket. May be called for each message."""
+        """Note a send on this socket, after which its descriptor may miss a message. It is cheap to call often."""
         self._unreliable.add(socket)
 
     def emptied(self, socket: Socket) -> None:
-        """To be called after ZeroMQ has found the socket empty: its descriptor signals the next message."""
+        """Note that ZeroMQ has found the socket empty, so that its descriptor signals the next message."""
         self._unreliable.discard(socket)
 
     def recheck(self) -> set[Socket]:

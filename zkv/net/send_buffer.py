@@ -67,7 +67,7 @@ class SendBuffer:
         return zmq.Frame(body, track=True, copy=False, copy_threshold=0)
 
     def sent(self, frame: bytes | zmq.Frame) -> None:
-        """To be called after the frame was passed to ZeroMQ."""
+        """Count a frame that was passed to ZeroMQ."""
         size = len(frame)
         self.touched = True
         self.bytes += size
@@ -81,8 +81,8 @@ class SendBuffer:
 class ClientSendBuffers:
     """The send buffers of all clients of one ROUTER, bounded for each client and in total.
 
-    A reply that does not fit is dropped and counted; the client retries. `crowded` contains the clients that use at
-    least half of their limit. Requests of those clients should wait until they have read.
+    A reply that does not fit is dropped and counted; the client retries. `slow_clients` contains the clients that use
+    at least half of their limit. Requests of those clients should wait until they have read.
     """
 
     def __init__(self, socket: zmq.Socket[bytes]) -> None:
@@ -117,7 +117,7 @@ class ClientSendBuffers:
         self.bytes += buffer.bytes - before
 
     def maintain(self, now_ms: int) -> None:
-        """To be called between turns: update the sizes, and remove idle buffers."""
+        """Update the sizes, and remove idle buffers. The owner calls this between turns."""
         for receiver in list(self.slow_clients):
             self._update(receiver)
         if now_ms < self._sweep_at_ms:

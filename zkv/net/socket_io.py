@@ -25,10 +25,10 @@ def receive_all_from_router(
     check: Callable[[bytes, zmq.Frame], bytes | None] | None = None,
     poller: Poller | None = None,
 ) -> list[tuple[bytes, bytes]]:
-    """Returns (routing id, body) of each waiting message, at most DRAIN_MAX messages and about DRAIN_BYTES_MAX bytes.
+    """Return (routing id, body) of each waiting message, at most DRAIN_MAX messages and about DRAIN_BYTES_MAX bytes.
 
-    Messages with more frames than a routing id and a body are dropped. `check` returns the body of a frame of a
-    peer; None: drop the message. `poller` learns whether the socket is empty.
+    Messages with more frames than a routing id and a body are dropped. `check` returns the body of a peer's frame, or
+    None to drop it. If the socket was emptied, `poller` is told so.
     """
     taken: list[tuple[bytes, bytes]] = []
     size, is_empty = 0, False
@@ -60,7 +60,7 @@ def receive_all_from_router(
 def receive_one_from_router(
     socket: Socket, check: Callable[[bytes, zmq.Frame], bytes | None] | None
 ) -> list[tuple[bytes, bytes]]:
-    """As `receive_all_from_router`, for only the first message."""
+    """Return (routing id, body) of the first waiting message in a list; see `receive_all_from_router`."""
     try:
         peer = socket.recv(NOW)
     except zmq.Again:
@@ -74,7 +74,10 @@ def receive_one_from_router(
 
 
 def receive_all(socket: Socket) -> list[bytes]:
-    """The body of each waiting message, at most DRAIN_MAX and about RECEIVE_BYTES. Several frames are dropped."""
+    """Return the bodies of the waiting messages, at most DRAIN_MAX and about RECEIVE_BYTES.
+
+    A message with several frames is dropped.
+    """
     taken: list[bytes] = []
     size = 0
     recv = socket.recv

@@ -161,7 +161,7 @@ def close(socket: zmq.Socket[bytes], *, clean: bool) -> None:
 
 
 def is_connected_by_name(socket: zmq.Socket[bytes]) -> bool:
-    """Whether the socket is connected by host name, so that its owner must call `follow` regularly."""
+    """Whether the socket is connected by host name, so that its owner must call `update_address`."""
     return socket in _routes
 
 
@@ -184,9 +184,9 @@ def update_address(socket: zmq.Socket[bytes]) -> None:
 
 
 def _next_address(addresses: tuple[str, ...], current: str, *, stays: bool) -> str:
-    """The address to connect to after `now`: the next one, in rotation.
+    """Return the address of the host that follows `current`, in rotation.
 
-    `stays`: keep `now` while it is still an address of the host.
+    With `stays`, keep `current` while it is still an address of the host.
     """
     if not addresses or (stays and current in addresses):
         return current
@@ -232,7 +232,7 @@ def _bind(socket: zmq.Socket[bytes], address: str) -> None:
 
 
 def plain_endpoint(socket: zmq.Socket[bytes]) -> str:
-    """The endpoint at which a socket of a context with keys accepts connections without, as libzmq names it, or ""."""
+    """Return the endpoint at which a socket with keys still accepts connections without keys, or ""."""
     return _plain_endpoints.get(socket, "")
 
 
@@ -257,7 +257,7 @@ def close_plain_port(socket: zmq.Socket[bytes], address: str) -> None:
 
 
 def _require_keys(socket: zmq.Socket[bytes], keys: Keys) -> None:
-    """Refuse every connection that `access` has not accepted, also if that does not run."""
+    """Make the socket refuse every connection that AccessControl has not accepted, even if none is running."""
     socket.setsockopt(zmq.CURVE_SERVER, 1)
     socket.setsockopt(zmq.CURVE_SECRETKEY, keys.secret.encode())
     socket.setsockopt(zmq.ZAP_DOMAIN, ZAP_DOMAIN)
@@ -265,7 +265,7 @@ def _require_keys(socket: zmq.Socket[bytes], keys: Keys) -> None:
 
 
 def _bind_to(socket: zmq.Socket[bytes], address: str) -> None:
-    """Bind to the address. Of a name, libzmq finds only IPv4 addresses, so the IPv6 ones are tried here."""
+    """Bind to the address. For a host name, libzmq finds only IPv4 addresses, so IPv6 is tried here."""
     _set_ip_version(socket, address)
     try:
         socket.bind(f"tcp://{address}")

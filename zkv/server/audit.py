@@ -1,7 +1,8 @@
 """The audit log: one JSON object a line for each login, refusal and administrative command. It contains no secrets.
 
-A thread writes it, and the process serves on if that fails: otherwise any client that fills the log could stop it. Each
-missing event is counted in a metric, in the log of the process, and in the file as soon as that takes lines again.
+A thread writes it. If that fails, the process goes on serving, because otherwise any client that fills the log could
+stop it. Each missing event is counted in a metric, in the log of the process, and in the file once it can be written
+again.
 """
 
 import json
@@ -46,7 +47,10 @@ class AuditLog:
         self._log_at_s = 0.0
 
     def write(self, event: str, user: str, source: str, **fields: object) -> None:
-        """Write an event. `user` "": a client with an administrator's key. `source`: the address of the client."""
+        """Write an event of the client at the address `source`.
+
+        `user` is "" for a client with an administrator's key.
+        """
         entry = {"process": self._process, "event": event, "user": user or None, "source": source, **fields}
         text, now_s = json.dumps({name: _cut(value) for name, value in entry.items()}), self._clock()
         if now_s - self._written_s.get(text, -_REPEATED_S) < _REPEATED_S:
@@ -115,12 +119,15 @@ def _now() -> str:
 
 
 def _open(path: Path) -> int:
-    """Only the owner can read a new file."""
+    """Open the file for appending. Only its owner can read a new one."""
     return os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
 
 
 def _cut(value: object) -> object:
-    """A client chooses names, also without a login. The size in the file counts: an escape takes up to 12 bytes."""
+    """Shorten a text to the audit log's limit, because even a client without a login chooses names.
+
+    The size in the file counts, where the escape for one character takes up to 12 bytes.
+    """
     if not isinstance(value, str):
         return value
     text = value[: limits.AUDIT_TEXT_BYTES_MAX]

@@ -50,7 +50,14 @@ log = logging.getLogger("zkv.coordinator")
 
 
 class CoordinatorProcess:
-    """One running coordinator. `run` returns after a clean stop. It raises ZkvError with a message for the operator."""
+    """One running coordinator: it gives the core its messages, clock and disk, and sends what the core returns.
+
+    One thread runs all turns. `run` returns after a clean stop, and raises ZkvError with a message for the operator.
+
+    `core` makes all decisions, and `store` keeps its data. `router` receives from nodes, clients and other
+    coordinators, and `receivers` bounds the replies. `publisher` broadcasts the shard map, and `peers` sends to the
+    other coordinators.
+    """
 
     def __init__(self, settings: CoordinatorSettings) -> None:
         self.settings = settings
@@ -209,7 +216,7 @@ class CoordinatorProcess:
         self._allow_users()
 
     def _allow_users(self) -> None:
-        """Users need a cluster in which each connection has proved a key."""
+        """Tell the core whether it may accept users, which needs that every connection has proved a key."""
         has_keys = self._access is not None and self._migration.step is KeyStep.ENFORCED
         self.core.driver.requests.users.has_keys = has_keys
 

@@ -1,6 +1,6 @@
 """A node's link to the coordinators: a DEALER socket to each, and a SUB socket for each broadcast.
 
-Reads and writes never wait for it.
+The reads and writes of clients never wait for a coordinator.
 """
 
 from collections.abc import Container, Sequence

@@ -12,11 +12,14 @@ from pathlib import Path
 
 from zkv.core.node.stats.cpu_reporter import CpuTimes
 
-_BUSY_COLUMNS = (1, 3, 6, 7, 8)  # of /proc/stat: user, system, irq, softirq, steal; niced processes give way
+_BUSY_COLUMNS = (1, 3, 6, 7, 8)  # in /proc/stat: user, system, irq, softirq, steal; niced processes give way
 
 
 class CpuMeter:
-    """`waited_s` returns for how long the process has waited for a core. `root`: where /proc and /sys are."""
+    """Measures the cores of this process and their use, so that the coordinator sees which nodes compete.
+
+    `waited_s` returns how long the process has waited for a core. `root` is the directory with /proc and /sys.
+    """
 
     def __init__(self, waited_s: Callable[[], float], root: Path = Path("/")) -> None:
         self._waited_s = waited_s

@@ -19,7 +19,7 @@ from zkv.storage.memtable import Memtable
 log = logging.getLogger("zkv.store")
 
 CHECK_MS: Final = 500
-_CHECK_BYTES: Final = 4 * 1024 * 1024  # of new rows; then the next check comes at once
+_CHECK_BYTES: Final = 4 * 1024 * 1024  # after this much of new rows, the next check comes at once
 _RETRY_BYTES_MIN: Final = 1024 * 1024  # with less free space, an engine that found none is not tried again
 _START_RETRY_S: Final = 1.0
 
@@ -27,7 +27,10 @@ T = TypeVar("T")
 
 
 def when_space_allows(path: Path, step: Callable[[], T]) -> T:
-    """Do a step of the start in the data directory `path`. On a full disk, give it the spare file, and then wait."""
+    """Run one step of a process's start in the data directory `path`, and return its result.
+
+    If the disk is full, delete the directory's spare file and try again. If that is not enough, wait for space.
+    """
     is_logged = False
     while True:
         try:
@@ -44,7 +47,11 @@ def when_space_allows(path: Path, step: Callable[[], T]) -> T:
 
 
 class DiskSpace:
-    """The state of one disk. `pressure`, `reserve_bytes` and `refuses_snapshots` are those of the last check."""
+    """Checks the free space of one disk regularly, and runs the engine's jobs that free space.
+
+    The last check has set three fields. `pressure` says how short of space the disk is, `reserve_bytes` how much must
+    stay free, and `refuses_snapshots` whether incoming snapshots would take the space that the process needs itself.
+    """
 
     def __init__(self, data_dir: DataDir, raft_log: Log, rows: Memtable, engine: EngineSpace, sizes: FileSizes) -> None:
         self.pressure = Pressure.NONE

@@ -22,7 +22,7 @@ def use_keys(path: Path | None, *listening: str) -> None:
 
 
 def open_access(listening: Iterable[str]) -> str:
-    """What other hosts can do at these addresses without keys, and which command ends it. "" if they reach none."""
+    """Return a warning about the addresses that other hosts can reach without keys, or "" if there are none."""
     addresses = [address for address in listening if not is_loopback(address)]
     if not addresses:
         return ""

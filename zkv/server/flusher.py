@@ -47,7 +47,7 @@ _AVERAGED_FLUSHES = 16
 class Flush(Protocol):
     """Interface of both flushers. Each call returns a ticket, numbered from 1. Calls finish in order."""
 
-    latencies: RecentLatencies  # of `submit`
+    latencies: RecentLatencies  # the durations of the log's writes
     has_other_clients: bool  # several clients are active, so a stalled flush must not block the loop
 
     def submit(self, payload: bytes) -> int:
@@ -63,7 +63,10 @@ class Flush(Protocol):
         ...
 
     def signal(self) -> None:
-        """Call this before waiting for `fileno`. A flush in `submit` signals only now: `done` mostly comes first."""
+        """Make `fileno` readable if a flush inside `submit` has finished. Call this before waiting for `fileno`.
+
+        Such a flush does not signal by itself, because the owner usually calls `done` before it waits.
+        """
         ...
 
     def done(self) -> int:
@@ -97,7 +100,7 @@ class InlineFlusher:
         return self._wakeup.fileno()
 
     def signal(self) -> None:
-        """Each call has set the event."""
+        """Do nothing, because each call has set the event already."""
 
     def done(self) -> int:
         self._wakeup.clear()

@@ -9,7 +9,7 @@ from zkv.net.wakeup import WakeupEvent
 
 
 class Interruptions:
-    """A source for the poller. `stopping_since_ms`: when SIGTERM or SIGINT first arrived."""
+    """Wakes the poller for a signal or a probe. `stopping_since_ms` is when SIGTERM or SIGINT first arrived."""
 
     def __init__(self) -> None:
         self.stopping_since_ms: int | None = None
@@ -37,7 +37,7 @@ class Interruptions:
                 self._event.set()
 
     def clear(self) -> None:
-        """The loop has woken."""
+        """Reset the descriptor after the loop has woken."""
         self._event.clear()
 
     def close(self) -> None:

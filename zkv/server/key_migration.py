@@ -30,11 +30,11 @@ log = logging.getLogger("zkv")
 
 
 class KeyMigration:
-    """The step of one process. Create it before the sockets of `context`.
+    """Keeps the step of one process in its move to keys. Create it before the sockets of `context`.
 
-    `listening` returns the sockets that listen, and their addresses. `reconnect` replaces the connections to other
-    processes, and `unconnected` returns the addresses without one. `plain_hosts` returns the hosts that are connected
-    without keys.
+    The owner passes four functions. `listening` returns the sockets that listen, with their addresses. `reconnect`
+    replaces the connections to other processes. `unconnected` returns the addresses without a connection, and
+    `plain_hosts` the hosts that are connected without keys.
     """
 
     def __init__(
@@ -64,7 +64,10 @@ class KeyMigration:
         return sockets.key_step(self._context)
 
     def serving(self) -> None:
-        """To be called when the data directory belongs to this process. Without keys, the next move begins anew."""
+        """Delete the stored step if the process runs without keys, so that a later move to keys begins anew.
+
+        Call this once the data directory belongs to this process.
+        """
         if sockets.keys_of(self._context) is None:
             with suppress(OSError):
                 self._file.unlink(missing_ok=True)

@@ -1,4 +1,4 @@
-"""All latencies of a node, with the clock that they are measured with."""
+"""Measures the latencies of a node: of its requests, flushes and event loop, and the round trips to its peers."""
 
 import time
 from typing import Final
@@ -15,7 +15,7 @@ _TURN_S: Final = 0.02  # longer than nearly all turns
 
 
 class NodeLatencies:
-    """Reads the clock once a turn, and once for each frame to another node."""
+    """Collects a node's latencies for its status and its slow log, with few readings of the clock."""
 
     def __init__(
         self, requests: RequestLatencies, flushes: RecentLatencies, round_trips: RoundTrips, follower: MapFollower
@@ -29,7 +29,7 @@ class NodeLatencies:
         self._slice_ends_ms = 0
 
     def begin_turn(self) -> float:
-        """The loop has woken. Returns the time."""
+        """Record that the loop has woken, and return the time."""
         now_s = self._requests.turn_began_s = time.perf_counter()
         self._requests.slow_before_s = now_s - SLOW_LOG.after_s
         if now_s >= self._loop_delay.due_s:
@@ -37,7 +37,7 @@ class NodeLatencies:
         return now_s
 
     def end_turn(self, reads_served: int, writes_applied: int) -> None:
-        """The replies of the turn are sent. The counts are those since the start of the process."""
+        """Record that the replies of the turn are sent. The counts are totals since the start of the process."""
         requests, served = self._requests, reads_served + writes_applied
         if served == self._served and not requests.has_ended_requests:
             return
@@ -68,7 +68,7 @@ class NodeLatencies:
         return self._loop_delay.wait_ms(wait_ms, time.perf_counter())
 
     def maintain(self, now_ms: int) -> None:
-        """Keep the counts of the last minute."""
+        """Rotate the histograms when that is due, so that they cover the last minute."""
         if now_ms < self._slice_ends_ms:
             return
         self._slice_ends_ms = now_ms + SLICE_MS

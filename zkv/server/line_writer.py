@@ -35,13 +35,13 @@ class LineWriter:
         self._queue: deque[bytes] = deque()
         self._queued_bytes = 0
         self._writing = b""
-        self._reported = 0  # of the dropped lines
+        self._reported = 0  # how many dropped lines a gap line has reported
         self._is_closed = False
         self._patience_s = self._patience_ends_s = 0.0
         Thread(target=self._run, name="lines", daemon=True).start()
 
     def put(self, lines: bytes) -> None:
-        """Queue whole lines. While the output keeps up, they are written on return, and so survive even a kill."""
+        """Queue whole lines. While the output keeps up, they are written when this returns, and so survive a kill."""
         if self._is_closed:  # before the lock: the exit of the interpreter can stop the thread while it has the lock
             self.dropped += lines.count(b"\n")
             return

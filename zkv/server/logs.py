@@ -108,7 +108,7 @@ class _UnlockedHandler(logging.StreamHandler[TextIO]):
 
 
 class _Lines(logging.Formatter):
-    """A record can have the attribute `fields`: values by name, which JSON has beside the message."""
+    """The base of both log formats. The JSON format also writes the values in a record's attribute `fields`."""
 
     def __init__(self, process: str) -> None:
         super().__init__()
@@ -123,7 +123,7 @@ class _Lines(logging.Formatter):
 
 
 class _TextLines(_Lines):
-    """`time level process message`. The lines of a traceback follow, indented."""
+    """Formats a record as `time level process message`. The lines of a traceback follow, indented."""
 
     def format(self, record: logging.LogRecord) -> str:
         lines = [" ".join(self._head(record).values()), *self._traceback(record).splitlines()]

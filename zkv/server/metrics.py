@@ -34,7 +34,7 @@ class NodeMetrics:
         self.received_bytes = 0
         self.answered = 0
         self.answered_bytes = 0
-        self.restarts = 0  # of this data directory
+        self.restarts = 0  # earlier starts with this data directory
         self._began_s = time.monotonic()
         self._store = store
         self._receivers = receivers
@@ -76,7 +76,7 @@ class NodeMetrics:
 
 
 def process_gauges(store: Store, began_s: float, restarts: int) -> dict[str, int | float | str]:
-    """Return what nodes and coordinators state alike. `began_s`: the start, on the monotonic clock."""
+    """Return the metrics that nodes and coordinators both have. `began_s` is the start, on the monotonic clock."""
     return {
         "pid": os.getpid(),
         "version": __version__,

@@ -34,7 +34,7 @@ ReadMetrics = Callable[[float], bytes | None]  # gets a timeout. None: there are
 
 
 def process_metrics(process: str, listen: str, timeout_s: float) -> bytes:
-    """The metrics of the node or coordinator that listens at `listen`. It is asked as by any client."""
+    """Ask the node or coordinator at `listen` for its statistics as a client would, and format them for Prometheus."""
     host, _, port = listen.rpartition(":")
     local = {"[::]": "[::1]"}.get(host, "127.0.0.1")
     answer = ask_directly(f"{local}:{port}" if is_wildcard(listen) else listen, StatsRequest(1), timeout_s)
@@ -64,15 +64,15 @@ def metrics_endpoint(address: str, metrics: ReadMetrics, readiness: AskReadiness
 
 
 class _Places:
-    """The open connections. One that waits for its client has a deadline, and gives its place to a new one."""
+    """Limits the open connections. One that waits for its client has a deadline, and can be closed for a new one."""
 
     def __init__(self) -> None:
         self._lock = Lock()
         self._hosts: dict[socket.socket, str] = {}
-        self._deadlines_s: dict[socket.socket, float] = {}  # of those that wait for their clients; the oldest first
+        self._deadlines_s: dict[socket.socket, float] = {}  # the connections that wait for their clients, oldest first
 
     def admit(self, connection: socket.socket, host: str) -> bool:
-        """Whether the connection gets a place. If none is free, the host with the most loses its oldest."""
+        """Decide whether to accept a connection. At the limit, the host with the most loses its oldest waiting one."""
         with self._lock:
             if len(self._hosts) >= _CONNECTIONS_MAX:
                 if not self._deadlines_s:
@@ -107,7 +107,7 @@ class _Places:
             self._deadlines_s.pop(connection, None)
 
     def _disconnect(self, connection: socket.socket) -> None:
-        """Its thread then returns from its read or write, and ends."""
+        """Shut a connection down. Its thread then returns from its read or write, and ends."""
         del self._hosts[connection], self._deadlines_s[connection]
         with suppress(OSError):
             connection.shutdown(socket.SHUT_RDWR)

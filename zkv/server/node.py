@@ -59,7 +59,7 @@ _BUSY_BACKGROUND_MS = 20  # interval of background work on a node that is never 
 _ACTIVE_CLIENT_MS = 1_000
 _ACTIVE_FRAMES = 50  # a client that sends as many within that time is active; a gateway without clients sends fewer
 _TRANSFER_TIMEOUT_MS = 3_000
-_LOADED_BYTES = 1_024  # several operations
+_LOADED_BYTES = 1_024  # frames of this size in one turn have several operations, which shows load
 _CONTINUATIONS_MAX = 2
 _REPLY_BYTES_MAX = limits.FRAME_BYTES_MAX - 64 * 1024
 
@@ -67,7 +67,15 @@ log = logging.getLogger("zkv.node")
 
 
 class NodeProcess:
-    """One running node. `run` returns after a clean stop. It raises ZkvError with a message for the operator."""
+    """One running node: it gives the core its messages, clock and disk, and sends what the core returns.
+
+    One thread runs all turns, and waits for sockets only in `receive`. `run` returns after a clean stop, and raises
+    ZkvError with a message for the operator.
+
+    `node` makes all decisions, and `store` keeps its data. `router` receives from clients and other nodes, and
+    `receivers` bounds the replies. `peers` sends to other nodes, and `link` connects to the coordinators. `_poll_ms` is
+    how long the next turn may wait for input.
+    """
 
     def __init__(self, settings: NodeSettings) -> None:
         self.settings = settings
@@ -244,9 +252,10 @@ class NodeProcess:
         return Received(requests, self._decode_replies(from_coordinator), self._decode_broadcasts(broadcasts))
 
     def _receive_requests(self) -> Iterable[tuple[bytes, ClientMessage | PeerFrame]]:
-        """Receive what waits. A single frame is returned in a list, which allows a shortcut turn.
+        """Receive the waiting frames. A single frame is returned in a list, which allows a shortcut turn.
 
-        While messages arrive one by one, the look for a second one follows the turn: it is a system call.
+        While messages arrive one by one, the check for a second one is left until after the turn, as it is a system
+        call.
         """
         check = self._access.check if self._access is not None else None
         if self._expects_one and self._poller.was_empty:
@@ -265,7 +274,7 @@ class NodeProcess:
         return [(peer, message)]
 
     def has_more(self) -> bool:
-        """Whether more messages wait and this turn has room. Looked at only after large frames: they show load."""
+        """Whether this turn should continue with further waiting messages. Only large frames lead to this check."""
         if not self._is_loaded or self._continuations == _CONTINUATIONS_MAX or not has_message(self.router):
             return False
         self._continuations += 1
@@ -282,7 +291,7 @@ class NodeProcess:
         return self._conditions._replace(snapshots_paused=True) if self._throttle.begin() else self._conditions
 
     def _decode_requests(self, frames: list[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, ClientMessage | PeerFrame]]:
-        """Statistics follow each message, so that they do not delay the reply to a read."""
+        """Decode the frames one by one. Each is counted after it was handled, so that counting delays no reply."""
         size = 0
         for peer, body in frames:
             size += len(body)
@@ -386,7 +395,7 @@ class NodeProcess:
             self.store.data_dir.set_cluster(self.node.cluster)
 
     def replies_sent(self) -> None:
-        """All replies of the turn are sent."""
+        """Finish the turn's measurements after its replies are sent, and answer the peers that measure round trips."""
         self._latencies.end_turn(self.node.service.reads.served, self.node.pending.writes_applied)
         if self.peers.round_trips.to_answer:
             self.peers.answer(self.node.cluster, self.node.host.now_ms)

@@ -1,7 +1,7 @@
-"""Connections to the peers: one DEALER socket for messages and one for snapshots, so that these delay no heartbeat.
+"""The links to the peers: one DEALER socket for Raft messages, and one for snapshots, which so delay no heartbeat.
 
 The sockets only send; messages from peers arrive at this process's ROUTER socket. Sending never blocks. A message that
-cannot be queued is dropped, and Raft or the client sends it again. Each peer acknowledges what it received
+cannot be queued is dropped, and Raft or the client sends it again. Each peer acknowledges what it has received
 (`LinkMonitor`).
 """
 
@@ -99,7 +99,7 @@ class PeerLinks:
                 self._replace_if_blocked(node, kind, now_ms)
 
     def send_group_message(self, node: NodeId, body: bytes) -> None:
-        """Send a message about the coordinator group. It belongs to no kind and is not acknowledged."""
+        """Send a message about the coordinator group over the Raft link, without a PeerFrame or an acknowledgement."""
         known = self._addresses.get(node)
         link = self._link(node, known[0], RAFT_LINK) if known is not None else None
         if link is not None:
@@ -143,7 +143,7 @@ class PeerLinks:
         self._links.clear()
 
     def _replace_if_blocked(self, node: NodeId, kind: int, now_ms: int) -> None:
-        """Connect again: libzmq does not, after a peer has refused the keys of this process."""
+        """Close a link that has long accepted no frame. libzmq does not reconnect after a peer has refused the keys."""
         if now_ms - self._blocked_ms.setdefault((node, kind), now_ms) >= _CONNECT_MS:
             del self._blocked_ms[node, kind]
             sockets.close(self._links.pop((node, kind)).socket, clean=False)

@@ -9,7 +9,11 @@ STOPPING: Final = "the process is stopping"
 
 
 class Probes:
-    """The event loop calls `answer` while `is_asked`. Until `begin`, the process reads its data directory."""
+    """Lets other threads ask the event loop whether the process is ready.
+
+    The loop calls `answer` whenever `is_asked` is set. Before `begin`, every probe is told that the process is
+    starting.
+    """
 
     def __init__(self) -> None:
         self.is_asked = False

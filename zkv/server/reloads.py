@@ -18,7 +18,7 @@ log.setLevel(logging.INFO)  # an operator sees the outcome at each level of the 
 
 
 class Renewable(Protocol):
-    """A certificate."""
+    """A TLS certificate that can be read again from its files."""
 
     def refresh(self) -> None:
         """Read its files if they have changed."""

@@ -3,8 +3,8 @@
 After a crash, the restarter starts the process again. The pause doubles with each crash within STABLE_S. A process with
 a final exit status (`zkv.exit_codes`) is not restarted: an operator must act first, for example after a failed
 flush (rule 4). The restarter then runs on until it is stopped, so that a supervisor does not stop the other processes.
-SIGTERM and SIGINT reach the process as SIGTERM, and the restarter ends after it. So does SIGUSR1, as SIGKILL.
-SIGHUP is passed on.
+SIGTERM and SIGINT reach the process as SIGTERM, and SIGUSR1 reaches it as SIGKILL. The restarter then ends after the
+process. SIGHUP is passed on.
 
 `--until-killed` is for the nodes of `zkv up`, whose users try out failures: SIGKILL and SIGTERM are final, too, and
 the restarter ends at a final status.

@@ -51,7 +51,7 @@ GATEWAY_VARIABLES: Final = {
         *("mongo", "mongos", "advertise", "course", "cache", "id", "temporary_space"),
     )
 }
-"""Those of the options that only `zkv gateway` has."""
+"""The environment variable of each option that only `zkv gateway` has."""
 
 
 def without_settings(environment: Mapping[str, str]) -> dict[str, str]:
@@ -153,7 +153,7 @@ class CoordinatorSettings:
 
     @property
     def members(self) -> tuple[CoordinatorInfo, ...]:
-        """The configured group."""
+        """The members of the coordinator group, as configured."""
         return self.group or (CoordinatorInfo(NodeId(self.id), self.listen, self.publish),)
 
     def validate(self) -> None:
@@ -174,7 +174,7 @@ class CoordinatorSettings:
 
 
 def parse_group(text: str) -> tuple[CoordinatorInfo, ...]:
-    """Parse a group of coordinators, `NAME=HOST:PORT/PUBLISHPORT,...`. Raises StartError."""
+    """Parse a coordinator group, `NAME=HOST:PORT/PUBLISHPORT,...`. Raises StartError."""
     members, faults = [], []
     for part in filter(None, (part.strip() for part in text.split(","))):
         name, _, addresses = part.partition("=")

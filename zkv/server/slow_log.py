@@ -16,7 +16,7 @@ _PLAIN: Final = re.compile(r"[\w.:/@|\-]+", re.ASCII)
 
 
 class SlowLog:
-    """A request that takes `after_s` or longer is slow. The caller compares, so that other requests cost no call."""
+    """Logs the requests that take `after_s` or longer. The caller compares the time, so fast requests cost no call."""
 
     def __init__(self) -> None:
         self.after_s = inf
@@ -24,11 +24,14 @@ class SlowLog:
         self._written = self._omitted = 0
 
     def set_threshold(self, milliseconds: int) -> None:
-        """0: no request is slow."""
+        """Log the requests that take at least this long. 0 turns the log off."""
         self.after_s = milliseconds / 1_000 or inf
 
     def write(self, seconds: float, **about: str | int) -> None:
-        """Log a slow request, without its empty texts. A line counts those that were omitted before it."""
+        """Log a slow request, and leave out its empty fields.
+
+        Above LINES_MAX lines a second, requests are omitted, and the next line says how many.
+        """
         now_s = machine.monotonic_s()
         if now_s >= self._second_ends_s:
             self._second_ends_s, self._written = now_s + 1, 0

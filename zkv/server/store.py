@@ -41,10 +41,17 @@ class Owner(Protocol):
 
 
 class Store:
-    """Writes all durable data of one process.
+    """Writes all durable data of one process: its log, and the rows in its engine.
 
-    The constructor waits while the disk has no space for a start. It raises StorageError with a message for the
-    operator.
+    Invariants:
+
+    - At most one batch of the core is in flight. A batch that found the disk full is kept, and written again.
+    - A checkpoint shortens the log only after the engine has flushed everything that it drops.
+    - A failed flush of the log marks the data directory, so that no process starts from it again (rule 4).
+
+    `log` and `flusher` write the batches, `engine` has the rows, and `space` watches the disk. `recovered` is what the
+    log contained at the start. The constructor waits while the disk has no space for a start, and raises StorageError
+    with a message for the operator.
     """
 
     def __init__(self, path: Path, *, name: str, role: str, engine: Kind | None, threaded: bool) -> None:
@@ -112,7 +119,7 @@ class Store:
         return self.engine.write_stalled
 
     def writes_at_once(self, now_ms: int) -> bool:
-        """Whether a batch can be flushed now. It waits for a due checkpoint, which needs that none is in flight."""
+        """Whether a batch can be flushed now. It is held back while a due checkpoint needs an idle log."""
         if self._checkpointing:
             return True
         if self._engine_flush is not None:
@@ -160,11 +167,11 @@ class Store:
         return True
 
     def run_background_work(self, host: Owner, now_ms: int, *, idle: bool = False) -> bool:
-        """Do the work between turns.
+        """Do the work between two turns. Returns whether the next turn must follow at once.
 
-        Flush the engine, check the free space, retry a batch that found none, checkpoint the log, confirm its last
-        record. Returns whether the next turn must follow at once: an engine flush has finished, or the host waits for
-        one that made progress.
+        It flushes the engine, checks the free space, retries a batch that found none, writes a checkpoint of the log,
+        and adds a durability mark after its last record. The next turn must follow at once if an engine flush that the
+        host waits for has finished or made progress.
         """
         host_flush_finished = (self._host_wants_flush or self._host_flush is not None) and self._flush_for(host)
         progressed = self.engine.run_background_work(idle=idle)

@@ -61,7 +61,7 @@ class RocksEngine:
     """
 
     def __init__(self, directory: Path, level_bytes: int = LEVEL_BYTES_MAX) -> None:
-        """`level_bytes`: the size of the first level, which bounds the space that a compaction needs."""
+        """Open or create the engine. `level_bytes`, the size of the first level, bounds the space for a compaction."""
         disk.Disk().make_directory(directory)
         self._write = rocksdict.WriteOptions()
         self._write.disable_wal = True  # type: ignore[method-assign, assignment]  # the stub calls this property a method

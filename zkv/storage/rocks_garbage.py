@@ -99,7 +99,7 @@ def _distance(first: bytes, second: bytes) -> int:
 
 
 def _by_files(spans: list[Span], files: list[Span]) -> list[tuple[list[Span], int]]:
-    """Group sorted spans that share a file. Returns each group with the size of its files."""
+    """Collect sorted spans that share a file into sets. Returns each set with the size of its files."""
     ends = [file.end for file in files]
     groups: list[tuple[list[Span], int]] = []
     reached = -1  # the last file of the last group

@@ -13,7 +13,7 @@ from zkv.core.client.steps import Steps, TimeLimited, result_of
 from zkv.core.client.transactions.change_waits import wait_for_row
 from zkv.errors import ConditionFailed, InvalidRequest, Timeout, ZkvError
 
-_REQUEST_S_MAX: Final = 60.0  # of one request that waits for the lock or renews it; it is repeated
+_REQUEST_S_MAX: Final = 60.0  # the longest timeout of a request that waits for a lock or renews it; it is repeated
 _RETRY_MS_MAX: Final = 500  # between a failed renewal and the next one
 
 

@@ -247,7 +247,7 @@ class ReplyHandler:
             case RetryAction.HALVE:
                 self._halve(part, rule, rejection, now_ms, shared=shared)
             case RetryAction.FAIL if shared and _may_pass_alone(part, rejection, rule):
-                part.alone = True  # a full node accepts deletes, but rejects a group that also has other writes
+                part.alone = True  # a full node accepts deletes, but not in a request group with other writes
                 self._routing.place(part, now_ms)
             case RetryAction.FAIL if rejection.reason is Reason.WRONG_CLUSTER and effect_of(part) == "none":
                 self._results.part_done(part, self._endpoints.rejection())

@@ -48,7 +48,10 @@ class RetryAction(Enum):
 
 
 class RetryRule(NamedTuple):
-    """`error`: what the caller gets if no attempt follows. `refresh_map`: the rejection shows that the map is stale."""
+    """What the client does after one kind of rejection.
+
+    `error` is what the caller gets if no attempt follows. `refresh_map` means that the rejection shows a stale map.
+    """
 
     action: RetryAction
     error: type[ZkvError]

@@ -80,7 +80,7 @@ class Router:
         credentials: Credentials | None = None,
         cache: int = 0,
     ) -> None:
-        """`addresses` are coordinators or nodes, in order of preference.
+        """Create a client for these `addresses` of coordinators or nodes, in order of preference.
 
         Without `direct`, the client sends only to them, and the first node among them forwards its requests. `wall_ms`
         is the time since 1970, for the timestamp in the client id. `cache` is the capacity of the read cache in bytes.

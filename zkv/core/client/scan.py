@@ -131,7 +131,7 @@ class Scan:
         page_size: int | None = None,
         headers: bool = False,
     ) -> None:
-        """`headers`: the rows have a LargeValue in place of each large value."""
+        """Check the arguments of `client.scan`. With `headers`, the rows have a LargeValue for each large value."""
         if limit is not None and (type(limit) is not int or limit < 0):
             raise InvalidRequest(f"limit must be a number of rows, not {limit!r}")
         if page_size is not None and (type(page_size) is not int or page_size < 1):

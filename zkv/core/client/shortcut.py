@@ -105,11 +105,11 @@ class Shortcut:
 
     def __init__(self, source: RouteSource, sessions: ClientSessions, first_id: int, holder: Holder | None) -> None:
         self._source, self._sessions, self._holder = source, sessions, holder
-        self._release: ReleaseGrants | None = None  # it precedes the next group
+        self._release: ReleaseGrants | None = None  # it is sent before the next request group
         self._routes = source.routes
         self._known: dict[ShardId, Route] = {}  # computed from `_routes`
         self._client = b""  # the id of the session, from the first write on
-        self._sequence = 0  # of the last operation of the latest write
+        self._sequence = 0  # the number of the last operation of the latest write
         self.address = ""
         self.id = first_id
 
@@ -154,10 +154,7 @@ class Shortcut:
         return group
 
     def frame(self, groups: tuple[Group, ...]) -> Message:
-        """Wrap request groups in the message for `address`, with the login's token.
-
-        Other shortcuts' groups may join.
-        """
+        """Wrap request groups, also those of other shortcuts, in the message for `address`, with the login's token."""
         routes = self._routes
         if self._release is not None:
             groups, self._release = (self._release, *groups), None

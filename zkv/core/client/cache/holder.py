@@ -34,7 +34,7 @@ from zkv.core.shard.request_groups import GroupReply
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.ids import ShardId
 
-_FIRST_ID: Final = 2**61  # the ids of other groups are lower
+_FIRST_ID: Final = 2**61  # the ids of other request groups are lower
 _RENEWAL_MS: Final = 2_000  # a later reply to a renewal is of no use
 _WITHOUT_WRITE: Final = (CheckVersion, CheckRange, ReleaseLocks)
 

@@ -132,7 +132,7 @@ class ShardQueue:
         """Cut reads into request groups of one level and up to `count_max` keys. Each scan is sent alone."""
         groups: list[list[SubRequest]] = []
         group: list[SubRequest] = []
-        level = -1  # of the last group; -1: the group is closed
+        level = -1  # the level of the last request group; -1: it is closed
         count = 0
         for part in parts:
             if part.done:

@@ -82,7 +82,7 @@ class TransactionBuffer:
         self._failures: dict[int, Callable[[], ZkvError]] = {}  # by the place in `_writes`
         self._appended: dict[int, Appended] = {}  # by the place in `_writes`
         self._indexed = 0  # the writes that `_by_key` has
-        self._size = 0  # of all checks and writes; summing them at the commit would stall an event loop
+        self._size = 0  # the bytes of all checks and writes; summing them at the commit would stall an event loop
         self.unawaited: list[str] = []  # names of asyncio calls that add writes, and have not ended yet
         self.is_finished = False
         self.may_have_effect = False  # the commit was sent, and was not refused
@@ -101,7 +101,7 @@ class TransactionBuffer:
         return self.value(table, key)
 
     def mget(self, table: str, keys: Iterable[Bytes], *, check: bool) -> Steps[dict[bytes, bytes | None]]:
-        """As `get`, for several rows at once. Each batch of them has the whole timeout."""
+        """Read several rows at once, as `get` does. Each batch of them has the whole timeout."""
         wanted = dict.fromkeys([key_bytes(key) for key in ops.all_of(keys, "keys")])
         unread = [key for key in wanted if self.needs_read(table, key)]
         for first in range(0, len(unread), limits.BATCH_OPERATIONS_MAX):

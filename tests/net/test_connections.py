@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from zkv.net import sockets
-from zkv.net.connections import Connections
+from zkv.net.connection_limit import Connections
 from zkv.net.poller import Poller
 from zkv.testing.ports import ClaimedPorts
 

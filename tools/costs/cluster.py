@@ -30,7 +30,7 @@ from zkv.gateway.run import serve
 from zkv.gateway.service import Listener
 from zkv.net import send_buffer, sockets
 from zkv.net.clock import now_ms
-from zkv.net.connections import Connections
+from zkv.net.connection_limit import Connections
 from zkv.server import flusher, node
 from zkv.server.coordinator import CoordinatorProcess
 from zkv.server.cpu_meter import CpuMeter

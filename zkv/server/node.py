@@ -32,7 +32,7 @@ from zkv.ids import NodeId
 from zkv.net import socket_io, sockets
 from zkv.net.access import access_control
 from zkv.net.clock import now_ms, wall_ms
-from zkv.net.connections import Connections
+from zkv.net.connection_limit import Connections
 from zkv.net.poller import Poller, Source, has_message
 from zkv.net.send_buffer import ClientSendBuffers
 from zkv.server.audit import AuditLog

@@ -47,7 +47,8 @@ class _Line:
     __slots__ = ("dealer", "is_silent", "poll", "target", "tried_ms")
 
     def __init__(self, dealer: Socket, target: str, now: int) -> None:
-        self.dealer, self.target = dealer, target
+        self.dealer = dealer
+        self.target = target
         self.is_silent = False  # an attempt got no reply
         self.tried_ms = now  # since when it is known to have no connection; 0: it had one
         files = select.poll()
@@ -76,7 +77,8 @@ class _Lane:
     __slots__ = ("is_closed", "lines", "orders", "path")
 
     def __init__(self, path: Shortcut, orders: "deque[tuple[_Lane, str]]") -> None:
-        self.path, self.orders = path, orders
+        self.path = path
+        self.orders = orders
         self.lines: dict[str, _Line] = {}
         self.is_closed = False
 
@@ -137,7 +139,10 @@ class Lanes:
     """
 
     def __init__(self, loop: SocketLoop, finish: Callable[[Handover], object], inbox: Sized, running: Sized) -> None:
-        self._loop, self._finish, self._inbox, self._running = loop, finish, inbox, running
+        self._loop = loop
+        self._finish = finish
+        self._inbox = inbox
+        self._running = running
         self._process = guards.current_process()
         self._orders: deque[tuple[_Lane, str]] = deque()
         self._lanes = tuple([_Lane(loop.router.new_shortcut(), self._orders) for _ in range(limits.CLIENT_LANES)])

@@ -79,9 +79,11 @@ class SocketLoop:
             cache=cache,
         )
         self.shortcuts = LoopShortcuts(self.router)
-        self.poller, self.context = self._open.poller, self._open.context
+        self.poller = self._open.poller
+        self.context = self._open.context
         self.bad_frames = 0
-        self._links, self._subscribers = self._open.links, self._open.subscribers
+        self._links = self._open.links
+        self._subscribers = self._open.subscribers
         self._ports = SecuredPorts()
         self._subscribed_for: frozenset[str] = frozenset()  # the addresses of `_ports` at that time
         self._followed_changes = -1  # the value of the endpoints' `changes` that the sockets match

@@ -109,7 +109,8 @@ class CoordinatorProcess:
         self._interruptions = Interruptions()
         self._transferred = False
         self._readiness = Readiness(partial(coordinator_problems, self.core))
-        self._needs_turn = self._has_input = False
+        self._needs_turn = False
+        self._has_input = False
         self._now_ms = 0
         self._poll_ms = 0
         for source in (self.router, self.publisher, self.store.flusher, self._interruptions):

@@ -99,8 +99,11 @@ class AdminCalls:
     """
 
     def __init__(self, state: ClientState) -> None:
-        self._map_cache, self._endpoints, self._results = state.map_cache, state.endpoints, state.results
-        self._outbox, self._rng = state.outbox, state.rng
+        self._map_cache = state.map_cache
+        self._endpoints = state.endpoints
+        self._results = state.results
+        self._outbox = state.outbox
+        self._rng = state.rng
         self._calls: dict[int, _Call] = {}
         self._next_id = 1
         self._rules = AccessRules()  # as last read

@@ -57,11 +57,17 @@ class ReplyHandler:
     """
 
     def __init__(self, state: ClientState, read_views: ReadViews, reservations: ReservationCalls) -> None:
-        self._read_views, self._reservations = read_views, reservations
-        self._map_cache, self._endpoints, self._routing = state.map_cache, state.endpoints, state.routing
-        self._in_flight, self._backoff = state.in_flight, state.backoff
-        self._results, self._sessions = state.results, state.sessions
-        self._reads_in_pieces, self._holder = state.reads_in_pieces, state.holder
+        self._read_views = read_views
+        self._reservations = reservations
+        self._map_cache = state.map_cache
+        self._endpoints = state.endpoints
+        self._routing = state.routing
+        self._in_flight = state.in_flight
+        self._backoff = state.backoff
+        self._results = state.results
+        self._sessions = state.sessions
+        self._reads_in_pieces = state.reads_in_pieces
+        self._holder = state.holder
         self.unexpected = 0
 
     def handle(self, address: str, message: ReplyFrame, now_ms: int) -> None:

@@ -86,10 +86,15 @@ class Router:
         is the time since 1970, for the timestamp in the client id. `cache` is the capacity of the read cache in bytes.
         """
         state = ClientState(addresses, direct=direct, rng=rng, wall_ms=wall_ms, now_ms=now_ms, cache=cache)
-        self.cache, self._holder = state.cache, state.holder
+        self.cache = state.cache
+        self._holder = state.holder
         self.user = UserSession(credentials, rng) if credentials is not None else None
-        self.map_cache, self.endpoints, self.sessions = state.map_cache, state.endpoints, state.sessions
-        self._routing, self._results, self._outbox = state.routing, state.results, state.outbox
+        self.map_cache = state.map_cache
+        self.endpoints = state.endpoints
+        self.sessions = state.sessions
+        self._routing = state.routing
+        self._results = state.results
+        self._outbox = state.outbox
         self._batcher = Batcher(state)
         self._read_views = ReadViews(state)
         self._reservations = ReservationCalls(state)
@@ -98,8 +103,10 @@ class Router:
         self._admin = AdminCalls(state)
         self._commits = Commits(state, self._reservations)
         self._changefeeds = ChangefeedPolls(state)
-        self._rng, self.transfers = rng, Transfers(state)
-        self._published, self._shortcuts_created = RouteSource(state.endpoints), 0
+        self._rng = rng
+        self.transfers = Transfers(state)
+        self._published = RouteSource(state.endpoints)
+        self._shortcuts_created = 0
 
     # Requests -------------------------------------------------------------------------------------------------------
 

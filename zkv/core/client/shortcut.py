@@ -104,7 +104,9 @@ class Shortcut:
     _cached_read: CachedRead  # the request group, if the request has the flag CACHED
 
     def __init__(self, source: RouteSource, sessions: ClientSessions, first_id: int, holder: Holder | None) -> None:
-        self._source, self._sessions, self._holder = source, sessions, holder
+        self._source = source
+        self._sessions = sessions
+        self._holder = holder
         self._release: ReleaseGrants | None = None  # it is sent before the next request group
         self._routes = source.routes
         self._known: dict[ShardId, Route] = {}  # computed from `_routes`

@@ -25,8 +25,12 @@ class TimeoutHandler:
     """Retries attempts that get no reply, ends parts at their deadline, and resumes parts after their pause."""
 
     def __init__(self, state: ClientState) -> None:
-        self._endpoints, self._routing, self._in_flight = state.endpoints, state.routing, state.in_flight
-        self._backoff, self._results, self._outbox = state.backoff, state.results, state.outbox
+        self._endpoints = state.endpoints
+        self._routing = state.routing
+        self._in_flight = state.in_flight
+        self._backoff = state.backoff
+        self._results = state.results
+        self._outbox = state.outbox
         self._probes = state.probes
 
     def tick(self, now_ms: int) -> None:

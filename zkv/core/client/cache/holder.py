@@ -53,7 +53,8 @@ class Holder:
     def __init__(self, cache: ReadCache, outbox: Outbox, rng: Rng) -> None:
         self.leases: dict[ShardId, ShardLease] = {}
         self.next_ms = NEVER
-        self._cache, self._outbox = cache, outbox
+        self._cache = cache
+        self._outbox = outbox
         self._holder = rng.randrange(0, 2**128).to_bytes(16, "big") if cache.capacity else b""
         self._serial = 1
         self._round_serial = 0  # at the last round of renewals

@@ -160,7 +160,7 @@ class Changefeed:
             raise TooLarge(f"the prefix has {len(self.prefix)} bytes; the maximum is {limits.KEY_BYTES_MAX}")
         self.keep_ms = _keep_ms(keep_s)
         self.table_id, ranges = (0, (RangePosition(b"", b"", b""),)) if after is None else decode_cursor(after)
-        self.ranges = [FeedRange(*one) for one in ranges]
+        self.ranges = [FeedRange(*key_range) for key_range in ranges]
         self.is_resumed = after is not None
 
     def start_request(self) -> "ChangesRequest":
@@ -176,28 +176,28 @@ class Changefeed:
 
         If the shard has only its first keys, the range is cut there.
         """
-        one = self.ranges[place]
-        if page.end and page.end != one.end:
-            self.ranges.insert(place + 1, one.cut(page.end))
+        key_range = self.ranges[place]
+        if page.end and page.end != key_range.end:
+            self.ranges.insert(place + 1, key_range.cut(page.end))
         self.table_id = page.table
         if page.changes:
-            one.page = page
+            key_range.page = page
         else:
-            one.position = page.position
+            key_range.position = page.position
 
     def take_batch(self) -> ChangeBatch:
         """Hand the changes that have arrived to the caller."""
         changes: list[Change] = []
         causes = b""
-        for place, one in enumerate(self.ranges):
-            if one.page is not None:
-                causes += one.page.causes.ljust(len(one.page.changes), b"\0") if self.wants_causes else b""
-                changes += self._changes(place, one.page)
-                one.position, one.page = one.page.position, None
+        for place, key_range in enumerate(self.ranges):
+            if key_range.page is not None:
+                causes += key_range.page.causes.ljust(len(key_range.page.changes), b"\0") if self.wants_causes else b""
+                changes += self._changes(place, key_range.page)
+                key_range.position, key_range.page = key_range.page.position, None
         return ChangeBatch(changes, encode_cursor(self.table_id, self._positions()), causes)
 
     def _positions(self) -> tuple[RangePosition, ...]:
-        return tuple(RangePosition(one.start, one.end, one.position) for one in self.ranges)
+        return tuple(RangePosition(key_range.start, key_range.end, key_range.position) for key_range in self.ranges)
 
     def _changes(self, place: int, page: ChangePage) -> Sequence[Change]:
         ranges = self._positions()

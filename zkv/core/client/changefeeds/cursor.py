@@ -35,11 +35,11 @@ _cursor = msgspec.msgpack.Decoder(_Cursor)
 def encode_cursor(table: int, ranges: Iterable[RangePosition]) -> str:
     """Encode a position in the table with this id. Neighbours with the same position become one range."""
     joined: list[RangePosition] = []
-    for one in ranges:
-        if joined and joined[-1].end == one.start and joined[-1].position == one.position:
-            joined[-1] = joined[-1]._replace(end=one.end)
+    for key_range in ranges:
+        if joined and joined[-1].end == key_range.start and joined[-1].position == key_range.position:
+            joined[-1] = joined[-1]._replace(end=key_range.end)
         else:
-            joined.append(one)
+            joined.append(key_range)
     return urlsafe_b64encode(_encode(_Cursor(table, tuple(joined)))).decode()
 
 
@@ -51,7 +51,11 @@ def decode_cursor(cursor: object) -> tuple[int, tuple[RangePosition, ...]]:
         table, ranges = _cursor.decode(b64decode(cursor, altchars=b"-_", validate=True))
     except ValueError as error:
         raise InvalidRequest("the cursor is invalid: use one of a changefeed") from error
-    bounds = [b"", *(one.end for one in ranges)]
-    if bounds[-1] or any(one.start != bound for one, bound in zip(ranges, bounds, strict=False)) or b"" in bounds[1:-1]:
+    bounds = [b"", *(key_range.end for key_range in ranges)]
+    if (
+        bounds[-1]
+        or any(key_range.start != bound for key_range, bound in zip(ranges, bounds, strict=False))
+        or b"" in bounds[1:-1]
+    ):
         raise InvalidRequest("the cursor is invalid: use one of a changefeed")
     return table, ranges

@@ -34,10 +34,10 @@ class Poll(InnerToken):
 
     __slots__ = ("feed", "range")
 
-    def __init__(self, feed: Changefeed, one: FeedRange) -> None:
+    def __init__(self, feed: Changefeed, key_range: FeedRange) -> None:
         super().__init__()
         self.feed = feed
-        self.range = one
+        self.range = key_range
 
 
 class ChangefeedPolls:
@@ -48,7 +48,9 @@ class ChangefeedPolls:
     """
 
     def __init__(self, state: ClientState) -> None:
-        self._map_cache, self._routing, self._results = state.map_cache, state.routing, state.results
+        self._map_cache = state.map_cache
+        self._routing = state.routing
+        self._results = state.results
         self._requests: dict[Changefeed, ChangesRequest] = {}
 
     def submit(self, request: ChangesRequest, now_ms: int) -> None:
@@ -76,15 +78,15 @@ class ChangefeedPolls:
             if request.deadline_ms <= now_ms:
                 self._complete(feed, self._late(request))
 
-    def _ended(self, feed: Changefeed, one: FeedRange, result: object) -> None:
-        one.is_asked = False
+    def _ended(self, feed: Changefeed, key_range: FeedRange, result: object) -> None:
+        key_range.is_asked = False
         if isinstance(result, ChangePage):
-            one.error = None
-            feed.add_page(feed.ranges.index(one), result)
+            key_range.error = None
+            feed.add_page(feed.ranges.index(key_range), result)
         else:
             assert isinstance(result, ZkvError)
-            is_first = one.error is None and is_temporary(result)
-            one.error = result
+            is_first = key_range.error is None and is_temporary(result)
+            key_range.error = result
             if not is_first and feed in self._requests:
                 self._complete(feed, result)
 
@@ -99,26 +101,37 @@ class ChangefeedPolls:
         if request.is_start:
             is_ready = table is not None and self._has_begun(feed, table)
         else:
-            is_ready = any(one.page is not None for one in feed.ranges)
+            is_ready = any(key_range.page is not None for key_range in feed.ranges)
         if is_ready:
             self._complete(feed, feed.take_batch())
         self._cut(feed, table)
-        for one in list(feed.ranges):
-            if not one.is_asked and one.page is None and (table is None or _is_needed(feed, one, table)):
-                self._ask(feed, one, now_ms)
+        for key_range in list(feed.ranges):
+            if (
+                not key_range.is_asked
+                and key_range.page is None
+                and (table is None or _is_needed(feed, key_range, table))
+            ):
+                self._ask(feed, key_range, now_ms)
 
-    def _ask(self, feed: Changefeed, one: FeedRange, now_ms: int) -> None:
-        is_retry = one.error is not None
+    def _ask(self, feed: Changefeed, key_range: FeedRange, now_ms: int) -> None:
+        is_retry = key_range.error is not None
         window = ChangeWindow(
-            one.start, one.end, feed.prefix, one.position, feed.keep_ms, feed.table_id, is_retry, feed.wants_causes
+            key_range.start,
+            key_range.end,
+            feed.prefix,
+            key_range.position,
+            feed.keep_ms,
+            feed.table_id,
+            is_retry,
+            feed.wants_causes,
         )
-        if feed.is_resumed and not one.position:
+        if feed.is_resumed and not key_range.position:
             what = "the cursor is of a changefeed with another prefix"
-            self._ended(feed, one, InvalidRequest(what))
+            self._ended(feed, key_range, InvalidRequest(what))
             return
         request = page_request(feed.table, window)
-        one.is_asked, request.keeps_headers = True, feed.headers
-        request.token, request.submitted_ms = Poll(feed, one), now_ms
+        key_range.is_asked, request.keeps_headers = True, feed.headers
+        request.token, request.submitted_ms = Poll(feed, key_range), now_ms
         request.deadline_ms = now_ms + (_RETRY_MS if is_retry else POLL_MS)
         self._routing.place(SubRequest(request, request.items, request.size), now_ms)
 
@@ -127,9 +140,9 @@ class ChangefeedPolls:
         shard_map = self._map_cache.map
         if table is None or shard_map is None:
             return
-        known = {one.start for one in feed.ranges}
+        known = {key_range.start for key_range in feed.ranges}
         for start in [info.start for info in shard_map.shards_of(table.table) if info.start not in known]:
-            place = next((number for number, one in enumerate(feed.ranges) if _is_inside(start, one)), None)
+            place = next((number for number, key_range in enumerate(feed.ranges) if _is_inside(start, key_range)), None)
             if place is not None:
                 feed.ranges.insert(place + 1, feed.ranges[place].cut(start))
 
@@ -138,12 +151,12 @@ class ChangefeedPolls:
         return shard_map.tables_by_name.get(name) if shard_map is not None else None
 
     def _has_begun(self, feed: Changefeed, table: TableInfo) -> bool:
-        return all(one.position or not _is_needed(feed, one, table) for one in feed.ranges)
+        return all(key_range.position or not _is_needed(feed, key_range, table) for key_range in feed.ranges)
 
     def _late(self, request: ChangesRequest) -> object:
         """The result at the deadline: no changes, or the error of a shard that did not reply in time."""
         feed = request.feed
-        errors = [one.error for one in feed.ranges if one.error is not None]
+        errors = [key_range.error for key_range in feed.ranges if key_range.error is not None]
         if errors:
             return errors[0]
         if request.is_start:
@@ -163,12 +176,17 @@ def change_page(window: ChangeWindow, reply: Changes, info: ShardDescriptor, tab
     return ChangePage(reply.changes, reply.position, end, table.table, table.partitioner, causes)
 
 
-def _is_needed(feed: Changefeed, one: FeedRange, table: TableInfo) -> bool:
+def _is_needed(feed: Changefeed, key_range: FeedRange, table: TableInfo) -> bool:
     """Whether the range can have keys with the prefix."""
-    low, high = needed_keys(ChangeWindow(one.start, one.end, feed.prefix, b"", 0, 0), table.partitioner)
+    low, high = needed_keys(ChangeWindow(key_range.start, key_range.end, feed.prefix, b"", 0, 0), table.partitioner)
     return not high or low < high
 
 
-def _is_inside(key: bytes, one: FeedRange) -> bool:
+def _is_inside(key: bytes, key_range: FeedRange) -> bool:
     """Whether the range can be cut at this key: the key lies inside it, and it has no open request or unread page."""
-    return one.start < key and (not one.end or key < one.end) and not one.is_asked and one.page is None
+    return (
+        key_range.start < key
+        and (not key_range.end or key < key_range.end)
+        and not key_range.is_asked
+        and key_range.page is None
+    )

@@ -53,7 +53,8 @@ class Transfers:
     def __init__(self, state: ClientState) -> None:
         self.running = 0
         self.until_ms = 0
-        self._results, self._reads = state.results, state.reads_in_pieces
+        self._results = state.results
+        self._reads = state.reads_in_pieces
         self._cache = state.cache
         self._ready: list[_Transfer] = []
         self._paused: list[_Transfer] = []

@@ -117,8 +117,11 @@ class ReadViews:
     """
 
     def __init__(self, state: ClientState) -> None:
-        self._map_cache, self._results, self._rng = state.map_cache, state.results, state.rng
-        self._calls, self._reads_in_pieces = ShardCalls(state), state.reads_in_pieces
+        self._map_cache = state.map_cache
+        self._results = state.results
+        self._rng = state.rng
+        self._calls = ShardCalls(state)
+        self._reads_in_pieces = state.reads_in_pieces
         self._openings: list[_Opening] = []
         self._kept: dict[int, _Kept] = {}
         self._now_ms = 0
@@ -143,7 +146,7 @@ class ReadViews:
 
     def next_ms(self) -> int:
         """When `tick` is due."""
-        due_ms = [min(one.next_ms, one.request.deadline_ms) for one in self._openings]
+        due_ms = [min(opening.next_ms, opening.request.deadline_ms) for opening in self._openings]
         due_ms += [kept.renew_ms for kept in self._kept.values()]
         return min([self._calls.next_ms(), *due_ms])
 

@@ -58,9 +58,15 @@ class Batcher:
     """
 
     def __init__(self, state: ClientState) -> None:
-        self._map_cache, self._endpoints, self._routing = state.map_cache, state.endpoints, state.routing
-        self._in_flight, self._sessions, self._outbox = state.in_flight, state.sessions, state.outbox
-        self._probes, self._backoff, self._holder = state.probes, state.backoff, state.holder
+        self._map_cache = state.map_cache
+        self._endpoints = state.endpoints
+        self._routing = state.routing
+        self._in_flight = state.in_flight
+        self._sessions = state.sessions
+        self._outbox = state.outbox
+        self._probes = state.probes
+        self._backoff = state.backoff
+        self._holder = state.holder
         self.unreachable: list[SubRequest] = []
         self.outdated: list[SubRequest] = []
         self._gate = FrameGate(state.in_flight.attempts)

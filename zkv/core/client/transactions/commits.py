@@ -43,8 +43,10 @@ class Commits:
 
     def __init__(self, state: ClientState, reservations: ReservationCalls) -> None:
         self._reservations = reservations
-        self._map_cache, self._routing = state.map_cache, state.routing
-        self._results, self._sessions = state.results, state.sessions
+        self._map_cache = state.map_cache
+        self._routing = state.routing
+        self._results = state.results
+        self._sessions = state.sessions
         self.until_ms = 0
         self._waiting: list[Commit] = []  # for sequence numbers
         self._large = LargeCommits(state, reservations, self._begin, self._probe)

@@ -103,8 +103,10 @@ class LargeCommits:
         probe: Callable[[Commit, int, int], None],
     ) -> None:
         self._reservations = reservations
-        self._map_cache, self._routing = state.map_cache, state.routing
-        self._results, self._sessions = state.results, state.sessions
+        self._map_cache = state.map_cache
+        self._routing = state.routing
+        self._results = state.results
+        self._sessions = state.sessions
         self._begin_again = begin_again
         self._probe = probe
         self.planning: deque[tuple[Commit, Plan]] = deque()

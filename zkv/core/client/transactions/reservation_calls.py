@@ -61,8 +61,12 @@ class ReservationCalls:
     """The requests of one client for reservations. `tick` is due at `next_ms`."""
 
     def __init__(self, state: ClientState) -> None:
-        self._map_cache, self._endpoints, self._outbox = state.map_cache, state.endpoints, state.outbox
-        self._results, self._sessions, self._rng = state.results, state.sessions, state.rng
+        self._map_cache = state.map_cache
+        self._endpoints = state.endpoints
+        self._outbox = state.outbox
+        self._results = state.results
+        self._sessions = state.sessions
+        self._rng = state.rng
         self.next_ms = NEVER
         self._sent: dict[int, _Sent] = {}
         self._last_id = _FIRST_ID

@@ -48,7 +48,9 @@ class ShardCalls:
     """The calls of one client that have no reply yet."""
 
     def __init__(self, state: ClientState) -> None:
-        self._map_cache, self._endpoints, self._outbox = state.map_cache, state.endpoints, state.outbox
+        self._map_cache = state.map_cache
+        self._endpoints = state.endpoints
+        self._outbox = state.outbox
         self._calls: dict[ShardCall, None] = {}
         self._sent: dict[int, ShardCall] = {}  # by the id of each attempt
         self._next_id = _FIRST_ID

@@ -8,8 +8,8 @@ import ipaddress
 from collections.abc import Callable, Hashable
 from typing import Final
 
-# The failed logins of one user at an address, in a row. After them, one attempt is accepted every 3 s. An address has
-# ten times as many.
+# After this many failed logins in a row of one user at an address, one attempt is accepted every 3 s. An address has
+# ten times as many for all users.
 FAILURES_MAX: Final = 20
 FORGIVEN_S: Final = 3.0  # after each of these times, one failure is forgotten
 ADDRESS_SHARE: Final = 10  # the limit of an address is this many times higher, and it forgets this many times faster

@@ -14,7 +14,8 @@ from zkv.documents.values.order import SortKey, sort_key
 
 ENCODED_BYTES_MAX = 2_000  # an index entry has a value and an `_id`, and a key has at most 4 KiB
 _HASH_BYTES = 16
-# An encoded `_id`; a longer one is refused. In an indexed value, a hash takes the place of further bytes.
+# An encoded `_id` has at most this size; a longer one is refused. An index stores this much of a value, and a hash in
+# place of the rest.
 EXACT_BYTES_MAX = ENCODED_BYTES_MAX - _HASH_BYTES
 
 _END = b"\0"  # of an array or object; less than the rank of every type

@@ -5,26 +5,29 @@ Read them at the time of use, as `limits.HEAD_BYTES_MAX`, so that tests can set 
 
 from zkv.limits import BATCH_BYTES_MAX
 
-# The URL, headers and trailers of one request. Above it, the response is 431 and the connection is closed.
+# This limits the size of the URL, headers and trailers of one request. Above it, the response is 431 and the connection
+# is closed.
 HEAD_BYTES_MAX = 32 * 1024
-# The time in which the URL and the headers of a request arrive. Then the response is 408 and the connection is closed.
+# This limits the time in which the URL and the headers of a request arrive. Then the response is 408 and the connection
+# is closed.
 HEAD_S_MAX = 30.0
-# The body of a request, except of a PUT or a transaction. Above it, the response is 413 and the connection is closed.
+# This limits the size of the body of a request, except of a PUT or a transaction. Above it, the response is 413 and the
+# connection is closed.
 BODY_BYTES_MAX = 2 * BATCH_BYTES_MAX
-# The requests of one connection that are in progress. Further ones wait until some are answered.
+# This limits the number of requests of one connection that are in progress. Further ones wait until some are answered.
 UNANSWERED_MAX = 64
-# The time between two requests. Then the connection is closed.
-IDLE_S_MAX = 75.0
-# The time that a request still runs after its client has closed its side. Then the connection is closed.
+IDLE_S_MAX = 75.0  # A connection without a request for this time is closed.
+# This limits the time that a request still runs after its client has closed its side. Then the connection is closed.
 HALF_CLOSED_S_MAX = 5.0
 
 # Replies
 
 LOADED_VALUE_BYTES = 4 * 1024 * 1024  # a larger value is sent while it is read
-# The rows in the reply of a batch, a transaction or a page of a list. Above it, further reads of a batch get 413, a
-# transaction gets 413 and has no effect, and a page ends with a cursor.
+# This limits the size of the rows in the reply of a batch, a transaction or a page of a list. Above it, further reads
+# of a batch get 413, a transaction gets 413 and has no effect, and a page ends with a cursor.
 REPLY_BYTES_MAX = 16 * 1024 * 1024
-# The rows of all batches, transactions and pages in progress. Above it, large ones get 429, and a page ends early.
+# This limits the size of the rows of all batches, transactions and pages in progress. Above it, large ones get 429, and
+# a page ends early.
 REPLIES_IN_PROGRESS_BYTES_MAX = 128 * 1024 * 1024
 SMALL_REPLY_BYTES = 64 * 1024  # a reply up to this size is not refused because of the replies of other clients
 READS_IN_FLIGHT = 128  # One batch or transaction has this many reads in flight. Further reads wait.
@@ -58,11 +61,13 @@ CONSOLE_SAMPLE_S = 10.0  # the time between two of these rates
 
 # The course's routes
 
-# The rows of a table whose keys the routes count exactly. Above it, an answer is marked `estimated`.
+# The course's routes count the keys of a table exactly if it has at most this many rows. Otherwise an answer is marked
+# `estimated`.
 COURSE_COUNTED_ROWS_MAX = 5_000
-# The bytes of a table whose keys the routes count exactly. Above it, an answer is marked `estimated`.
+# The course's routes count the keys of a table exactly if it has at most this size. Otherwise an answer is marked
+# `estimated`.
 COURSE_COUNTED_BYTES_MAX = 1024 * 1024
-# The seconds that `/join`, `/leave` and transfers wait for moves. Then `complete` is false, and the moves go on.
+# `/join`, `/leave` and transfers wait this long for replicas to move. Then `complete` is false, and the moves go on.
 COURSE_MOVES_WAIT_S_MAX = 45
 # An array or object for `/put` has at most this size, including its spaces. A larger one gets 413.
 COURSE_JSON_BYTES_MAX = 2 * 1024 * 1024

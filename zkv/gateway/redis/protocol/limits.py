@@ -5,14 +5,18 @@ Read them at the time of use, as `limits.PAGE_BYTES`, so that tests and simulati
 
 from zkv import limits as _core
 
-# The arguments of one command, without values above 1 MiB of SET, MSET, APPEND and their variants, and without
-# elements above MEMBER_BYTES_MAX. Above it, the client gets a protocol error and its connection is closed.
+# This limits the size of the arguments of one command, without values above 1 MiB of SET, MSET, APPEND and their
+# variants, and without elements above MEMBER_BYTES_MAX. Above it, the client gets a protocol error and its connection
+# is closed.
 COMMAND_BYTES_MAX = 8 * 1024 * 1024
-# The number of arguments of one command. Above it, the client gets a protocol error and its connection is closed.
+# This limits the number of arguments of one command. Above it, the client gets a protocol error and its connection is
+# closed.
 COMMAND_WORDS_MAX = 1024 * 1024
-# One inline command, as telnet sends it. Above it, the client gets a protocol error and its connection is closed.
+# This limits the size of one inline command, as telnet sends it. Above it, the client gets a protocol error and its
+# connection is closed.
 INLINE_BYTES_MAX = 64 * 1024
-# The messages that a subscriber or a client of MONITOR has not read. Above it, its connection is closed.
+# This limits the size of the messages that a subscriber or a client of MONITOR has not read. Above it, its connection
+# is closed.
 UNREAD_MESSAGES_BYTES_MAX = 32 * 1024 * 1024
 
 PAGE_BYTES = 4_096  # a larger page of a collection is split
@@ -118,32 +122,34 @@ SWEEP_FIELDS_MAX = 200  # The sweeper deletes at most this many expired fields o
 # The sweeper makes at most this many commits for the expired fields of one hash before it goes on to other keys.
 SWEEP_COMMITS_MAX = 20
 
-# The CPU time of one run of a Lua script or function, or of the loading of a library, without its commands and without
-# waiting. Above it, the script is killed and writes nothing.
+# This limits the CPU time of one run of a Lua script or function, or of the loading of a library, without its commands
+# and without waiting. Above it, the script is killed and writes nothing.
 SCRIPT_S_MAX = 2.0
-# The gateway's CPU time for the commands of one run of a script. Above it, the script is killed and writes nothing.
+# This limits the gateway's CPU time for the commands of one run of a script. Above it, the script is killed and writes
+# nothing.
 SCRIPT_COMMANDS_S_MAX = 4.0
-# The CPU time of all scripts of one command or transaction, with their commands and their repetitions after a conflict
-# or a missing key. Above it, the script is killed and writes nothing.
+# This limits the CPU time of all scripts of one command or transaction, with their commands and their repetitions after
+# a conflict or a missing key. Above it, the script is killed and writes nothing.
 SCRIPT_ATTEMPTS_S_MAX = 10.0
-# The time by the clock for which the scripts of one command or transaction have a worker, with their repetitions. It
-# matters if the machine is busy or the worker is stopped. Above it, the script is killed and writes nothing.
+# The scripts of one command or transaction have a worker for at most this wall-clock time, including their repetitions.
+# It matters if the machine is busy or the worker is stopped. Above it, the script is killed and writes nothing.
 SCRIPT_WALL_S_MAX = 60.0
-# The memory of the Lua values of a script, with garbage. Above it, the script is killed and writes nothing.
+# This limits the memory of the Lua values of a script, with garbage. Above it, the script is killed and writes nothing.
 SCRIPT_MEMORY_BYTES_MAX = 256 * 1024 * 1024
-# The address space of a worker process on Linux, which also bounds the memory outside Lua. Above it, the script is
-# killed and writes nothing.
+# This limits the address space of a worker process on Linux, which also bounds the memory outside Lua. Above it, the
+# script is killed and writes nothing.
 SCRIPT_WORKER_BYTES_MAX = 512 * 1024 * 1024
-# The result of a script, one of its commands, or the reply to one. Each item counts 64 bytes besides its text. Above
-# it, the script is killed and writes nothing.
+# This limits the size of the result of a script, one of its commands, or the reply to one. Each item counts 64 bytes
+# besides its text. Above it, the script is killed and writes nothing.
 SCRIPT_MESSAGE_BYTES_MAX = 32 * 1024 * 1024
-# The keys, uncommitted writes, messages and results of the scripts of one command or transaction. Each key counts 500
-# bytes. Above it, the script is killed and writes nothing.
+# This limits the size of the keys, uncommitted writes, messages and results of the scripts of one command or
+# transaction. Each key counts 500 bytes. Above it, the script is killed and writes nothing.
 SCRIPT_DATA_BYTES_MAX = 64 * 1024 * 1024
-# The sources of the scripts that a gateway keeps, and as much for libraries. Above it, the least recently used ones are
-# dropped. EVALSHA of a dropped script replies NOSCRIPT, unless SCRIPT LOAD has stored it.
+# This limits the size of the sources of the scripts that a gateway keeps, and as much for libraries. Above it, the
+# least recently used ones are dropped. EVALSHA of a dropped script replies NOSCRIPT, unless SCRIPT LOAD has stored it.
 SCRIPTS_BYTES_MAX = 32 * 1024 * 1024
-# The rows that the scripts of one user have read while they wait for a worker. Above it, a further one gets LOADING.
+# This limits the size of the rows that the scripts of one user have read while they wait for a worker. Above it, a
+# further one gets LOADING.
 WAITING_SCRIPTS_BYTES_MAX = 128 * 1024 * 1024
 SCRIPT_WORKERS_MAX = 4  # A gateway runs this many scripts at the same time, each in a process. Further scripts wait.
 SCRIPTS_OF_USER_MAX = 3  # A gateway runs this many scripts of one user at the same time. Further scripts wait.
@@ -169,73 +175,78 @@ EVENT_ROW_TTL_MS = 1_000
 EVENTS_KEPT_S = 60.0  # how long the shards keep events for a gateway that lags
 SENTINEL_TTL_S = 6.0  # the TTL of the row by which the other Sentinels know a gateway
 
-# The arguments of one ACL SETUSER. With more, it is refused.
-ACL_WORDS_MAX = 100
+ACL_WORDS_MAX = 100  # This limits the number of arguments of one ACL SETUSER. With more, the command is refused.
 
-# The entries of the slow log. A higher slowlog-max-len is refused.
-SLOW_COMMANDS_MAX = 10_000
+SLOW_COMMANDS_MAX = 10_000  # This limits the number of entries of the slow log. A higher slowlog-max-len is refused.
 
-# The commands between MULTI and EXEC. A further one is refused, and so is EXEC.
+# This limits the number of commands between MULTI and EXEC. A further one is refused, and so is EXEC.
 TRANSACTION_COMMANDS_MAX = 100_000
-# The name of a connection, and the name and version of its client library. A longer one is refused.
+# This limits the size of the name of a connection, and the name and version of its client library. A longer one is
+# refused.
 CLIENT_NAME_BYTES_MAX = 4_096
-# The keys that one command or transaction names. With more, it is refused.
+# This limits the number of keys that one command or transaction names. With more, the command is refused.
 KEYS_MAX = 100_000
-# The keys for which one blocking command waits. With more, it is refused in place of the wait.
+# This limits the number of keys for which one blocking command waits. With more, the command is refused in place of the
+# wait.
 AWAITED_KEYS_MAX = 10_000
-# A string. A command that would make a larger one is refused. After a larger argument, the connection is closed.
+# A string has at most this size. A command that would make a larger one is refused. After a larger argument, the
+# connection is closed.
 STRING_BYTES_MAX = _core.LARGE_VALUE_BYTES_MAX - 9
-# A string that a command on bits, DUMP, LCS or SORT reads or makes. With a larger one, the command is refused.
+# This limits the size of a string that a command on bits, DUMP, LCS or SORT reads or makes. With a larger one, the
+# command is refused.
 COMPUTED_STRING_BYTES_MAX = 8 * 1024 * 1024
-# The strings above 1 MiB that one command or transaction appends to, changes, renames or copies, with the elements
-# that it copies for its reply. Above it, it is refused and writes nothing.
+# This limits the size of the strings above 1 MiB that one command or transaction appends to, changes, renames or
+# copies, with the elements that it copies for its reply. Above it, the command is refused and writes nothing.
 COPIED_STRINGS_BYTES_MAX = 1024 * 1024 * 1024
 PIECE_BYTES = _core.PIECE_BYTES  # a string or page with a longer row is stored in pieces of this size
 # A reply holds this much of large strings in memory. Commands that only read stream the further ones.
 LOADED_STRINGS_BYTES = 16 * 1024 * 1024
-# A member of a set or sorted set, or a field of a hash. A larger one is refused. A larger element of a list, value of a
-# hash or value of a stream passes in pieces, up to the size of a string. Without such values, a field with its value
-# or an entry of a stream has this limit too.
+# This limits the size of a member of a set or sorted set, or a field of a hash. A larger one is refused. A larger
+# element of a list, value of a hash or value of a stream passes in pieces, up to the size of a string. Without such
+# values, a field with its value or an entry of a stream has this limit too.
 MEMBER_BYTES_MAX = 8_000_000
 # A stored script, or the consumer groups of a stream. A command that would make a larger one is refused. In an upgraded
 # cluster before `zkv upgrade finish`, also the first members of all pages of a key together.
 VALUE_BYTES_MAX = 1_000_000
-# The name of a consumer group. A longer one is refused.
-GROUP_NAME_BYTES_MAX = 4_096
-# The reply of one command or transaction, with 16 bytes for each element. Above it, it is refused and writes nothing.
-# Strings above 1 MiB count only in a script, beside a write, or for a subscriber; elements above MEMBER_BYTES_MAX only
-# in a script or for a subscriber.
+GROUP_NAME_BYTES_MAX = 4_096  # This limits the size of the name of a consumer group. A longer one is refused.
+# This limits the size of the reply of one command or transaction, with 16 bytes for each element. Above it, the command
+# is refused and writes nothing. Strings above 1 MiB count only in a script, beside a write, or for a subscriber;
+# elements above MEMBER_BYTES_MAX only in a script or for a subscriber.
 REPLY_BYTES_MAX = 64 * 1024 * 1024
-# The values that one command or transaction reads and makes, with 48 bytes for each element that it reads. Above it,
-# it is refused and writes nothing.
+# This limits the size of the values that one command or transaction reads and makes, with 48 bytes for each element
+# that it reads. Above it, the command is refused and writes nothing.
 EXECUTION_BYTES_MAX = 128 * 1024 * 1024
-# The repeating members of SRANDMEMBER, HRANDFIELD and ZRANDMEMBER with a negative count. More are refused.
+# This limits the number of repeating members of SRANDMEMBER, HRANDFIELD and ZRANDMEMBER with a negative count. More are
+# refused.
 RANDOM_MEMBERS_MAX = 1_000_000
-# The product of the lengths of the two strings of LCS. Above it, the command is refused.
+# This limits the product of the lengths of the two strings of LCS. Above it, the command is refused.
 LCS_CELLS_MAX = 25_000_000
-# How often a command goes through the same elements: ZUNION, ZINTER or XREAD with a repeated key, or the GET options of
-# SORT. Above it, the command is refused, unless it has at most REPEATED_ELEMENTS_MAX elements in all.
+# A command goes through the same elements at most this many times, as in ZUNION, ZINTER or XREAD with a repeated key,
+# or the GET options of SORT. Above it, the command is refused, unless it has at most REPEATED_ELEMENTS_MAX elements in
+# all.
 PASSES_MAX = 32
-# The elements of a command with more than PASSES_MAX passes. With more, it is refused.
+# A command with more than PASSES_MAX passes over the same elements is refused if it has more elements than this.
 REPEATED_ELEMENTS_MAX = 10_000
 
-# A glob pattern, as KEYS, SCAN and PSUBSCRIBE take it. A longer one is refused.
+# This limits the size of a glob pattern, as KEYS, SCAN and PSUBSCRIBE take it. A longer one is refused.
 PATTERN_BYTES_MAX = 8_192
-# The `*`, `?` and `[...]` of a glob pattern. With more, it is refused.
+# This limits the number of `*`, `?` and `[...]` of a glob pattern. With more, the command is refused.
 PATTERN_WILDCARDS_MAX = 256
-# What a glob pattern matches between two stars, if that part has a `?` or `[...]`. With more, it is refused.
+# If the part of a glob pattern between two stars has a `?` or `[...]`, it matches at most this many bytes. With more,
+# the pattern is refused.
 PATTERN_PART_BYTES_MAX = 128
-# The name of a channel. PUBLISH and SUBSCRIBE refuse a longer one.
-CHANNEL_BYTES_MAX = 4_096
-# The subscribed patterns of one connection. Above it, PSUBSCRIBE is refused. A pattern that is slower to test counts
-# several times: `*news*` 8 times, and `*n?ws*` 24 times.
+CHANNEL_BYTES_MAX = 4_096  # This limits the size of the name of a channel. PUBLISH and SUBSCRIBE refuse a longer one.
+# This limits the number of subscribed patterns of one connection. Above it, PSUBSCRIBE is refused. A pattern that is
+# slower to test counts several times: `*news*` 8 times, and `*n?ws*` 24 times.
 CONNECTION_PATTERNS_MAX = 20_000
-# The different subscribed patterns of a gateway, counted in the same way. Above it, PSUBSCRIBE is refused.
+# A gateway has at most this many different subscribed patterns, counted as for CONNECTION_PATTERNS_MAX. Above it,
+# PSUBSCRIBE is refused.
 GATEWAY_PATTERNS_MAX = 40_000
-# The subscribed names of all gateways. Each counts once for each gateway, with 200 further bytes; a pattern counts four
-# times. Above it, a subscription is refused.
+# This limits the size of the subscribed names of all gateways. Each counts once for each gateway, with 200 further
+# bytes; a pattern counts four times. Above it, a subscription is refused.
 SUBSCRIPTIONS_BYTES_MAX = 128 * 1024 * 1024
-# The keys that one connection tracks, each with 1,024 further bytes. Above it, all are invalidated.
+# This limits the size of the keys that one connection tracks, each with 1,024 further bytes. Above it, all are
+# invalidated.
 TRACKED_BYTES_MAX = 32 * 1024 * 1024
 
 # After so many bytes of replies, the rest of a pipeline waits until they are sent.

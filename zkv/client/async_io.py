@@ -37,7 +37,7 @@ class AsyncIo:
 
     Invariants:
 
-    - Only the thread of the event loop uses the sockets and the router.
+    - While the event loop runs, only its thread uses the sockets and the router.
     - While `_is_working` is set, a new request goes to the inbox and does not touch the sockets.
     - The router adopts all open shortcut calls before it receives or sends.
     - This object does not refer to the client, so the client can be garbage-collected.

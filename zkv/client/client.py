@@ -138,8 +138,8 @@ class Client:
     ) -> bytes | None:
         """Return the value of `key`, or None if there is no row.
 
-        By default, the read sees every write that has completed. With `r="any"`, any replica may answer, and the value
-        can be stale.
+        By default, the read is linearizable: it sees every committed write. With `r="any"`, any replica may answer, and
+        the value can be stale.
         """
         request = ops.get(key, table=table, r=r)
         if self._cache.is_on and (found := self._cache.answer(request, timeout_s)) is not MISS:

@@ -1,8 +1,7 @@
 """Lanes: a blocking caller sends its request and receives the reply itself, which saves two thread switches.
 
 A lane is a Shortcut with its own connections. The I/O thread opens and closes these connections, and takes over each
-call that a lane cannot finish. The caller thus changes almost no shared state, so a signal handler may raise, or call
-the client, between any two of its steps.
+call that a lane cannot finish. So a signal handler may raise, or call the client, between any two steps of a caller.
 """
 
 import select

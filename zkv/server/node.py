@@ -132,17 +132,13 @@ class NodeProcess:
         self._interruptions = Interruptions()
         self._transferred = False
         self._readiness = Readiness(partial(node_problems, self.node))
-        self._needs_turn = False
-        self._is_counting_rows = False
-        self._poll_ms = 0
-        self._maintain_at_ms = 0
-        self._busy_background_at_ms = 0
+        self._needs_turn = self._is_counting_rows = False
+        self._poll_ms = self._maintain_at_ms = self._busy_background_at_ms = 0
         self._wake_at_ms = 0  # as planned by the last turn with timers
         self._frames_by_client: dict[bytes, int] = {}  # since the active clients were last counted
         self._client_count_at_ms = 0
         self._is_busy = False  # a request, a Raft message or the end of a flush has come since the timers last ran
-        self._is_loaded = False
-        self._expects_one = False
+        self._is_loaded = self._expects_one = False
         self._continuations = 0  # how often the present turn was continued with further messages
         self._conditions = NodeConditions(client_id_birth_max(wall_ms()))
         self._now_ms = 0

@@ -81,7 +81,7 @@ def _merged(spans: list[Span]) -> Span:
 
 
 def _fewer(spans: list[Span]) -> list[Span]:
-    """Halve the number of sorted spans by merging the closest neighbours, which have the fewest rows between them."""
+    """Halve the number of sorted spans by merging the neighbours whose keys are closest."""
     nearest = sorted(range(1, len(spans)), key=lambda at: _distance(spans[at - 1].end, spans[at].start))
     joined = set(nearest[: len(spans) // 2])
     groups: list[list[Span]] = []

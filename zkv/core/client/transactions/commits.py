@@ -35,7 +35,7 @@ class Commits:
 
     - The commit shard gets its batch only after all other shards have prepared.
     - Once that batch is sent, only the commit shard's reply decides the outcome (rule 31).
-    - The batches of a transaction over several shards keep the sequence numbers that they got at first (rule 29).
+    - Within one attempt, the batches of a transaction over several shards keep their sequence numbers (rule 29).
 
     `_waiting` has the commits that wait for room in the session's window. `until_ms` is the latest deadline of a commit
     whose timeout was extended.

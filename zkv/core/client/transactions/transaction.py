@@ -60,7 +60,7 @@ class TransactionBuffer:
 
     Invariants:
 
-    - A row is read from the store at most once by key, and later reads return it with the transaction's own writes.
+    - A key that was read is not read again. Later reads return its row with the transaction's own writes applied.
     - Each checked read is a condition in `checks`, which the commit sends before the writes.
     - After `is_finished`, no write is accepted. After `may_have_effect`, the transaction must not be repeated.
 

@@ -435,7 +435,7 @@ def connect(
     - `direct`: by default, the client connects to every node. With False, it connects only to the given addresses, and
       the node there forwards the requests.
     - `cache`: the size in bytes of a read cache for `get`, `get_entry` and `mget`; 0 turns it off. A cached read is as
-      current as any other read.
+      current as any other linearizable read.
 
     Raises Unavailable if no address replies within the timeout, and StartError if the key file cannot be read.
     """

@@ -127,7 +127,7 @@ def finish_upgrade() -> AdminRequest[None]:
 
 
 def spreading(name: str = "") -> AdminRequest[SpreadAnswer]:
-    """Read whether spreading is allowed, and the sizes of the shards of the table `name`."""
+    """Read whether the upgrade is finished, and the sizes of the shards of the table `name`."""
     return AdminRequest(SpreadRequest(0, name))
 
 

@@ -41,7 +41,7 @@ def table_quotas() -> Steps[dict[str, TableQuota]]:
 
 
 def never_evicted(put: KeyRequest[int]) -> KeyRequest[int]:
-    """Protect the row of a put with a TTL from eviction."""
+    """Protect the row of a put with a TTL from eviction, by adding an ExtendTtl on its key to the same batch."""
     write = cast(PutWithTtl | PutLarge, operation_of(put))
     mark = ExtendTtl(write.key, write.ttl_ms)
     return type(put)(WRITE, put.table, put.level, (write, mark), put.convert, put.size + item_bytes(mark))

@@ -5,7 +5,7 @@ from typing import Final
 BLOCKS: Final = 1 << 0  # it can wait for a key
 RUNS_SCRIPT: Final = 1 << 1  # it gets a ScriptContext and can wait for a worker; no script may call it
 PUBLISHES: Final = 1 << 2  # it sends a message after the commit, and writes no key
-ALONE: Final = 1 << 3  # it shares no commit with other commands of a pipeline; BLOCKS and RUNS_SCRIPT imply that
+ALONE: Final = 1 << 3  # it shares no commit with other commands of a pipeline; BLOCKS implies that
 BLIND: Final = 1 << 4  # it replaces its keys, so usually nothing has to be read before
 NOT_IN_SCRIPTS: Final = 1 << 5
 NOT_QUEUED: Final = 1 << 6  # after MULTI, it runs at once

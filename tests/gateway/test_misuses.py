@@ -10,7 +10,7 @@ from zkv.testing import Cluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.skipif(sys.platform != "linux", reason="/proc")]
 
-PEAK_BYTES_MAX = 896 * 2**20  # docs/operate/gateways.md states it
+PEAK_BYTES_MAX = 896 * 2**20  # fits the 1 GB that docs/operate/gateways.md recommends
 STALL_S = 0.5  # see `SecondClient.stall_s`
 # These give a library in C its worst input, or use temporary files. One run shows the stall, and it must be shorter.
 OF_LIBRARIES = (

@@ -12,25 +12,27 @@ DOCUMENT_BYTES_MAX = 16 * 1024 * 1024  # A stored document has at most this much
 SORT_BYTES_MAX = 100 * 1024 * 1024
 # An operation that other writes interfere with is tried this many times. Then it fails with WriteConflict.
 ATTEMPTS_MAX = 1_000
-# The entries of one document in one index. Above it, error 67.
+# This limits the number of entries of one document in one index. Above it, the error is 67.
 INDEX_ENTRIES_MAX = 100_000
-# The entries that the write of one document adds and removes in all indexes together. Above it, error 67.
+# This limits the number of entries that the write of one document adds and removes in all indexes together. Above it,
+# the error is 67.
 CHANGED_ENTRIES_MAX = limits.TRANSACTION_OPERATIONS_MAX - 1_000
 VIEW_LEVELS_MAX = 20  # Views that read other views nest at most this deep. More fails with error 165.
 INDEXES_MAX = 200  # A collection has at most this many indexes beside the index of `_id`. More fail with error 67.
 INDEX_FIELDS_MAX = 64  # An index has at most this many fields. More fail with error 13103.
-# The indexes of a sharded collection that one command creates. Above it, error 67.
+# This limits the number of indexes of a sharded collection that one command creates. Above it, the error is 67.
 SHARDED_INDEXES_MAX = 60
-# The indexes in the life of a collection, with dropped ones. Above it, error 67.
+# This limits the number of indexes in the life of a collection, with dropped ones. Above it, the error is 67.
 COLLECTION_INDEXES_MAX = 2**16 - 1
 INDEX_TTL_S_MAX = 2**31 - 1  # The `expireAfterSeconds` of an index is at most this. More fails with error 67.
-# The paths of the changed fields in the event of an update. Above it, a change stream gets the event of a replacement.
+# This limits the size of the paths of the changed fields in the event of an update. Above it, a change stream gets the
+# event of a replacement.
 EVENT_FIELDS_BYTES_MAX = 256 * 1024
-# A document as it was before a change. Above it, the event has no `fullDocumentBeforeChange`.
+# This limits the size of a document as it was before a change. Above it, the event has no `fullDocumentBeforeChange`.
 EVENT_BEFORE_BYTES_MAX = 512 * 1024
-# The name of a database. Above it, the error is InvalidNamespace.
-DATABASE_BYTES_MAX = 63
-# The names of a database and a collection together, with the dot. Above it, the error is InvalidNamespace.
+DATABASE_BYTES_MAX = 63  # This limits the size of the name of a database. Above it, the error is InvalidNamespace.
+# This limits the size of the names of a database and a collection together, with the dot. Above it, the error is
+# InvalidNamespace.
 NAMESPACE_BYTES_MAX = 255
 
 # A retried write finds its first answer even if its collection was dropped or renamed meanwhile, among this many former

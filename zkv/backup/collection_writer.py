@@ -10,7 +10,7 @@ import zkv
 from zkv.backup.format import Content, LargePart, Rows
 from zkv.client import documents
 from zkv.documents.errors import DocumentError
-from zkv.documents.store.catalogue.catalogue import check_new_name
+from zkv.documents.store.catalogue.name_rules import check_new_name
 from zkv.documents.store.catalogue.view import IsView
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.requests import Steps

@@ -1,7 +1,7 @@
-"""Reads of documents that all show the same moment, whatever their size, their number and their collections.
+"""Runs reads of documents on one snapshot, so that all of them show the same moment, across collections.
 
-The operations run as usual, but one snapshot of the table answers their requests, also those for the catalogue. So they
-need no check. If the snapshot cannot answer, the operation fails.
+The operations run as usual, but a snapshot of the table answers their requests, also those for the catalogue. So they
+need no consistency check. If the snapshot cannot answer, the operation fails.
 """
 
 from collections.abc import Sequence
@@ -29,9 +29,10 @@ T = TypeVar("T")
 
 
 class DocumentSnapshot:
-    """One moment: that of its first operation. All operations come from `store`, and run one after the other.
+    """A snapshot of all documents, which is taken at its first operation.
 
-    `cost_max`: see KeptRows.
+    The caller gets operations from `store`, runs them through `within` one after the other, and ends with `close`.
+    `cost_max` limits how much is fetched from the snapshot: see KeptRows.
     """
 
     def __init__(self, store: "DocumentStore", disk: Disk, cost_max: float = inf) -> None:
@@ -40,12 +41,12 @@ class DocumentSnapshot:
         self._cost_max = cost_max
         self._is_taken = False
         self._snapshot: OpenSnapshot | None = None
-        self._rows: KeptRows | None = None  # None, once it is taken: there was no table
+        self._rows: KeptRows | None = None  # it stays None if there was no table at the moment of the snapshot
 
     def within(self, steps: Steps[T]) -> Steps[T]:
-        """Run a read. Raises DocumentError with the code SnapshotTooOld if the nodes no longer have its rows.
+        """Run a read on the snapshot. Raises DocumentError (SnapshotTooOld) if the nodes no longer have its rows.
 
-        The operation gets no error of the snapshot, so it cannot take one for an absent collection.
+        Errors of the snapshot bypass the operation, so that it cannot mistake one for an absent collection.
         """
         try:
             yield from self._take()
@@ -62,9 +63,9 @@ class DocumentSnapshot:
                 self._rows.free_memory()
 
     def close(self) -> Steps[None]:
-        """Delete the copy of the rows, and let the nodes drop theirs. No read may follow.
+        """Delete the local copy of the rows, and release the snapshot on the nodes. No read may follow.
 
-        Without this call, the nodes do that a few seconds after this object is gone.
+        Without this call, the nodes release it a few seconds after this object is gone.
         """
         if self._rows is not None:
             self._rows.close()

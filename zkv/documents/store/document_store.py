@@ -66,13 +66,17 @@ _EMPTY: Mapping[str, Any] = {}
 
 
 class DocumentStore:
-    """The documents of a cluster, as one client sees them. It caches the catalogue.
+    """The entry point to all operations on documents, for one client of a cluster.
 
-    A new store has all rights, since the nodes check those of its client. A gateway uses `acting_for`.
+    An operation is a generator. Its caller sends each request that it yields to zkv, and passes the result back in. A
+    refused command raises DocumentError with MongoDB's code. Other errors of zkv pass through.
 
-    `environment` is called once for each operation. A refused request raises DocumentError with MongoDB's code. Other
-    errors of zkv pass through. `runs_together`: the caller also accepts `Together` as a request, so that a
-    sharded collection is read in one round trip.
+    The only field is a `StoreState`, with the client's caches. Methods such as `acting_for` and `with_collation` return
+    a store with other options that shares these caches. A new store has all rights, since the nodes check those of its
+    client. A gateway restricts them by `acting_for`.
+
+    `environment` returns the present time and the source of randomness. `runs_together` says that the caller also
+    accepts `Together` as a request, so that all buckets of a sharded collection are read in one round trip.
     """
 
     def __init__(self, environment: Callable[[], Environment], *, runs_together: bool = False) -> None:
@@ -96,7 +100,7 @@ class DocumentStore:
         return CollectionRestore(self._state, saved, target)
 
     def acting_for(self, authority: Authority) -> "DocumentStore":
-        """The same store. Its operations raise AccessDeniedError where they open more than `authority` permits."""
+        """Return a store whose operations raise AccessDeniedError if they open more than `authority` permits."""
         return self._with(self._state._replace(catalogue=self._state.catalogue.acting_for(authority)))
 
     def begin_transaction(self, retry: RetryId | None = None, repeats: Repetition | None = None) -> DocumentTransaction:
@@ -114,29 +118,29 @@ class DocumentStore:
         return DocumentTransaction(store, state, self._state.sessions, repeated)
 
     def begin_snapshot(self, disk: Disk | None = None) -> DocumentSnapshot:
-        """Begin reads that all show one moment. `disk` gets the copy of their rows; default: the store's."""
+        """Begin reads that all show one moment. `disk` takes the copy of their rows, instead of the store's disk."""
         store = DocumentStore(self._state.environment)
         store._state = store._state._replace(catalogue=self._state.catalogue.copy(), is_on_snapshot=True)
         return DocumentSnapshot(store, disk or self._state.required_disk)
 
     def for_command(self, reads: Reads, disk: Disk) -> "DocumentStore":
-        """The same store. Its queries report what they use to `reads`, and get their files from `disk`."""
+        """Return a store whose queries report what they read to `reads`, and get temporary files from `disk`."""
         return self._with(self._state._replace(reads=reads, given_disk=disk))
 
     def without_validation(self) -> "DocumentStore":
-        """The same store. Its writes are accepted also if the collection has a validator."""
+        """Return a store whose writes bypass the validators of collections."""
         return self._with(self._state._replace(validates=False))
 
     def without_disk(self) -> "DocumentStore":
-        """The same store. Its sorts and groups fail where they would need temporary files."""
+        """Return a store whose sorts and `$group` stages fail where they would need temporary files."""
         return self._with(self._state._replace(allows_disk=False))
 
     def keeping_timestamps(self) -> "DocumentStore":
-        """The same store. Its inserts and replacements keep `Timestamp(0, 0)`, as a copy of documents must."""
+        """Return a store that writes `Timestamp(0, 0)` as it is, instead of the present time, as an import must."""
         return self._with(self._state._replace(fills_timestamps=False))
 
     def with_collation(self, collation: Mapping[str, Any]) -> "DocumentStore":
-        """The same store. Its queries compare strings in this collation. Raises DocumentError."""
+        """Return a store whose queries compare strings in this collation. Raises DocumentError."""
         return self._with(self._state._replace(collation=given_collation(collation)))
 
     def new_id(self) -> ObjectId:
@@ -244,7 +248,7 @@ class DocumentStore:
         return (yield from open_tail(self._state, namespace, query, projection, awaits=awaits))
 
     def find_by_id(self, namespace: Namespace, filter: Mapping[str, Any], limit: int = 0) -> IdCursor | None:
-        """The cursor of `find` with only this filter. None: the filter is more than one plain `_id`."""
+        """Return the shortcut cursor for a filter that is only an `_id` with one value, or None for other filters."""
         is_by_id = len(filter) == 1 and "_id" in filter and is_plain(filter) and self._state.collation is None
         encoded = single_id(filter) if is_by_id else None
         if encoded is None:
@@ -289,7 +293,7 @@ class DocumentStore:
 
     @property
     def clock(self) -> Clock:
-        """The times of the writes of this client."""
+        """The clock that gives the writes of this client their stamps for change streams."""
         return self._state.catalogue.clock
 
     def distinct(
@@ -347,7 +351,7 @@ class DocumentStore:
         yield from shard_keys.shard_collection(self._state, namespace, shard_keys.ShardKey(key, is_unique, collation))
 
     def distribution(self, namespace: Namespace) -> Steps[list[ShardPart]]:
-        """The shards of a collection, with their documents. It reads all of them."""
+        """List the shards of a collection, with the number and size of their documents. This reads all documents."""
         return (yield from distribution(self._state, namespace))
 
     def cut_oversized(self) -> Steps[None]:
@@ -392,7 +396,7 @@ class DocumentStore:
         return (yield from builds.create_indexes(self._writing(namespace), namespace, specs))
 
     def drop_indexes(self, namespace: Namespace, wanted: object) -> Steps[int]:
-        """Drop indexes: a name, a list of names, the fields, or `*`. Returns the number of indexes before."""
+        """Drop indexes by a name, a list of names, a key pattern, or `*`. Returns how many indexes there were."""
         return (yield from builds.drop_indexes(self._writing(namespace), namespace, wanted))
 
     def list_indexes(self, namespace: Namespace) -> Steps[list[Document]]:
@@ -407,7 +411,7 @@ class DocumentStore:
             yield from builds.finish_builds(self._state, found)
 
     def collect_garbage(self) -> Steps[None]:
-        """Finish or roll back the drops and `$out` stages of ended clients, and delete all that was dropped."""
+        """Finish or roll back what stopped clients have left of drops and `$out`, and delete all dropped rows."""
         if not self._state.is_in_transaction:
             yield from housekeeping.collect_garbage(self._state)
 
@@ -417,7 +421,7 @@ class DocumentStore:
         return store
 
     def _writing(self, namespace: Namespace) -> StoreState:
-        """The state for a write. Without the right, it is refused before it reads, also if it would change nothing."""
+        """Check the right to write, and return the state. So even a write that would change nothing is refused."""
         self._state.catalogue.authority.require(Right.WRITE, namespace)
         if self._state.journal is not None:
             self._state.journal.has_writer = True
@@ -430,7 +434,7 @@ class DocumentStore:
 
 
 class WriteError(dict[str, Any]):
-    """The error of a statement, as MongoDB returns it. `effect`: whether the statement has written something before."""
+    """An item of MongoDB's `writeErrors`. `effect` says whether the statement wrote something before it failed."""
 
     def __init__(self, place: int, error: DocumentError) -> None:
         super().__init__({"index": place, "code": error.code, "errmsg": error.what, **error.details})

@@ -19,8 +19,8 @@ from zkv.documents.meter import tick
 from zkv.documents.scalars.types import type_name
 from zkv.documents.spilling.files import File
 from zkv.documents.store.catalogue.authority import ALL_RIGHTS, NO_RIGHTS, Authority
-from zkv.documents.store.catalogue.catalogue import check_name
 from zkv.documents.store.catalogue.index_usage import IndexUses, Reads
+from zkv.documents.store.catalogue.name_rules import check_name
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.layout import limits as store_limits
 from zkv.documents.store.layout.bson_codec import Document, decode

@@ -5,7 +5,7 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from zkv.documents.errors import DocumentError
-from zkv.documents.store.catalogue.catalogue import check_name
+from zkv.documents.store.catalogue.name_rules import check_name
 from zkv.documents.store.layout.bson_codec import Document, encode
 from zkv.documents.store.layout.collection import Namespace
 from zkv.moving.mongo.source import VIEW, Definition

@@ -1,1 +1,6 @@
-"""Capped collections: their options, the order of their documents, and tailable cursors."""
+"""Defines capped collections, which keep their documents in the order of insertion and evict the oldest.
+
+Begin with `rows`, which has the rows that record this order and the totals. `options` checks the limits. Other folders
+use both: `writing.capped_writes` evicts, `sources.capped_source` reads in order, and `reading.tailing` has the tailable
+cursors.
+"""

@@ -14,24 +14,27 @@ _CHANGES: Final = {"cappedSize": "size", "cappedMax": "max"}
 
 
 class Cap(NamedTuple):
-    """The most bytes of BSON, and the most documents; 0: any number."""
+    """The limits of a capped collection: its bytes of BSON, and its number of documents, where 0 means no limit."""
 
     size: int
     documents: int
 
     def is_exceeded(self, size: int, documents: int) -> bool:
-        """Whether the oldest document must go. The newest one stays, also if it is too large by itself."""
+        """Whether a collection with these totals must evict. The newest document stays, even if it is too large."""
         return documents > 1 and (size > self.size or 0 < self.documents < documents)
 
 
 def cap_of(collection: Collection) -> Cap | None:
-    """The limits; None: the collection is not capped."""
+    """The limits of a capped collection, or None if the collection is not capped."""
     options = collection.options
     return Cap(options["size"], options.get("max", 0)) if options.get("capped") else None
 
 
 def with_checked_cap(options: Mapping[str, Any]) -> Mapping[str, Any]:
-    """The options of `create` as they are stored. Raises DocumentError."""
+    """Check the options `capped`, `size` and `max` of `create`, and return all options as they are stored.
+
+    Raises DocumentError.
+    """
     limits = _checked({name: options[name] for name in ("size", "max") if options.get(name) is not None})
     if not options.get("capped"):
         if limits:
@@ -45,7 +48,7 @@ def with_checked_cap(options: Mapping[str, Any]) -> Mapping[str, Any]:
 
 
 def cap_changes(collection: Collection, command: Mapping[str, Any]) -> dict[str, int]:
-    """The options that `collMod` changes. The next insert applies them. Raises DocumentError."""
+    """Check and return the new limits in a `collMod` command. The next insert enforces them. Raises DocumentError."""
     changes = _checked({option: command[name] for name, option in _CHANGES.items() if name in command})
     if changes and cap_of(collection) is None:
         raise DocumentError("Collection must be capped.", Code.InvalidOptions)

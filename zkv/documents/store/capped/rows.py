@@ -1,7 +1,7 @@
-"""The rows that give the documents of a capped collection their order. It has one bucket, in one shard.
+"""The rows that record the order of insertion in a capped collection, which has one bucket in one shard.
 
-Each insert takes the next number. Each write requires and changes the row of the totals, so numbers become visible in
-their order, and a reader that has seen one has seen all before it.
+Each inserted document gets the next number. Each write requires and changes the row of the totals. So the numbers
+become visible in their order, and a reader that has seen one number has seen all before it.
 """
 
 from struct import Struct
@@ -21,9 +21,10 @@ _SIZE_BYTES: Final = 4
 
 
 class Totals(NamedTuple):
-    """`newest`: the last number that was given. `evicted`: that of the last document that was removed to make room.
+    """The content of the row of totals of a capped collection, and the `version` of that row.
 
-    `size`: the bytes of all documents. `version`: that of the row.
+    `newest` is the last number that a document was given, and `evicted` the number of the last evicted document. `size`
+    and `documents` are the bytes and the count of all documents.
     """
 
     newest: int = 0
@@ -33,43 +34,43 @@ class Totals(NamedTuple):
     version: int = 0
 
     def put(self, collection: Collection) -> PutIf:
-        """Store the totals, unless another write has changed them."""
+        """Build the operation that stores these totals, on condition that no other write has changed the row."""
         return PutIf(totals_key(collection), _TOTALS.pack(*self[:-1]), self.version)
 
 
 class Place(NamedTuple):
-    """A document in the order. `size`: its bytes."""
+    """The position of one document in the order of insertion: its number, its size in bytes, and its `_id`."""
 
     number: int
     size: int
     encoded_id: bytes
 
     def put(self, collection: Collection) -> Put:
-        """Store the row of the order."""
+        """Build the operation that stores the row from this number to the document."""
         return Put(order_key(collection, self.number), self.size.to_bytes(_SIZE_BYTES, "big") + self.encoded_id)
 
     def put_number(self, collection: Collection) -> Put:
-        """Store the row by which an update or a deletion finds the place."""
+        """Build the operation that stores the row from the `_id` to the number, for updates and deletes."""
         return Put(number_key(collection, self.encoded_id), b"%d" % self.number)
 
 
 def totals_key(collection: Collection) -> bytes:
-    """The key of the totals."""
+    """The key of the row with the totals of a capped collection."""
     return collection.prefixes[0] + TOTALS
 
 
 def order_key(collection: Collection, number: int) -> bytes:
-    """The key of a place."""
+    """The key of the row that says which document was inserted with this number."""
     return collection.prefixes[0] + ORDER + number.to_bytes(_NUMBER_BYTES, "big")
 
 
 def number_key(collection: Collection, encoded_id: bytes) -> bytes:
-    """The key of a document's number."""
+    """The key of the row that says with which number this document was inserted."""
     return collection.prefixes[0] + NUMBER + encoded_id
 
 
 def totals_of(row: Row | None) -> Totals:
-    """The totals in their row. Before the first insert, there is none."""
+    """Decode the row of the totals. Before the first insert there is no row, and all totals are 0."""
     return Totals() if row is None else Totals(*_TOTALS.unpack(row.value))._replace(version=row.version)
 
 
@@ -82,7 +83,7 @@ def read_totals(collection: Collection) -> Steps[Totals]:
 def read_places(
     collection: Collection, after: int, upto: int, limit: int, *, reverse: bool = False
 ) -> Steps[list[Place]]:
-    """The first places with numbers above `after` and at most `upto`; none only if there are none."""
+    """Read up to `limit` places with after < number <= upto. The result is empty only if there are none."""
     start, end, position = order_key(collection, after + 1), order_key(collection, upto + 1), None
     while after < upto:
         page = yield requests.scan_page(start, end, limit=limit, reverse=reverse, position=position)

@@ -1,4 +1,4 @@
-"""What an operation may open. The catalogue asks before it gives out a collection, or changes one."""
+"""The rights of an operation on collections. The catalogue checks them before it returns or changes a collection."""
 
 from typing import Final
 
@@ -11,7 +11,7 @@ ALL_DOCUMENTS: Final = Namespace(ALL, ALL)  # only this object: a client can sen
 
 
 class Authority:
-    """The rights of an operation. This class has none."""
+    """Says which rights an operation has on which names. This base class grants none."""
 
     __slots__ = ()
 
@@ -20,7 +20,7 @@ class Authority:
         return False
 
     def may_some(self, right: Right, database: str = ALL) -> bool:
-        """Whether a collection of the database can have a name on which the operation has the right."""
+        """Whether the operation could have the right on at least one collection of the database, existing or not."""
         return False
 
     def require(self, right: Right, namespace: Namespace) -> None:
@@ -28,7 +28,10 @@ class Authority:
         raise AccessDeniedError(f"the operation has no user, so it has no {right} right on {namespace}")
 
     def require_only(self, right: Right, namespace: Namespace) -> None:
-        """The same for a name that the operation does not open. For a command that writes, `require` asks for more."""
+        """Check exactly this right, for a name that the operation mentions but does not open.
+
+        Raises AccessDeniedError. In a command that writes, `require` can demand further rights.
+        """
         self.require(right, namespace)
 
 
@@ -46,7 +49,7 @@ class _AllRights(Authority):
 
 
 class StandIn(Authority):
-    """The rights of `authority`. Those on `temporary` are the ones on `target`, which it is going to replace."""
+    """The rights of `authority`, except that `temporary` has the rights of `target`, which it is going to replace."""
 
     __slots__ = ("_authority", "_names")
 
@@ -55,19 +58,19 @@ class StandIn(Authority):
         self._names = {temporary: target}
 
     def may(self, right: Right, namespace: Namespace) -> bool:
-        """See Authority."""
+        """Whether the wrapped authority has the right, on the target if this is the temporary name."""
         return self._authority.may(right, self._names.get(namespace, namespace))
 
     def may_some(self, right: Right, database: str = ALL) -> bool:
-        """See Authority."""
+        """Whether the wrapped authority could have the right on any collection of the database."""
         return self._authority.may_some(right, database)
 
     def require(self, right: Right, namespace: Namespace) -> None:
-        """See Authority."""
+        """Raise AccessDeniedError unless the right is granted, on the target if this is the temporary name."""
         self._authority.require(right, self._names.get(namespace, namespace))
 
     def require_only(self, right: Right, namespace: Namespace) -> None:
-        """See Authority."""
+        """Check exactly this right with the wrapped authority, on the target if this is the temporary name."""
         self._authority.require_only(right, self._names.get(namespace, namespace))
 
 

@@ -5,13 +5,12 @@ index rows new versions. So there are three ways to get a collection:
 
 - `current` reads it. Commands about collections and indexes use it.
 - `find` returns the cached one, for a write that requires these versions. If they differ, the writer calls `forget`.
-- `reading.open_collection.read_checked` starts a read with the cached one, and checks it before any result or error.
+- `sources.open_collection.read_checked` starts a read with the cached one, and checks it before any result or error.
 
 Only the catalogue knows the keys of a collection. It gives them out, also from its cache, only if its authority has the
 right. Each write needs `find_to_write`, or a method here that changes the collection.
 """
 
-import re
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Final, cast
@@ -27,6 +26,7 @@ from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.catalogue.authority import ALL, Authority
 from zkv.documents.store.catalogue.forgotten_collections import outdate_forgotten
 from zkv.documents.store.catalogue.index_libraries import id_index
+from zkv.documents.store.catalogue.name_rules import check_database, check_name, check_new_name, is_temporary
 from zkv.documents.store.catalogue.validation import validation_of
 from zkv.documents.store.catalogue.view import VIEW_ON, IsView, View
 from zkv.documents.store.changes import notes, succession
@@ -63,18 +63,20 @@ from zkv.documents.store.layout.requests import Steps
 from zkv.errors import NoSuchTable, TableExists
 from zkv.limits import KEEP_CHANGES_MS_MAX
 
-TEMPORARY: Final = "tmp.out."  # and 24 hexadecimal digits: the results of `$out`, until they get the name of its target
-_TEMPORARY_NAME: Final = re.compile(re.escape(TEMPORARY) + "[0-9a-f]{24}")
 EARLIER_NAME_TTL_MS: Final = KEEP_CHANGES_MS_MAX + 86_400_000  # longer than any change is kept
 _COPIED_MAX: Final = 1_000  # cached collections that each transaction begins with
-_DATABASE_FORBIDDEN: Final = frozenset('/\\. "$*<>:|?\0')
 
 
 Requirement = Callable[[Collection | None], object]  # raises DocumentError if the collection does not suit a command
 
 
 class Catalogue:
-    """The collections as one client knows them. Its methods raise AccessDeniedError if `authority` lacks the right."""
+    """One client's access to the names of collections, with a cache of the collections that it has read.
+
+    Invariants: the cache is a hint, and never holds the absence of a collection. Each change of a collection requires
+    the versions of its index rows. A method raises AccessDeniedError if `authority` lacks the right. `clock` gives the
+    stamps for change streams.
+    """
 
     __slots__ = ("_collections", "_environment", "_requirements", "authority", "clock")
 
@@ -100,33 +102,36 @@ class Catalogue:
         return copy
 
     def requiring(self, namespace: Namespace, requirement: Requirement) -> "Catalogue":
-        """A catalogue for one command. It checks each state of the collection, so no write uses an unsuitable one."""
+        """Return a catalogue for one command, which calls `requirement` with each state of this collection.
+
+        It starts with an empty cache. So no write of the command can use a state that `requirement` has not accepted.
+        """
         catalogue = Catalogue(self._environment, self.authority, self.clock)
         catalogue._requirements = {**self._requirements, namespace: requirement}
         return catalogue
 
     def find(self, namespace: Namespace) -> Steps[Collection | None]:
-        """The collection as it is cached: the caller checks its versions. None is never from the cache."""
+        """Return the cached collection, whose versions the caller must check, or else read it. None is always fresh."""
         known = self.known(namespace)
         return known if known is not None else (yield from self.current(namespace))
 
     def known(self, namespace: Namespace) -> Collection | None:
-        """As `find`, without a request. None: the collection is not cached."""
+        """Return the cached collection without any request, or None if it is not cached."""
         self.authority.require(Right.READ, namespace)
         return self._collections.get(namespace)
 
     def name_of(self, key: bytes) -> Namespace | None:
         """The name of the cached collection that has this key, for a message."""
-        return next((name for name, one in self._collections.items() if key.startswith(one.id)), None)
+        return next((name for name, cached in self._collections.items() if key.startswith(cached.id)), None)
 
     def find_to_write(self, namespace: Namespace) -> Steps[Collection | None]:
-        """See `find`."""
+        """Require the right to write, and return the cached or else the current collection, as `find` does."""
         self.authority.require(Right.WRITE, namespace)
         known = self._collections.get(namespace)
         return known if known is not None else (yield from self.current(namespace))
 
     def current(self, namespace: Namespace) -> Steps[Collection | None]:
-        """The collection as it is at one moment during this call, or None."""
+        """Read the collection as it is at one moment during this call, or None. Raises IsView for a view."""
         self.authority.require(Right.READ, namespace)
         known = self._collections.get(namespace)
         if known is not None:
@@ -144,13 +149,13 @@ class Catalogue:
         return found
 
     def without_view(self, namespace: Namespace) -> Steps[Collection | None]:
-        """As `current`, which raises IsView for a view. Here a view counts as no collection."""
+        """Read the current collection, and return None if the name is free or belongs to a view."""
         with suppress(IsView):
             return (yield from self.current(namespace))
         return None
 
     def follow(self, collection: Collection) -> Steps[Collection | None]:
-        """The current state of this collection, also under another name; None: it was dropped."""
+        """Read the current state of this collection, even if it was renamed. Returns None if it was dropped."""
         namespace: Namespace | None = collection.namespace
         while namespace is not None:
             found = yield from self.without_view(namespace)
@@ -158,11 +163,13 @@ class Catalogue:
                 return found
             if not (yield from _has_index_row(collection)):
                 break
-            namespace = next((one.namespace for one in (yield from self.all_names()) if one.id == collection.id), None)
+            namespace = next(
+                (listed.namespace for listed in (yield from self.all_names()) if listed.id == collection.id), None
+            )
         return None
 
     def find_or_create(self, namespace: Namespace) -> Steps[Collection]:
-        """See `find`. If there is no collection, it is created, as the first insert does."""
+        """Find the collection to write to, and create it if there is none, as MongoDB's first insert does."""
         while True:
             found = yield from self.find_to_write(namespace)
             if found is not None:
@@ -185,7 +192,7 @@ class Catalogue:
         is_sharded: bool = False,
         is_approximate: bool = False,
     ) -> Steps[bool]:
-        """Create a collection. The result: whether there was none. `is_approximate`: so is its index of `_id`."""
+        """Create a collection, or return False if the name is taken. `is_approximate` concerns its index of `_id`."""
         check_new_name(namespace)
         indexes = id_index(options or {}, 1, is_approximate=is_approximate)
         return (yield from self._create(self._new(namespace, options or {}, indexes, is_sharded=is_sharded)))
@@ -197,7 +204,7 @@ class Catalogue:
         yield from self._create(new)
 
     def empty_count(self, collection: Collection) -> Steps[CheckVersion | None]:
-        """The condition that the collection stays without documents; None: it has some."""
+        """Return a condition that holds only while the collection stays empty, or None if it has documents."""
         keys = [prefix + COUNT for prefix in collection.roots]
         rows = yield from read_rows(keys)
         if collection.earlier_count + sum(int(row.value) for row in rows.values() if row is not None):
@@ -205,7 +212,7 @@ class Catalogue:
         return CheckVersion(keys[0], (rows[keys[0]] or (0, b""))[0])
 
     def add_buckets(self, collection: Collection, empty: CheckVersion) -> Steps[bool]:
-        """Replace a collection of one bucket by one with all. `empty`: its `empty_count`. See `change_indexes`."""
+        """Replace an empty collection by a sharded one. `empty` is its `empty_count`. False: it changed meanwhile."""
         sharded, stamp = self._new_like(collection.namespace, collection), self.stamp()
         gate = notes.Gate(sharded.roots, collection.roots, [collection.namespace], stamp, 0)
         operations: list[AtomicOperation] = [
@@ -220,9 +227,10 @@ class Catalogue:
         return (yield from self._change(collection, operations, losers=[collection]))
 
     def add_roots(self, collection: Collection) -> Steps[bool]:
-        """Store the shard key, and give each bucket a root unless it has one. See `change_indexes`.
+        """Give each bucket a root if it has none, and store the shard key. False: the collection changed meanwhile.
 
-        Clients that know no roots miss the old index rows. Sessions are found as those of a former collection.
+        The index rows move into the roots, so a client that knows no roots can no longer write. Retryable writes find
+        their old session rows as they would find those of a former collection.
         """
         new = collection.with_roots()
         put = PutIf(name_key(*collection.namespace), encode_name_row(new), collection.name_versions[-1])
@@ -241,20 +249,20 @@ class Catalogue:
         return (yield from self._change(collection, operations, renames=True, losers=[collection]))
 
     def drop(self, namespace: Namespace) -> Steps[Collection | None]:
-        """Remove the collection from the catalogue. Its rows become garbage. The result: what was dropped, or None."""
+        """Drop the collection, and return it, or None if there was none. Its rows become garbage."""
         while (collection := (yield from self.current(namespace))) is not None:
             if (yield from self.remove(collection)):
                 break
         return collection
 
     def remove(self, collection: Collection, *, also: Sequence[AtomicOperation] = ()) -> Steps[bool]:
-        """Drop the collection as it was read. See `change_indexes`."""
+        """Drop the collection in this state, and commit `also` with that. Returns False if it changed meanwhile."""
         # The versions of the index rows show that the collection still has this name.
         operations = [Delete(name_key(*collection.namespace)), *_removal(collection, self.stamp()), *also]
         return (yield from self._change(collection, operations, losers=[collection]))
 
     def rename(self, source: Namespace, target: Namespace, *, replaces: bool) -> Steps[Collection | None]:
-        """Give the collection another name. `replaces`: a collection that has the name is dropped and returned."""
+        """Rename a collection. With `replaces`, a collection that has the target name is dropped and returned."""
         for namespace in (source, target):
             self.authority.require(Right.WRITE, namespace)
         check_new_name(target)
@@ -297,7 +305,7 @@ class Catalogue:
         *,
         also: Sequence[AtomicOperation] = (),
     ) -> Steps[bool]:
-        """Store other indexes. The result is False if they were changed meanwhile: read the collection again."""
+        """Replace the indexes of the collection, and commit `also` with that. Returns False if it changed meanwhile."""
         changed = collection._replace(indexes=tuple(indexes), next_index=next_index or collection.next_index)
         note = self._noted(collection, notes.index_notes(collection, indexes))
         return (yield from self._change(collection, [*note, *index_rows(changed), *also]))
@@ -305,20 +313,24 @@ class Catalogue:
     def change_options(
         self, collection: Collection, changes: Mapping[str, Any], indexes: Sequence[Index], note: notes.Note
     ) -> Steps[bool]:
-        """Change options of a collection together with its indexes. `None` removes one. See `change_indexes`."""
+        """Change options and indexes in one commit; a value of None removes an option. False: it changed meanwhile."""
         options = {name: value for name, value in {**collection.options, **changes}.items() if value is not None}
         changed = collection._replace(options=options, validation=validation_of(options))
         put = PutIf(name_key(*collection.namespace), encode_name_row(changed), collection.name_versions[-1])
         return (yield from self.change_indexes(changed, indexes, also=[put, *self._noted(changed, [note])]))
 
     def all_names(self, database: str | None = None, prefix: str = "") -> Steps[list[Collection]]:
-        """The readable collections, or those of a database that begin with `prefix`, by name and without indexes."""
-        return [one for one in (yield from self._readable(database, prefix)) if VIEW_ON not in one.options]
+        """List the collections that the user may read, without indexes, optionally by database and name `prefix`."""
+        return [listed for listed in (yield from self._readable(database, prefix)) if VIEW_ON not in listed.options]
 
     def all_views(self, database: str | None = None, prefix: str = "") -> Steps[list[View]]:
-        """As `all_names`, the views."""
+        """List the views that the user may read, optionally by database and name `prefix`."""
         found = yield from self._readable(database, prefix)
-        return [View(one.namespace, one.options, one.name_versions[-1]) for one in found if VIEW_ON in one.options]
+        return [
+            View(listed.namespace, listed.options, listed.name_versions[-1])
+            for listed in found
+            if VIEW_ON in listed.options
+        ]
 
     def _readable(self, database: str | None, prefix: str) -> Steps[list[Collection]]:
         if database is not None:
@@ -326,18 +338,18 @@ class Catalogue:
         if not self.authority.may_some(Right.READ, database or ALL):
             return []
         found = yield from _listed(name_key(database, prefix) if database is not None else CATALOGUE_NAMES)
-        return [one for one in found if self.authority.may(Right.READ, one.namespace)]
+        return [listed for listed in found if self.authority.may(Right.READ, listed.namespace)]
 
     def all_ids(self) -> Steps[dict[bytes, Namespace]]:
-        """The names of all collections by their ids, also of those that were dropped lately. It opens none."""
+        """Map the ids of all collections to their names, including recently dropped ones. No right is checked."""
         # In this order, a collection that is dropped in between is in both lists.
-        found = {one.id: one.namespace for one in (yield from _listed(CATALOGUE_NAMES))}
+        found = {listed.id: listed.namespace for listed in (yield from _listed(CATALOGUE_NAMES))}
         for key, _, value in (yield from rows_with_prefix(CATALOGUE_DROPPED)):
             found[key.removeprefix(CATALOGUE_DROPPED)] = name_in(value)
         return found
 
     def write(self, operations: Sequence[AtomicOperation]) -> Steps[bool]:
-        """Write rows of the catalogue. The result: whether the conditions held."""
+        """Write rows of the catalogue atomically, and return whether the conditions held. It waits for locks."""
         while (outcome := (yield from self._write_catalogue(operations))).failed == requests.LOCKED:
             yield from _read_row(cast(PutIf, operations[0]).key)  # waits for the other transaction
         return outcome.failed is None
@@ -360,9 +372,9 @@ class Catalogue:
         renames: bool = False,
         losers: Sequence[Collection] = (),
     ) -> Steps[bool]:
-        """Write a change of the collection and of all its index rows. The result: whether its conditions held.
+        """Commit a change of the collection and of all its index rows, and return whether its conditions held.
 
-        `losers`: the collections for which `operations` has a `_loss_of_name`.
+        `losers` are the collections that lose their names by it: `operations` has a `_loss_of_name` for each.
         """
         namespace = collection.namespace
         self.authority.require(Right.WRITE, namespace)
@@ -387,7 +399,7 @@ class Catalogue:
         return outcome
 
     def _new_like(self, namespace: Namespace, like: Collection) -> Collection:
-        """A collection without rows. With a shard key it has all buckets."""
+        """Define a new collection with the options and ready indexes of `like`, sharded if that has a shard key."""
         number = max((index.number for index in like.ready_indexes), default=0) + 1
         is_approximate = any(index.is_approximate for index in like.indexes if index.name == ID_INDEX)
         indexes = [index._replace(failed_renewal=()) for index in like.ready_indexes]  # the documents are other ones
@@ -398,7 +410,7 @@ class Catalogue:
     def _new(
         self, namespace: Namespace, options: Mapping[str, Any], indexes: Sequence[Index], *, is_sharded: bool
     ) -> Collection:
-        """A collection that has no rows yet. It has roots if an index spans its buckets."""
+        """Define a new collection with a random id. A sharded one with a unique index gets bucket roots at once."""
         uuid = random_bytes(self._environment(), 16)
         collection_id = uuid[:8].hex().encode()
         prefixes = bucket_prefixes(collection_id, is_sharded=is_sharded)
@@ -426,7 +438,7 @@ def _listed(prefix: bytes) -> Steps[list[Collection]]:
 
 
 def random_bytes(environment: Environment, count: int) -> bytes:
-    """Bytes for a name that no other client chooses."""
+    """Return random bytes, for an id or a name that no other client will choose."""
     return bytes(int(environment.random() * 256) for _ in range(count))
 
 
@@ -459,7 +471,7 @@ def _root_marks(collection: Collection) -> list[AtomicOperation]:
 
 
 def _removal(collection: Collection, stamp: int, successor: Collection | None = None) -> list[AtomicOperation]:
-    """Make the rows of a collection garbage. Writes of clients that still know it fail."""
+    """Build the operations that drop a collection. They delete its index rows, so writes from old caches fail."""
     keys = index_row_keys(collection.roots)
     removed = [Delete(key, version) for key, version in zip(keys, collection.versions, strict=True)]
     name = "\0".join(collection.namespace).encode()
@@ -468,14 +480,14 @@ def _removal(collection: Collection, stamp: int, successor: Collection | None = 
 
 
 def _loss_of_name(collection: Collection) -> list[AtomicOperation]:
-    """Tell repetitions of retryable writes where the outcomes of their first attempts can be."""
+    """Add the collection to the former ones of its name, where repeated writes look for their outcomes."""
     if is_temporary(collection.namespace):
         return []
     return [PutWithTtl(former_key(*collection.namespace), encode_former(collection), SESSION_TTL_MS)]
 
 
 def name_rows(collection: Collection, *, renames: bool = False) -> list[AtomicOperation]:
-    """For a write of the index rows: the proof of the name since their last version, for change streams."""
+    """Build the rows that record the name since the last version of each index row: see `proven_names`."""
     if not renames and (is_temporary(collection.namespace) or not collection.is_sharded):
         return []
     name = "\0".join(collection.namespace).encode()
@@ -486,12 +498,12 @@ def name_rows(collection: Collection, *, renames: bool = False) -> list[AtomicOp
 
 
 def name_in(value: bytes) -> Namespace:
-    """The name that a row of a dropped or renamed collection has."""
+    """Decode the name in a row that a drop or a rename has left."""
     return Namespace(*value.decode().split("\0"))
 
 
 def read_rows(keys: Sequence[bytes]) -> Steps[dict[bytes, Row | None]]:
-    """The rows with these keys. Without the table, there are none."""
+    """Read the rows with these keys. If the table does not exist, all of them count as absent."""
     try:
         rows: dict[bytes, Row | None] = yield requests.read_rows(keys)
     except NoSuchTable:
@@ -504,7 +516,7 @@ def _read_row(key: bytes) -> Steps[Row | None]:
 
 
 def _has_index_row(collection: Collection) -> Steps[bool]:
-    """Whether the collection was not dropped. The row can move from the bucket to its root, but not back."""
+    """Whether the collection still exists. Its index row can move to the bucket root, so that is read second."""
     for prefix in (collection.prefixes[0], collection.with_roots().roots[0]):
         if (yield from _read_row(prefix + INDEXES)) is not None:
             return True
@@ -512,9 +524,10 @@ def _has_index_row(collection: Collection) -> Steps[bool]:
 
 
 def _read_collection(namespace: Namespace) -> Steps[Collection | None]:
-    """Read the name, the index rows and the name again: after a rename, the index rows belong to another name.
+    """Read the name's row, the index rows, and the name's row again, to detect a rename in between.
 
-    A transaction needs the row of the former collections also for an absent name: it shows one that has come and gone.
+    The row of the former collections is read even if the name is absent. By that row, a transaction notices a
+    collection that has come and gone.
     """
     key = name_key(*namespace)
     name_row = (yield from read_rows([key, former_key(*namespace)]))[key]
@@ -552,32 +565,5 @@ def is_current(collection: Collection, bucket: int, row: Row | None) -> bool:
 
 
 def check(collection: Collection, bucket: int) -> CheckVersion:
-    """The condition of each write: the collection has these indexes."""
+    """Build the condition that each write has: the bucket's index row still has the version in `collection`."""
     return CheckVersion(collection.roots[bucket] + INDEXES, collection.versions[bucket])
-
-
-def is_temporary(namespace: Namespace) -> bool:
-    """Whether this is the name of a collection that `$out` fills."""
-    return _TEMPORARY_NAME.fullmatch(namespace.collection) is not None
-
-
-def check_new_name(namespace: Namespace) -> None:
-    """Raise DocumentError unless a client can create this name."""
-    check_name(namespace)
-    if is_temporary(namespace):
-        raise DocumentError(f"the name {namespace} is reserved for $out", Code.InvalidNamespace)
-
-
-def check_name(namespace: Namespace) -> None:
-    """Raise DocumentError unless a collection can have this name."""
-    database, name = namespace
-    check_database(database)
-    is_valid = name and "\0" not in name and "$" not in name and not name.startswith(".") and not name.endswith(".")
-    if not is_valid or len(str(namespace).encode()) > limits.NAMESPACE_BYTES_MAX:
-        raise DocumentError(f"Invalid collection name: {name[: limits.NAMESPACE_BYTES_MAX]!r}", Code.InvalidNamespace)
-
-
-def check_database(database: str) -> None:
-    """Raise DocumentError unless a database can have this name."""
-    if not database or len(database.encode()) > limits.DATABASE_BYTES_MAX or _DATABASE_FORBIDDEN.intersection(database):
-        raise DocumentError(f"Invalid database name: {database[: limits.NAMESPACE_BYTES_MAX]!r}", Code.InvalidNamespace)

@@ -1,7 +1,8 @@
-"""Keeps a retryable write from taking effect again after its name has forgotten the collection with its outcome.
+"""Keeps a retryable write from running twice after the collection with its outcome was forgotten.
 
-A name lists only its latest former collections. Before one leaves that list, each of its sessions gets a row at the
-name itself, with a higher number than its last write. A repetition of that write is then refused as outdated.
+A name lists only its latest FORMER_COLLECTIONS_MAX former collections. Before a collection leaves that list, each of
+its sessions gets a row under the name itself, with a higher number than the session's last write. A repetition of that
+write is then refused as outdated.
 """
 
 from collections.abc import Sequence
@@ -17,7 +18,10 @@ from zkv.documents.store.layout.retryable_writes import numbers_in, outdating
 
 
 def outdate_forgotten(collection: Collection) -> Steps[None]:
-    """Do this before the collection loses its name."""
+    """Outdate the sessions of the former collections that the name forgets when `collection` loses it.
+
+    Call this before the commit that drops or renames the collection.
+    """
     target = sessions_of_name(*collection.namespace) + SESSION
     for prefix in forgotten_prefixes(collection):
         start, position = prefix + SESSION, None

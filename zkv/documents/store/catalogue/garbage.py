@@ -1,4 +1,7 @@
-"""Deletes the rows of dropped collections and indexes. The catalogue has their prefixes until that is done."""
+"""Deletes the rows of dropped collections and indexes.
+
+A drop only writes a mark with their key prefix into the catalogue. The mark stays until all of these rows are deleted.
+"""
 
 from collections.abc import Sequence
 from contextlib import suppress
@@ -30,13 +33,16 @@ _ALL: Final = 2**62
 
 
 def collect_garbage() -> Steps[None]:
-    """Delete all rows of what was dropped."""
+    """Delete the rows under all prefixes that the catalogue marks as garbage."""
     marks = yield from rows_with_prefix(CATALOGUE_GARBAGE, limits.GARBAGE_PAGE_ROWS)
     yield from each([_delete_rows(key.removeprefix(CATALOGUE_GARBAGE), _ALL) for key, _, _ in marks])
 
 
 def delete_some(state: StoreState, prefixes: Sequence[bytes]) -> Steps[None]:
-    """Delete the first rows of what a command has dropped. The command has succeeded, so an error only ends this."""
+    """Delete some rows that a command has just dropped, with at most DROP_REQUESTS requests.
+
+    The command has already succeeded, so an error is ignored. `collect_garbage` deletes the rest.
+    """
     left = 0 if state.is_in_transaction else limits.DROP_REQUESTS
     with suppress(ZkvError):
         for prefix in prefixes:
@@ -71,5 +77,5 @@ def _delete_rows(prefix: bytes, requests_max: int) -> Steps[int]:
 
 
 def _expires(key: bytes) -> bool:
-    """Whether the row is left to its TTL. Repetitions of writes need those of sessions, change streams the others."""
+    """Whether to leave the row to its TTL. Repeated writes need the session rows, and change streams the others."""
     return is_of_session(key) or kind_of(key) in (RENAMED, HAS_ROOT)

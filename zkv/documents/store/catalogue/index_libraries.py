@@ -1,7 +1,11 @@
-"""The entries of some indexes depend on a library: Snowball for text, and ICU or the built-in table for a collation.
+"""Keeps a gateway from using an index whose entries another version of a library has computed.
 
-Such an index records the version. A gateway with another one neither reads nor changes its entries: see `renewal`.
-An approximate index records none. All gateways change its entries, also those of release 0.3.0.
+The entries of a text index depend on Snowball, and those of an index with a collation on ICU or the built-in table.
+Such an index records the version. A gateway with another version neither reads nor changes its entries;
+`index_builds.renewal` rebuilds the index.
+
+An approximate index has the collation keys of releases 0.2.0 and 0.3.0, and records no version. All gateways can
+maintain its entries, but no query uses them to compare strings.
 """
 
 from collections.abc import Mapping
@@ -18,9 +22,9 @@ class OtherLibrary(DocumentError):
 
 
 def own_library(index: Index) -> str:
-    """The library and the version with which this process would compute the entries; empty: none is needed.
+    """The library and version with which this process would compute the entries, or "" if they need none.
 
-    Raises DocumentError if it is not installed.
+    Raises DocumentError if the library is not installed.
     """
     if index.kind == "text":
         return f"Snowball {languages.stemmers_version()}"
@@ -35,12 +39,15 @@ def needs_table(index: Index) -> bool:
 
 
 def for_legacy_gateways(index: Index) -> Index:
-    """A new index in a form that gateways of release 0.3.0 can maintain."""
+    """Make a new index approximate if it needs the built-in table, so that release 0.3.0 can maintain it."""
     return index._replace(library="") if needs_table(index) else index
 
 
 def id_index(options: Mapping[str, Any], number: int, *, is_approximate: bool) -> list[Index]:
-    """For a new collection with a default collation: the index that keeps `_id` unique in it. Raises DocumentError."""
+    """Define the unique index of `_id` that a new collection needs if it has a default collation.
+
+    Returns an empty list for any other collection. Raises DocumentError.
+    """
     if parse_collation(options.get("collation")) is None:
         return []
     own = {"key": {"_id": 1}, "unique": True, "collation": options["collation"]}
@@ -55,7 +62,7 @@ def is_readable(index: Index) -> bool:
 
 
 def is_outdated(index: Index) -> bool:
-    """Whether this process has a newer version of the library than the index, and than its failed renewal."""
+    """Whether to rebuild the index: this process has a newer library than the index and than any failed rebuild."""
     tried = index.failed_renewal[0] if index.failed_renewal else index.library
     return bool(index.library or index.is_approximate) and _numbers(_installed(index)) > _numbers(tried)
 
@@ -68,12 +75,12 @@ def require_readable(index: Index) -> None:
 
 
 def failure_of(library: str, error: str) -> str:
-    """What to tell about an index whose renewal has failed."""
+    """Phrase the failed rebuild of an index for a message."""
     return f"its rebuild with {library} failed: {error}"
 
 
 def warning_of(index: Index) -> str:
-    """What `validate` tells about an index that waits for its renewal; empty: it does not."""
+    """The warning of `validate` for an index that waits for a rebuild, or "" for any other index."""
     if not (index.is_approximate or index.failed_renewal):
         return ""
     return f"the index {index.name} serves no comparison of strings; {_remedy(index)}"

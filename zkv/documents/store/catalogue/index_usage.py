@@ -1,4 +1,4 @@
-"""How often queries have used each index, and what one command has read."""
+"""Counts how often queries use each index, and what one command reads, for `$indexStats` and the profiler."""
 
 from collections.abc import Callable, Sequence
 from typing import Final
@@ -11,7 +11,7 @@ IndexKey = Namespace | tuple[bytes, int]  # a name stands for the index of `_id`
 
 
 class IndexUses:
-    """The queries of one process that have used each index, from `since_s` on."""
+    """Counts the queries of this process that have used each index, since the time `since_s`."""
 
     def __init__(self, wall_s: Callable[[], float]) -> None:
         self.since_s = wall_s()
@@ -25,12 +25,16 @@ class IndexUses:
         self._counts[key] = self._counts.get(key, 0) + 1
 
     def count(self, key: IndexKey) -> int:
-        """The number of queries."""
+        """The number of queries that have used this index."""
         return self._counts.get(key, 0)
 
 
 class Reads:
-    """What one command has read. `indexes`: those of its first query. `plan`: how that reads; "": there is none."""
+    """What one command has read, for its statistics.
+
+    `plan` and `indexes` describe its first query, and `plan` is empty until there is one. `documents` counts the
+    documents that all of its queries have read.
+    """
 
     __slots__ = ("documents", "host", "indexes", "plan", "uses")
 
@@ -42,7 +46,7 @@ class Reads:
         self.documents = 0
 
     def add_query(self, collection: Collection, indexes: Sequence[Index], *, is_by_id: bool) -> None:
-        """Count a query that reads these indexes, or a part of that of `_id`, or all documents."""
+        """Count a query that reads these indexes. Without any, it reads by `_id` if `is_by_id`, or else scans."""
         for number in {index.number for index in indexes}:
             self.uses.add((collection.id, number))
         if is_by_id and not indexes:

@@ -1,7 +1,7 @@
-"""Shows that a client still works on an index build or on the results of `$out`.
+"""Shows other clients that a client still works on an index build, on the results of `$out`, or on a restore.
 
-The lease is a row with a TTL. Without it, any client may finish the work or roll it back. No result depends on a
-lease: each step of the work has conditions of its own.
+The lease is a row with a TTL. Once it has expired, any client may finish the work or roll it back. Correctness never
+depends on a lease, because each step of the work has conditions of its own.
 """
 
 from contextlib import suppress
@@ -26,7 +26,7 @@ class Lease:
 
     @property
     def is_due(self) -> bool:
-        """Whether `renew` would write."""
+        """Whether the lease was never taken, or a third of its time has passed, so that `renew` should write it."""
         now_ms = self._state.environment().now_ms
         return self._renewed_ms is None or abs(now_ms - self._renewed_ms) >= limits.LEASE_MS // 3
 
@@ -42,7 +42,7 @@ class Lease:
                 self._renewed_ms = self._state.environment().now_ms
 
     def release(self) -> Steps[None]:
-        """Delete the row. After an error, it expires."""
+        """Delete the lease, if this object has taken it. An error is ignored, because the row expires anyway."""
         if self._renewed_ms is not None:
             with suppress(ZkvError):
                 yield requests.write([Delete(self._key)])

@@ -1,6 +1,6 @@
-"""Documents that a client has written last, so that an update needs no read, and hints from recent reads.
+"""Caches that save round trips: recently used documents, results of index lookups, and which reads were large.
 
-A document here can be old. So it only serves a write that requires its version, and never an answer to a reader.
+A cached document can be old. So it only serves a write that requires its version, and is never returned to a reader.
 """
 
 from collections.abc import Sequence
@@ -11,21 +11,21 @@ from zkv.documents.store.layout import limits
 
 
 class RecentDocuments:
-    """Rows of documents by their keys, at most limits.CACHED_DOCUMENT_BYTES together."""
+    """Recently written or read rows of documents, by key. Above CACHED_DOCUMENT_BYTES, the oldest are dropped."""
 
     def __init__(self) -> None:
         self._rows: dict[bytes, Row] = {}
         self._bytes = 0
 
     def take(self, key: bytes) -> Row | None:
-        """The row as it was written, once: the write that uses it adds the next one, or shows that this is old."""
+        """Remove the cached row and return it. The write that uses it either caches a newer row or proves it old."""
         row = self._rows.pop(key, None)
         if row is not None:
             self._bytes -= len(row.value) + len(key)
         return row
 
     def add(self, key: bytes, row: Row) -> None:
-        """Keep a row that was written."""
+        """Cache a row that was just written or read."""
         self.take(key)
         self._rows[key] = row
         self._bytes += len(row.value) + len(key)
@@ -34,20 +34,21 @@ class RecentDocuments:
 
 
 class RecentEntries:
-    """The encoded `_id`s that each index lookup has found last, so that the next one reads them in the same round trip.
+    """Remembers which documents each index lookup has found, so that the next one reads them with the index.
 
-    They can be old. So the index is always read too, and only if it names the same documents, they are used.
+    That saves a round trip. The index is always read too, and the documents are used only if it still names the same
+    ones.
     """
 
     def __init__(self) -> None:
         self._found: dict[tuple[bytes, bytes], tuple[bytes, ...]] = {}
 
     def find(self, lookup: tuple[bytes, bytes]) -> tuple[bytes, ...]:
-        """The documents that the lookup has found last; none: unknown."""
+        """The encoded `_id`s that this lookup has found last time, or an empty tuple if that is unknown."""
         return self._found.get(lookup, ())
 
     def learn(self, lookup: tuple[bytes, bytes], ids: Sequence[bytes]) -> None:
-        """Keep what a lookup has found, if it is little."""
+        """Remember the encoded `_id`s that a lookup has found, unless there are none or more than a few."""
         self._found.pop(lookup, None)
         if 0 < len(ids) <= limits.CACHED_LOOKUP_IDS:
             self._found[lookup] = tuple(ids)
@@ -56,7 +57,10 @@ class RecentEntries:
 
 
 class LargeReads:
-    """The first requests of recent large reads: see `at_one_moment`. A wrong hint costs one request."""
+    """Recognizes a read that was large last time by its first request: see `read_consistency`.
+
+    A wrong hint costs one request.
+    """
 
     def __init__(self) -> None:
         self._firsts: dict[ScanWindow, None] = {}
@@ -65,7 +69,7 @@ class LargeReads:
         return first in self._firsts
 
     def learn(self, first: ScanWindow, *, is_large: bool) -> None:
-        """Keep or forget the first request of a read."""
+        """Remember whether the read that began with the scan `first` was large."""
         self._firsts.pop(first, None)
         if is_large:
             self._firsts[first] = None

@@ -1,6 +1,6 @@
-"""The plans that have won lately, by the shapes of their queries.
+"""Caches the plan that has won for each shape of query, which is its fields and operators without the values.
 
-A winner here is a hint. The next query of the shape begins with it, and leaves it if it reads much in vain.
+A cached winner is a hint. The next query of that shape begins with it, and switches if it reads much in vain.
 """
 
 from collections.abc import Hashable
@@ -10,7 +10,7 @@ from zkv.documents.store.layout import limits
 
 
 class Winner(NamedTuple):
-    """The `place` of a plan among the candidates, and what it read in vain when it won."""
+    """The position of the winning plan among the candidates, and the cost that it had wasted when it won."""
 
     place: int
     waste: int
@@ -23,11 +23,11 @@ class RecentPlans:
         self._winners: dict[int, Winner] = {}
 
     def find(self, shape: Hashable) -> Winner | None:
-        """The winner; None: unknown."""
+        """The plan that has won for this shape of query, or None if none is cached."""
         return self._winners.get(hash(shape))
 
     def learn(self, shape: Hashable, winner: Winner | None) -> None:
-        """Keep or forget a winner. The shape that was decided longest ago makes room."""
+        """Cache the winner of a shape, or remove it if `winner` is None. A full cache drops its oldest decision."""
         self._winners.pop(hash(shape), None)
         if winner is not None:
             self._winners[hash(shape)] = winner

@@ -1,4 +1,4 @@
-"""Maps of collections for `$sample`: where each segment of a few documents begins."""
+"""Caches, for `$sample`, a division of each collection's keys into segments of a few documents."""
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
@@ -12,20 +12,24 @@ _SPARSEST: Final = 3  # draws for each document that they find
 
 
 class Segments:
-    """The keys at which segments begin, in order. They cover all keys, so an old map loses no document.
+    """A map of one collection's segments. The segments cover all keys, so an old map hides no document.
 
-    Each segment had at most `rows` documents when it was read last. `known`: the documents that the segments had at
-    first, and those that were found in overfull ones since. `versions`: of the counts when the last segments were read.
+    - `starts`: the key at which each segment begins, in order.
+    - `rows`: the most documents that a segment had when it was last read. One with more is overfull.
+    - `known`: the documents that the map accounts for: those at its creation, and those found in overfull segments
+      since.
+    - `versions`: the rows of the collection's counts when the last segments were read.
     """
 
     def __init__(self, starts: Sequence[bytes], documents: int) -> None:
         self.starts = list(starts)
         self.rows = max(limits.SEGMENT_ROWS, documents // limits.SEGMENTS)
-        self.known = self.bytes = 0
+        self.known = 0
+        self.bytes = 0
         self.versions: object = None
 
     def fits(self, documents: int) -> bool:
-        """Whether few of so many documents can be in overfull segments, and few segments are empty."""
+        """Whether the map still suits a collection of this size: it has neither grown nor shrunk too much."""
         return self.rows * len(self.starts) / _SPARSEST <= documents <= _GROWTH_MAX * self.known
 
     def end_of(self, start: bytes, end: bytes) -> bytes:
@@ -38,14 +42,14 @@ class Segments:
         return self.starts[bisect_left(self.starts, end) - 1]
 
     def split(self, start: bytes, end: bytes, inner: Sequence[bytes], documents: int) -> None:
-        """An overfull segment has so many documents. Further ones begin at the keys `inner`."""
+        """Split the overfull segment from `start` to `end`, which has `documents` documents, at the keys `inner`."""
         self.starts[bisect_right(self.starts, start) : bisect_left(self.starts, end)] = inner
         self.known += documents - self.rows
         self.bytes += sum(map(len, inner)) + _KEY_BYTES * len(inner)
 
 
 class RecentSegments:
-    """The maps that were used last, by the id of their collection."""
+    """The maps of segments that were used last, by the id of their collection."""
 
     def __init__(self) -> None:
         self._maps: dict[bytes, Segments] = {}
@@ -55,7 +59,7 @@ class RecentSegments:
         return self._maps.get(collection_id)
 
     def keep(self, collection_id: bytes, segments: Segments) -> None:
-        """Keep a map as the newest one."""
+        """Cache a map as the newest one, and drop the oldest maps above CACHED_SEGMENT_BYTES."""
         self._maps.pop(collection_id, None)
         self._maps[collection_id] = segments
         while sum(one.bytes + _KEY_BYTES for one in self._maps.values()) > limits.CACHED_SEGMENT_BYTES:

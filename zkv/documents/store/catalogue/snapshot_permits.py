@@ -1,4 +1,4 @@
-"""Limits the snapshots that the repeated transactions of one client take, since each pauses all writes of documents."""
+"""Limits the snapshots that one client's repeated transactions take, since each pauses all writes of documents."""
 
 from weakref import WeakSet
 
@@ -6,14 +6,21 @@ from zkv.documents.store.layout import limits
 
 
 class SnapshotPermits:
-    """A transaction that gets no turn reserves its rows instead."""
+    """Limits how many repeated transactions have a snapshot at once, and how often a new one is taken.
+
+    A transaction that gets no permit reserves its rows instead.
+    """
 
     def __init__(self) -> None:
         self._holders = WeakSet[object]()
         self._next_ms = 0
 
     def take(self, holder: object, now_ms: int, *, is_needed: bool) -> bool:
-        """Whether the holder may take a snapshot. `is_needed`: a reservation ends too early for it."""
+        """Give `holder` a permit if one is free, and return whether it got one.
+
+        `is_needed` says that a reservation would end too early for it. It then need not wait for the pause between
+        snapshots.
+        """
         is_early = now_ms < self._next_ms <= now_ms + limits.WASTED_SNAPSHOT_MS  # the clock can go back
         if len(self._holders) >= limits.REPEATED_SNAPSHOTS or (is_early and not is_needed):
             return False
@@ -22,9 +29,9 @@ class SnapshotPermits:
         return True
 
     def wasted(self, now_ms: int) -> None:
-        """A snapshot has cost too much, or its transaction has written. The next ones are probably alike."""
+        """Delay further snapshots, because one has cost too much or its transaction has written after all."""
         self._next_ms = now_ms + limits.WASTED_SNAPSHOT_MS
 
     def end(self, holder: object) -> None:
-        """The holder has no snapshot any more."""
+        """Take back the permit of `holder`, if it has one."""
         self._holders.discard(holder)

@@ -1,4 +1,4 @@
-"""What all operations of one client share: its caches and its environment."""
+"""The context that each operation gets: the caches of its client, and the options of its command."""
 
 from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple
@@ -21,10 +21,17 @@ from zkv.documents.store.layout.retryable_writes import Sessions
 
 
 class StoreState(NamedTuple):
-    """The caches of a client, and what it needs from the outside. `validates`: collections can refuse documents.
+    """The context of an operation. Copies of this tuple differ in their options, and share the caches.
 
-    `collation`: that of the command. `is_in_transaction`: the writes wait for a commit, which checks all reads.
-    `is_on_snapshot`: a DocumentSnapshot answers all requests.
+    Invariant: all caches are hints. No result depends on their being current.
+
+    - `catalogue`, `sessions`, `recent`, `entries`, `segments`, `large_reads`, `plans`: the caches.
+    - `environment`: returns the time, the source of randomness and the disk.
+    - `run_all`: runs several operations, at once if the caller can send requests together.
+    - `validates`: the validator of a collection can refuse documents.
+    - `collation`: the collation of the command, if it has one.
+    - `is_in_transaction`: writes are buffered until a commit, which also checks all reads.
+    - `is_on_snapshot`: a DocumentSnapshot answers all requests.
     """
 
     catalogue: Catalogue
@@ -55,12 +62,12 @@ class StoreState(NamedTuple):
 
     @property
     def disk(self) -> Disk | None:
-        """Where sorts, groups and joins keep what exceeds their memory; None: the command forbids that."""
+        """Creates the temporary files of sorts, `$group` and joins. It is None if the command forbids them."""
         return self.required_disk if self.allows_disk else None
 
     @property
     def required_disk(self) -> Disk:
-        """The same for outputs and snapshots, which use files whatever the command says."""
+        """Creates the temporary files of `$out`, `$merge` and snapshots, which ignore `allowDiskUse`."""
         return self.given_disk or self.environment().disk
 
 

@@ -1,4 +1,7 @@
-"""The options of a collection that each write needs: which documents it accepts, and what change streams get."""
+"""Decides which documents a collection accepts, and whether change streams get a document's earlier state.
+
+Each write needs these options, so they are stored in the index row, whose version each write requires.
+"""
 
 from collections.abc import Callable, Mapping
 from functools import lru_cache
@@ -22,7 +25,7 @@ _KEEPS_BEFORE: Final = encode({"before": True})[4:]  # the last field of `valida
 
 
 class _Rules(NamedTuple):
-    """`reasons`: why a document is refused, as MongoDB describes it; none: it is accepted."""
+    """A compiled validator. `reasons` says why a document is refused, and returns an empty dict for a valid one."""
 
     reasons: Callable[[Document], Document]
     is_moderate: bool
@@ -41,7 +44,7 @@ def check_options(command: str, options: Mapping[str, Any]) -> None:
 
 
 def validation_of(options: Mapping[str, Any]) -> bytes:
-    """What the collection stores beside its indexes, so that each write knows it; b"": nothing."""
+    """Encode the options that each write needs, for the index row. The result is empty if there are none."""
     level, action = options.get("validationLevel", "strict"), options.get("validationAction", "error")
     validator = {} if level == "off" or action == "warn" else options.get("validator") or {}
     keeps_before = bool(options.get(IMAGES, {}).get("enabled"))
@@ -57,7 +60,11 @@ def keeps_before(validation: bytes) -> bool:
 
 
 def require_valid(validation: bytes, before: Document | None, after: Document) -> None:
-    """Raise DocumentError if the collection refuses the document. `before`: as it was stored."""
+    """Raise DocumentError if the validator refuses the document `after`.
+
+    `before` is the stored document, if there is one. At the level `moderate`, a document that was already invalid may
+    stay so.
+    """
     if not validation:
         return
     validator = _compiled(validation)
@@ -68,7 +75,7 @@ def require_valid(validation: bytes, before: Document | None, after: Document) -
 
 
 def _shortened(reasons: Document) -> Document:
-    """Each broken rule repeats the value, so the reasons can be far larger than the document."""
+    """Replace very large reasons by a summary. Each broken rule repeats the value, so they can exceed the document."""
     is_large = size_of(reasons, most=_REASONS_BYTES).encoded > _REASONS_BYTES
     return {"operatorName": reasons["operatorName"], "truncated": True} if is_large else reasons
 

@@ -13,7 +13,11 @@ VIEW_ON: Final = "viewOn"
 
 
 class View(NamedTuple):
-    """`options`: `viewOn`, `pipeline`, and maybe `collation`. `version`: that of its row; 0: it has none yet."""
+    """The definition of a MongoDB view.
+
+    `options` has `viewOn`, `pipeline`, and perhaps `collation`. `version` is that of its row in the catalogue, or 0
+    before it is stored.
+    """
 
     namespace: Namespace
     options: Mapping[str, Any]
@@ -21,17 +25,17 @@ class View(NamedTuple):
 
     @property
     def source(self) -> Namespace:
-        """The collection or view that it reads."""
+        """The name of the collection or view that this view reads."""
         return Namespace(self.namespace.database, self.options[VIEW_ON])
 
     @property
     def stages(self) -> list[Any]:
-        """Its pipeline."""
+        """The stages of the view's pipeline, as a new list."""
         return list(self.options["pipeline"])
 
 
 class IsView(DocumentError):
-    """The catalogue raises it in place of a collection. So only commands that catch it work on views."""
+    """The catalogue raises this if a name belongs to a view. So only the commands that catch it work on views."""
 
     advice = "use the collection of the view"
 

@@ -1,9 +1,11 @@
-"""Serves MongoDB's change streams from what `changes` has recorded. Begin with `stream`.
+"""Serves MongoDB's change streams from the rows that the folder `changes` has recorded.
 
-A stream reads the changefeed of its collection, or of all. `row_events` turns the rows into events, `contents` gives
-them MongoDB's fields, and `progress` their resume tokens. `checkpoints` finds the position of a time.
+Begin with `stream`. A stream reads the changefeed of its collection, or of the whole table. `row_events` turns the
+changed rows into events, `event_fields` gives these MongoDB's fields, and `progress` their resume tokens.
+`start_at_time` finds the position for `startAtOperationTime`, and `proven_names` keeps a rename from showing changes to
+a user without the right.
 
-Each bucket has its own order, and in general there is none between buckets, because shards have no common clock. So
-tokens cannot be compared. The events of several buckets are put in order only where a collection gets a name (`lanes`)
-and within a transaction (`commits`).
+Each bucket has its own order of changes. In general there is no order between buckets, because shards have no common
+clock, and so resume tokens cannot be compared. The events of several buckets are put in order only where a collection
+gets a name (`detours`), and within a transaction (`transaction_order`).
 """

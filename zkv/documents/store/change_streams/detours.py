@@ -1,13 +1,15 @@
-"""The changes that a stream turns into events next: those of its changefeed, or some that must come earlier.
+"""Lets a change stream read some buckets ahead of its changefeed, when their events must come first.
 
-Shards are read side by side, so their changes arrive in any order. A detour reads some buckets ahead. The stream later
-meets the same changes in its own feed, and leaves out their events, as it does after a resume. It takes detours in
-three cases:
+Shards are read side by side, so their changes arrive in any order. Where the order matters, the stream pauses its own
+feed and takes a detour, which reads the buckets in question ahead. The stream later meets the same changes in its own
+feed, and leaves out their events, as it does after a resume. It takes a detour in three cases:
 
-- At a step of a transaction: see `commits`.
-- At a gate, where a collection gets a name. The events of the name's last collection come first, then the earlier ones
-  of all buckets, then the event of the first bucket. A detour never passes a later gate, so detours can be nested.
-- After a resume token within the events of one row. A token can say that of one row only, so this row comes first.
+- At a step of a transaction: see `transaction_order`.
+- At a gate, where a collection gets a name. The events of the name's previous collection come first, then the earlier
+  events of all buckets, and then the event in the first bucket. A detour never passes a later gate, so detours can be
+  nested.
+- After a resume token that lies between the events of one row. A token can say that of only one row, so this row must
+  be finished first.
 """
 
 from collections import deque
@@ -27,9 +29,12 @@ NO_LIMIT = 2**64
 
 
 class ChangeQueue:
-    """The changes that have arrived. `events`: those left of the first one, which has made `event_count`.
+    """Changed rows that wait to become events. A stream has one queue for its own feed, and one for each detour.
 
-    `stamp`: the queue passes no gate with this one or a later one.
+    - `changes`: the changes that have arrived, in order.
+    - `rows`: turns them into events.
+    - `events`: the remaining events of the first change, which has made `event_count` in all.
+    - `stamp`: the queue passes no gate with this stamp or a later one.
     """
 
     def __init__(self, rows: RowEvents, stamp: int = NO_LIMIT) -> None:
@@ -41,10 +46,13 @@ class ChangeQueue:
 
 
 class Detour(ChangeQueue):
-    """Reads the buckets with these roots from a cursor on: up to a gate with `stamp` or later, a drop, or the present.
+    """Reads the buckets with these `roots` from `cursor` on, ahead of the stream's own feed.
 
-    `row`: it also ends as soon as the stream has reached the row with this key. `renamed`: the stamp of a change of
-    the name. The detour takes no step behind that change, because the transaction can be later than the gate.
+    In each bucket, it ends at a gate with `stamp` or later, at a drop, or at the present. If `row` is given, it also
+    ends as soon as the stream has reached the row with that key.
+
+    `renamed` is the stamp of a change of the collection's name. The detour takes no step of a transaction after that
+    change, because the transaction can be later than the gate.
     """
 
     def __init__(
@@ -55,13 +63,15 @@ class Detour(ChangeQueue):
         super().__init__(main.rows.beside(), stamp)
         self._feed = RowFeed(self._prefix, cursor)
         self.row = row
-        self._roots, self._renamed, self._cursor = roots, renamed, cursor
-        self._behind: set[bytes] = set()  # the buckets that are behind that stamp
+        self._roots = roots
+        self._renamed = renamed
+        self._cursor = cursor
+        self._behind: set[bytes] = set()  # the buckets in which the detour has passed the stamp `renamed`
         self._open = set(map(bucket_prefix_of, roots))
         self._end = ""
 
     def read(self) -> Steps[bool]:
-        """Add the next changes. The result: whether the detour goes on."""
+        """Read the next changes into the queue. Returns False if the detour has ended."""
         if not self._end:
             yield from read_rows([root + INDEXES for root in self._roots])  # waits until a commit has reached all
             end = yield from present_position(self._prefix)
@@ -73,7 +83,10 @@ class Detour(ChangeQueue):
         return batch is not None
 
     def takes(self, change: Change, gate: Gate | None) -> bool:
-        """Whether the first change belongs to the detour; otherwise it is removed. `gate`: the one that it has."""
+        """Whether the detour takes `change`, the first in its queue. If not, the change is removed from the queue.
+
+        `gate` is the gate in that change, if it has one.
+        """
         bucket = bucket_prefix_of(change.key)
         is_taken = bucket in self._open and (gate is None or gate.stamp < self.stamp)
         if self._is_renaming(change):
@@ -91,14 +104,14 @@ class Detour(ChangeQueue):
         self._open.clear()
 
     def end_bucket(self) -> None:
-        """Take neither the first change nor a later one of its bucket."""
+        """Remove the first change of the queue, and take no later change of its bucket."""
         self._open.discard(bucket_prefix_of(self.changes.popleft().key))
 
     def _is_renaming(self, change: Change) -> bool:
         return bool(self._renamed) and stamp_in(change.key, change.stored) == self._renamed
 
     def _before_renaming(self, end: str) -> Steps[set[bytes]]:
-        """The buckets in which the cursor has not passed the change of the name."""
+        """The buckets in which the change of the name lies between the detour's cursor and `end`."""
         feed, found = RowFeed(self._prefix, self._cursor), set[bytes]()
         while not found >= self._open and (batch := (yield from feed.batch_before(end))) is not None:
             found.update([bucket_prefix_of(one.key) for one in each(batch.changes) if self._is_renaming(one)])
@@ -106,7 +119,11 @@ class Detour(ChangeQueue):
 
 
 def detours_at(main: ChangeQueue, gate: Gate, prefix: bytes, cursor: str) -> list[Detour]:
-    """The detours before a gate in their order, for a stream of the keys with this prefix."""
+    """List the detours that a stream must take before it passes this gate, in their order.
+
+    `prefix` is the key prefix that the stream reads. Only a stream of the whole table visits the name's previous
+    collection.
+    """
     is_other = gate.after and not prefix and not gate.after[0].startswith(gate.collection)
     found = [Detour(main, gate.after, cursor, gate.stamp, renamed=gate.lost)] if is_other else []
     if len(gate.roots) > 1:

@@ -1,4 +1,4 @@
-"""The fields of MongoDB's change events."""
+"""Builds the fields of MongoDB's change events, such as `fullDocument` and `updateDescription`."""
 
 from collections.abc import Mapping, Sequence
 from hashlib import sha256
@@ -36,7 +36,7 @@ _LOOKUP: Final = "updateLookup"
 
 
 def transaction_fields(event: Event) -> Document:
-    """The transaction of the event, if it has one. `uid` stands for the user."""
+    """The fields `txnNumber` and `lsid` of an event, if it is part of a transaction. `uid` is a hash of the user."""
     record = event.record
     if "lsid" not in record:
         return {}
@@ -45,7 +45,7 @@ def transaction_fields(event: Event) -> Document:
 
 
 def collection_fields(event: Event, namespace: Namespace, options: StreamOptions) -> Document:
-    """The fields of an event that concerns no single document."""
+    """The fields of an event about a collection or a database, such as a drop or a rename."""
     record = event.record
     if event.type == DROP_DATABASE:
         return {"ns": {"db": record["database"]}}
@@ -63,7 +63,10 @@ def name_fields(namespace: Namespace) -> Document:
 def document_fields(
     event: Event, change: Change, namespace: Namespace, options: StreamOptions
 ) -> Steps[tuple[str, Document]]:
-    """The type and the fields of the event of a document. Raises DocumentError if it lacks what it must have."""
+    """Return the operation type and the fields of an event about one document.
+
+    Raises DocumentError if a state of the document that the event needs, or that the options require, is not available.
+    """
     record = event.record
     needs_state = event.type != DELETE and "updated" not in record
     shows_state = event.type != DELETE and (
@@ -91,7 +94,7 @@ def document_fields(
 
 
 def _state(event: Event, change: Change) -> Steps[Document | None]:
-    """The document right after the event; None: it is large, and its pieces are neither stored nor kept."""
+    """The document right after the event, or None if it was deleted, or if it is large and its pieces are gone."""
     key, value = event.key, event.value
     if value is None or not is_header(value):
         return _decoded(value)

@@ -1,4 +1,4 @@
-"""What a change stream was asked for: the stage `$changeStream` and those after it."""
+"""Parses and checks the options of a change stream: the stage `$changeStream`, and the stages after it."""
 
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
@@ -9,7 +9,7 @@ from zkv.documents.aggregation.pipeline import compile_event_stages
 from zkv.documents.aggregation.stage import Stages, parse_stage
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.catalogue.authority import ALL, ALL_DOCUMENTS
-from zkv.documents.store.catalogue.catalogue import check_database
+from zkv.documents.store.catalogue.name_rules import check_database
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken, other_collection, parse_token
 from zkv.documents.store.changes.clock import stamp_of
 from zkv.documents.store.layout.collection import Namespace
@@ -27,7 +27,7 @@ _STAGES: Final = ("$addFields", "$match", "$project", "$redact", "$replaceRoot",
 
 
 class Scope(NamedTuple):
-    """Which collections a stream has. An empty `collection`: all of the database. An empty `database`: all."""
+    """The collections that a stream watches. An empty `collection` means a whole database, an empty `database` all."""
 
     database: str
     collection: str
@@ -38,7 +38,7 @@ class Scope(NamedTuple):
 
     @property
     def namespace(self) -> Namespace:
-        """What the stream needs the right to read."""
+        """The name on which the user needs the right to read, with `*` for all collections or databases."""
         return Namespace(self.database, self.collection or ALL) if self.database else ALL_DOCUMENTS
 
     def __str__(self) -> str:
@@ -46,9 +46,11 @@ class Scope(NamedTuple):
 
 
 class StreamOptions(NamedTuple):
-    """`start`: a token, or the stamp of `startAtOperationTime`. `stages`: what to do with each event.
+    """The parsed options of a change stream.
 
-    `after`, `before`, `is_expanded`: the options `fullDocument`, `fullDocumentBeforeChange` and `showExpandedEvents`.
+    `start` is a resume token, the stamp of `startAtOperationTime`, or None for the present. `after`, `before` and
+    `is_expanded` are the options `fullDocument`, `fullDocumentBeforeChange` and `showExpandedEvents`. Each event passes
+    through `stages`.
     """
 
     scope: Scope
@@ -60,7 +62,7 @@ class StreamOptions(NamedTuple):
 
 
 def history_lost(reason: str) -> DocumentError:
-    """The error for a stream that cannot have all of its events."""
+    """Build the error ChangeStreamHistoryLost, for a stream that would miss events. Drivers do not resume after it."""
     what = f"Resume of change stream was not possible, as {reason}"
     return DocumentError(what, Code.ChangeStreamHistoryLost, details=FINAL)
 

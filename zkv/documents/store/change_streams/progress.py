@@ -1,7 +1,8 @@
-"""How far a change stream has come, as resume tokens.
+"""Tracks how far a change stream has come, and makes the resume token of each event.
 
-The rows of an atomic batch can only be understood together. So a stream that ended within one reads it again, and
-leaves out what it has returned. Shards are read side by side, so this is a position for each range of keys.
+The rows of one atomic batch can only be understood together. So a token has two positions: the cursor before the batch,
+from which a resumed stream reads again, and the position up to which it has already returned events. Shards are read
+side by side, so each position has a part for each range of keys.
 """
 
 from bisect import bisect_right
@@ -18,7 +19,12 @@ from zkv.documents.store.layout.keys import SLASH, key_group_of
 
 
 class Progress:
-    """The position of one stream. `token`: after all changes so far."""
+    """The position of one stream. `token` is the resume token after the last complete batch of changes.
+
+    Invariant: `_restart` is never within an atomic batch, and never after `_last`, the last change that the stream's
+    own feed has passed. `_returned` has the positions up to which events were returned ahead of that feed, before a
+    resume or on a detour.
+    """
 
     def __init__(self, start: ResumeToken) -> None:
         self.token = start._replace(is_end=False, commits=())
@@ -30,25 +36,26 @@ class Progress:
         self._held: dict[bytes, int] = {}  # the versions of rows, by their keys
 
     def is_new(self, change: Change) -> bool:
-        """Whether the stream has not passed the change before it was resumed, or on a detour."""
+        """Whether the change is new to the stream, which has passed it neither before a resume nor on a detour."""
         return not self._returned or position_at(self._returned, change.key) <= position_of(change.version, change.key)
 
     def new_events(self, change: Change, events: Sequence[Event]) -> Sequence[Event]:
-        """Leave out the first events if the stream was resumed among those of this change."""
+        """Return the events of a change, without those that the stream had returned before it was resumed."""
         if not self.token.part or change.key != self.token.key or not self.is_new(change):
             return events
         part, self.token = self.token.part, self.token._replace(key=b"", part=0)
         return events[part:]
 
     def hold(self, change: Change, keys: Iterable[bytes]) -> None:
-        """Tokens stay before the rows with these keys: this change, or earlier ones.
+        """Keep tokens from passing the rows with these keys, which are `change` or earlier changes.
 
-        Each is a row of a drop that has no event yet. The stream can have passed all its other rows before a resume.
+        Each is a row of a drop whose event is not made yet. A resumed stream must see it as new, because it can have
+        passed all other rows of the drop before.
         """
         self._held = {key: self._held.get(key, change.version) for key in keys}
 
     def within(self, change: Change, part: int) -> ResumeToken:
-        """The token after the first `part` events of the change, which has more."""
+        """The token after the first `part` events of a change that has more events."""
         return self._token(_text(self._restart), _text(self._last))._replace(key=change.key, part=part)
 
     def after(self, change: Change, *, is_settled: bool) -> ResumeToken:
@@ -57,28 +64,28 @@ class Progress:
         return self._token(cursor if is_settled else _text(self._restart), cursor)
 
     def begin_detour(self) -> str:
-        """The cursor from which a detour reads."""
+        """Record the present position as returned, and return the cursor from which a detour reads."""
         if self._merged is not self._last or not self._returned:
             ranges, self._merged = decode_cursor(_text(self._last))[1], self._last
             self._returned = _furthest(self._returned, ranges) if self._returned else ranges
         return _text(self._restart)
 
     def after_detour(self, change: Change) -> ResumeToken:
-        """As `after`, for a change of a detour."""
+        """The token after the last event of a change that a detour has read."""
         return self._token(_text(self._restart), _text(self._last), self._with(change))
 
     def advance_detour(self, change: Change) -> None:
-        """As `advance`, for a change of a detour."""
+        """Move past a change of a detour, in its bucket alone, after all of its events have their tokens."""
         self._returned = self._with(change)
 
     def advance(self, change: Change, *, is_settled: bool) -> None:
-        """All events of the change have their tokens."""
+        """Move past a change, after all of its events have their tokens. `is_settled`: it ends an atomic batch."""
         self._last = change
         if is_settled:
             self._restart = change
 
     def end_batch(self, cursor: str, *, is_settled: bool) -> None:
-        """All changes up to the cursor have their events."""
+        """Move to `cursor` and update `token`, after all changes up to that cursor have made their events."""
         self._last = cursor
         if is_settled:
             self._restart = cursor
@@ -95,7 +102,7 @@ class Progress:
         return self.token._replace(cursor=cursor, returned=returned if returned != cursor else "")
 
     def _with(self, change: Change) -> Sequence[RangePosition]:
-        """The positions after the change, in its bucket alone."""
+        """The returned positions, with the bucket of this change moved past the change."""
         position = {key_group_of(change.key) + SLASH: position_of(change.version + 1)}
         return moved(encode_cursor(self._table, self._returned), position, max)
 
@@ -110,7 +117,7 @@ def position_at(ranges: Sequence[RangePosition], key: bytes) -> bytes:
 
 
 def _furthest(some: Sequence[RangePosition], others: Sequence[RangePosition]) -> list[RangePosition]:
-    """The later position of each key."""
+    """Merge two lists of positions, and take the later position for each range of keys."""
     starts = sorted({one.start for one in (*some, *others)})
     return [
         RangePosition(start, end, max(position_at(some, start), position_at(others, start)))

@@ -1,18 +1,19 @@
-"""Proves under which name of its collection a change was made.
+"""Proves which name a collection had at a change, so that a stream can check the user's right to that name.
 
-Each rename, also one of release 0.2.0, gives the index row of each bucket a new version. So the name is the same
-between two versions of that row. These prove which one it was:
+Each rename, also one by release 0.2.0, gives the index row of each bucket a new version. So the name stays the same
+between two versions of that row. There are three proofs of which name it was:
 
-- After the last version, it is the present name.
-- A rename, and each change of a sharded collection, leaves a row with the name since the version before.
-- Otherwise the later changes of the bucket show it: they reach a rename, a drop, or a span with a proven name.
-  Only the first bucket records renames, so in the others this does not pass a version of the index row.
+- After the last version of the index row, it is the present name.
+- A rename, and each change of a sharded collection, leaves a row that records the name since the version before.
+- Otherwise the later changes of the bucket show it: they lead to a rename, a drop, or a span with a proven name. Only
+  the first bucket records renames. So in the other buckets, this search stops at a new version of the index row.
 """
 
 from typing import Final, NamedTuple
 
 from zkv.core.client.changefeeds.changefeed import Change
-from zkv.documents.store.catalogue.catalogue import is_temporary, name_in, read_rows, rows_with_prefix
+from zkv.documents.store.catalogue.catalogue import name_in, read_rows, rows_with_prefix
+from zkv.documents.store.catalogue.name_rules import is_temporary
 from zkv.documents.store.changes.descriptions import RENAME, descriptions
 from zkv.documents.store.changes.feed import RowFeed
 from zkv.documents.store.layout.collection import Collection, Namespace
@@ -41,20 +42,20 @@ class NameSpan(NamedTuple):
 
 
 class ProvenNames:
-    """The names of collections at the changes of one stream."""
+    """Finds and caches, for one stream, the name that a collection had at each change."""
 
     def __init__(self) -> None:
         self._stored: dict[bytes, list[NameSpan]] = {}  # by bucket
         self._searched: dict[bytes, NameSpan] = {}  # by bucket, the last one
 
     def begin_batch(self) -> None:
-        """Newer changes have arrived: what was read before does not prove their names."""
+        """Forget the stored spans of names, because newer changes have arrived, which they may not cover."""
         self._stored.clear()
 
     def at(self, change: Change, present: Collection | None) -> Steps[Namespace | None]:
-        """The name at this change of a document; None: there is no proof. Raises HistoryGone.
+        """Return the name of the collection at this change, or None if it cannot be proven. Raises HistoryGone.
 
-        `present`: the collection as it was read after the change had arrived; None: it was not found.
+        `present` is the collection as it was read after the change had arrived, or None if it was not found.
         """
         bucket = key_group_of(change.key) + SLASH
         spans = []
@@ -74,13 +75,16 @@ class ProvenNames:
 
 
 def earlier_name(bucket: bytes, version: int) -> Steps[Namespace | None]:
-    """The name at this version, if the bucket has recorded one since. It is a hint: release 0.2.0 records none."""
+    """The name that a bucket's collection had at `version`, if a later change of the collection has recorded it.
+
+    The result is only a hint, because release 0.2.0 records no names.
+    """
     later = [span for span in (yield from _earlier_names(bucket)) if span.end > version]
     return min(later, key=lambda span: span.end).name if later else None
 
 
 def _earlier_names(bucket: bytes) -> Steps[list[NameSpan]]:
-    """What `name_rows` has stored in this bucket."""
+    """Read the spans of names that `name_rows` has stored in this bucket."""
     rows = yield from rows_with_prefix(bucket + RENAMED)
     return [NameSpan(int.from_bytes(key[-8:], "big"), version, name_in(value)) for key, version, value in rows]
 
@@ -119,7 +123,10 @@ def _search(change: Change, bucket: bytes, spans: list[NameSpan]) -> Steps[NameS
 
 
 def _renamed_from(value: bytes) -> Namespace | None:
-    """The name before the rename that the row describes. The results of `$out` count as its target."""
+    """The old name, if this row of descriptions records a rename.
+
+    The temporary collection of `$out` counts as having had its target's name.
+    """
     for one, _ in descriptions(value):
         if one["type"] == RENAME:
             return Namespace(**one["to" if is_temporary(Namespace(**one["ns"])) else "ns"])

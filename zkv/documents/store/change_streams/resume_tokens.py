@@ -20,12 +20,14 @@ _NOT_A_TOKEN = 40647
 class ResumeToken(NamedTuple):
     """A position in the events of a stream.
 
-    `cursor`: where a changefeed on the keys with `prefix` begins again. `returned`: the cursor after the changes whose
-    events were returned; "": the same one. Of the next change of `key`, `part` events were returned, too. `is_end`: the
-    token of `invalidate`, after which only a new stream can begin.
-
-    `commits`: the number and the first row of each transaction whose steps the stream follows. Release 0.3.0 refuses
-    further fields in `_data`, so drivers get these beside it. Only the order of the events depends on them.
+    - `cursor`: where the changefeed of the keys with `prefix` begins again.
+    - `scope`: what the stream watches. Only a stream with the same scope accepts the token.
+    - `returned`: the cursor after the changes whose events were returned. If it is empty, that is `cursor`.
+    - `key`, `part`: of the next change of `key`, the first `part` events were returned too.
+    - `is_end`: this is the token of an `invalidate` event, after which only a new stream can begin.
+    - `commits`: the number and the first row of each transaction whose steps the stream is following. Release 0.3.0
+      refuses further fields in `_data`, so drivers get these in a field beside it. Only the order of the events depends
+      on them.
     """
 
     cursor: str
@@ -44,7 +46,10 @@ class ResumeToken(NamedTuple):
         return {"_data": encode(fields).hex().upper(), **commits}
 
     def without_keys(self) -> "ResumeToken":
-        """The same position. A cursor has the key of the last change that a shard has passed, in any collection."""
+        """Return the same position without the keys of rows, for a user that may not read all collections.
+
+        A cursor contains the key of the last change that a shard has passed, which can be of any collection.
+        """
         return self._replace(cursor=_without_keys(self.cursor), returned=_without_keys(self.returned))
 
 
@@ -55,7 +60,10 @@ def other_collection() -> DocumentError:
 
 
 def _without_keys(cursor: str) -> str:
-    """Each change in a bucket has a version of its own. So the end of the bucket is the same position as its key."""
+    """Replace each key in a cursor by the end of its key group.
+
+    That is the same position, because each change in a bucket has a version of its own.
+    """
     if not cursor:
         return cursor
     table, ranges = decode_cursor(cursor)

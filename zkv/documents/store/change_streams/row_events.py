@@ -28,10 +28,11 @@ _OF_COMMIT: Final = ("at", "lsid", "txn", "user")
 
 
 class Event(NamedTuple):
-    """What has happened. `record`: its description and note; see `records` and `notes`.
+    """One thing that has happened to a document or a collection, before it gets MongoDB's fields.
 
-    `key` and `value`: the row of the document after the change. `value` None: it was deleted.
-    `is_note`: the event is only a note. That of a view has no `collection`.
+    `record` has the fields of its description and its note: see `changes.descriptions` and `changes.notes`. `key` and
+    `value` are the row of the document after the change, and `value` is None after a delete. `is_note` says that the
+    event comes from a note alone. The note of a view has an empty `collection`.
     """
 
     type: str
@@ -48,9 +49,13 @@ class Event(NamedTuple):
 
 
 class RowEvents:
-    """The state between the rows of an atomic batch: descriptions come before their documents.
+    """Turns changed rows into events, one row at a time.
 
-    `unreturned`: the key of a new row of each collection or database whose drop has not made its event yet.
+    One event can need several rows: a description comes before its document, and a drop has rows in several buckets.
+    The object keeps these rows until their event is complete.
+
+    `unreturned` has an item for each collection or database whose drop has not made its event yet: the key of a row of
+    that drop which is new to the stream.
     """
 
     def __init__(self) -> None:
@@ -63,19 +68,23 @@ class RowEvents:
 
     @property
     def is_settled(self) -> bool:
-        """Whether the next rows can be understood without those before."""
+        """Whether no event is half read, so that a stream could begin at the next row."""
         return not (self._described or self._noted or self._dropped or self._databases or self._moved)
 
     def beside(self) -> "RowEvents":
-        """The state for a second reader of the same rows. The one that first has all rows of a drop makes its event."""
+        """Create a second reader of the same rows, for a detour.
+
+        Both share `unreturned`, so only the reader that first has all rows of a drop makes its event.
+        """
         other = RowEvents()
         other.unreturned = self.unreturned
         return other
 
     def add(self, key: bytes, value: bytes | None, *, is_new: bool = True) -> list[Event]:
-        """The events that follow from a changed row, mostly none. `is_new` False: the stream has passed it before.
+        """Take a changed row, and return the events that it completes. Most rows complete none.
 
-        A drop has rows in several shards, which a resumed stream reads in another order. It is new if any of them is.
+        If `is_new` is False, the stream has passed the row before, so it makes no event. The exception is a drop. Its
+        rows are in several shards, which a resumed stream reads in another order, so it is new if any of its rows is.
         """
         events = self._events(key, value, is_new=is_new)
         return (
@@ -131,7 +140,7 @@ class RowEvents:
         return events
 
     def _database_dropped(self, key_group: bytes, description: Document, *, is_new: bool) -> list[Event]:
-        """The database is dropped when all of its collections are, which can be in different shards."""
+        """Count one collection of a dropped database, and return the event once all of its collections were seen."""
         name, collection = repr(description), key_group[:COLLECTION_ID_BYTES]  # the rows of several drops can be mixed
         seen = self._databases.setdefault(name, set())
         seen.add(collection)
@@ -156,7 +165,7 @@ class RowEvents:
         return [*events, Event(INSERT, collection, {}, key, value)]
 
     def _bucket_dropped(self, key_group: bytes, *, is_new: bool) -> list[Event]:
-        """The rows of the indexes are deleted last. A sharded collection has one in each bucket."""
+        """Handle the deletion of an index row, and return the event of the drop once all buckets have lost theirs."""
         collection = key_group[:COLLECTION_ID_BYTES]
         if collection in self._moved:
             self._moved.discard(collection)

@@ -1,14 +1,15 @@
-"""Finds where a change stream begins that has `startAtOperationTime`.
+"""Finds where a change stream with `startAtOperationTime` begins.
 
-A changefeed has versions and no times, and it does not say since when it is complete. So streams store checkpoints: a
-position with a stamp that is later than all changes before it. The search reads from the last checkpoint before the
-time. In each bucket, the stream then leaves out the events before the first one with that time or a later one.
+A changefeed has versions but no times, and it does not say since when it is complete. So running streams store
+checkpoints. A checkpoint is a position, with a stamp that is later than all changes before that position. The search
+reads from the last checkpoint before the wanted time. In each bucket, the stream then skips the events before the first
+event with that time or a later one.
 
-A write gets its stamp before it commits, so a read in another gateway can miss it and still have a later time. For the
-time of such a read, the stream leaves out only writes that must have ended by then.
+A write gets its stamp before it commits. So a read in another gateway can miss the write and still report a later time.
+If the wanted time is that of such a read, the stream skips only writes that must have ended by then.
 
-It refuses if there is no such checkpoint, if the changes since then are not kept, or if it cannot tell on which side of
-the time a write without a stamp was.
+The stream is refused if there is no such checkpoint, if the changes since then are no longer kept, or if a write
+without a stamp could be on either side of the time.
 """
 
 from contextlib import suppress
@@ -44,7 +45,7 @@ _TTL_MS: Final = round(KEEP_CHANGES_S * 1_000)
 
 
 def present_cursor(state: StoreState, prefix: bytes) -> Steps[str]:
-    """The position before all future changes of these keys, which are kept from now on. It creates the table."""
+    """Return a cursor before all future changes of the keys with this prefix, and create the table if needed."""
     while True:
         try:
             return (yield from present_position(prefix))
@@ -54,9 +55,9 @@ def present_cursor(state: StoreState, prefix: bytes) -> Steps[str]:
 
 
 def store_checkpoint(state: StoreState, scope: Scope, prefix: bytes, cursor: str = "") -> Steps[None]:
-    """Store the present position of a stream, unless this process has done so lately. A failure only leaves it out.
+    """Store the present position of a stream with a stamp, unless this process has done so lately.
 
-    `cursor`: that position, if it has just been read.
+    An error is ignored, and only leaves this checkpoint out. Pass `cursor` if the present position has just been read.
     """
     clock, name = state.catalogue.clock, _name(scope, is_of_all=not prefix)
     if not clock.begins_checkpoint(name + prefix, state.environment().now_ms):
@@ -76,14 +77,14 @@ def store_checkpoint(state: StoreState, scope: Scope, prefix: bytes, cursor: str
 
 
 def learn_of_streams(state: StoreState) -> Steps[None]:
-    """Give the writes of this process stamps if any process has stored a checkpoint that still counts."""
+    """Read whether any process has a checkpoint that has not expired. If so, writes of this process get stamps."""
     row = (yield from read_rows([CATALOGUE_CHECKPOINTS]))[CATALOGUE_CHECKPOINTS]
     clock = state.catalogue.clock
     clock.is_wanted = row is not None or clock.has_checkpoint(state.environment().now_ms)
 
 
 def start_at(state: StoreState, scope: Scope, stamp: int) -> Steps[ResumeToken]:
-    """The token of this time. Raises DocumentError."""
+    """Find the resume token that corresponds to the time `stamp`. Raises DocumentError if that is not possible."""
     if wall_ms(stamp) > state.environment().now_ms + AHEAD_MS_MAX:
         raise DocumentError("startAtOperationTime in the future is not supported", Code.NotImplemented)
     if is_reading_time(stamp):
@@ -113,27 +114,31 @@ def start_at(state: StoreState, scope: Scope, stamp: int) -> Steps[ResumeToken]:
 
 
 class _Search:
-    """`skipped`: by bucket, the position after its events before the time. `ended`: the collections that had lost their
-    names by then.
+    """Looks at the changes since a checkpoint, and finds in each bucket where the events from `stamp` on begin.
+
+    `skipped` has, for each bucket, the position after its events before that time. `ended` has the ids of the
+    collections that had lost their names by then.
     """
 
     def __init__(self, state: StoreState, scope: Scope, stamp: int) -> None:
         self.skipped: dict[bytes, bytes] = {}
         self.ended: set[bytes] = set()
-        self._state, self._scope, self._stamp = state, scope, stamp
+        self._state = state
+        self._scope = scope
+        self._stamp = stamp
         self._rows = RowEvents()
         self._present: dict[bytes, Namespace] = {}
-        self._read: dict[bytes, bytes] = {}  # as `skipped`, after all of their rows so far
+        self._read: dict[bytes, bytes] = {}  # by bucket, the position after all of its rows so far
         self._reached: set[bytes] = set()  # the buckets with an event from the time on
-        self._untimed: set[bytes] = set()  # those whose last event has no stamp
+        self._untimed: set[bytes] = set()  # the buckets whose last event has no stamp
 
     @property
     def has_untimed(self) -> bool:
-        """Whether a write can be before the time or after it."""
+        """Whether a write without a stamp was seen that could be before the wanted time or after it."""
         return bool(self._untimed)
 
     def add(self, change: Change) -> Steps[None]:
-        """The next change."""
+        """Take the next change. Raises DocumentError if a write without a stamp makes the start ambiguous."""
         key_group = key_group_of(change.key) + SLASH
         self._read[key_group] = position_of(change.version + 1)
         for event in self._rows.add(change.key, None if change.stored is None else as_bytes(change.stored)):
@@ -148,7 +153,10 @@ class _Search:
                 raise _untimed()
 
     def _skip(self, event: Event, key_group: bytes) -> None:
-        """Any of the rows of a drop can be the one that makes its event, so all of them are skipped."""
+        """Move the start of the stream past an event that is before the wanted time.
+
+        A drop has rows in several buckets, and any of them can make its event. So all of these buckets are moved.
+        """
         self._untimed.discard(key_group)
         if event.type in (DROP, RENAME, SHARD) and event.collection:
             self.ended.add(event.collection)
@@ -173,12 +181,12 @@ def _untimed() -> Exception:
 
 
 def _name(scope: Scope, *, is_of_all: bool) -> bytes:
-    """What precedes the stamps in the keys. A stream without a prefix has the position of all collections."""
+    """The key prefix of the checkpoints of this scope, or with `is_of_all`, of streams that read the whole table."""
     return CATALOGUE_CHECKPOINTS + (b"\0" if is_of_all else "\0".join(scope).encode()) + b"\0"
 
 
 def _last(name: bytes, stamp: int) -> Steps[list[tuple[bytes, bytes, str]]]:
-    """The stamp, the prefix and the cursor of the last checkpoint up to the time, if there is one."""
+    """Read the last checkpoint up to `stamp`, as a list with its (stamp, prefix, cursor), or an empty list."""
     end = name + stamp.to_bytes(_STAMP_BYTES, "big") + b"\0"
     try:
         page = yield from requests.first_page(name, end, limit=1, reverse=True)

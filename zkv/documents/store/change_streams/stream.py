@@ -1,4 +1,4 @@
-"""Change streams: the changes of a collection, a database or the cluster as MongoDB's events."""
+"""Runs a change stream: returns the changes of a collection, a database or the cluster as MongoDB's events."""
 
 from collections import deque
 from collections.abc import Iterable, Mapping
@@ -50,7 +50,17 @@ _INVALIDATE: Final = "invalidate"
 
 
 class ChangeStream:
-    """See Cursor. It has no end, unless the collection is dropped or gets another name."""
+    """The `Cursor` of one change stream. It ends only with an `invalidate` event, after a drop or a rename.
+
+    Invariants:
+
+    - The events of one bucket come in the order of their commits, and each comes once.
+    - `resume_token` never passes an event that `next_batch` has not returned.
+    - The event of a document is shown only if the user may read the name that its collection had at the change.
+
+    `_main` queues the changes from the stream's own `_feed`. `_detours` is a stack of queues that must be read first.
+    `_progress` makes the tokens, and `_ready` has the encoded events that wait for the next batch, each with its token.
+    """
 
     def __init__(self, state: StoreState, options: StreamOptions, start: ResumeToken) -> None:
         self.resume_token = start  # where the stream continues after what was returned
@@ -58,9 +68,10 @@ class ChangeStream:
         self._options = options
         self._prefix = start.prefix
         self._progress = Progress(start)
-        self._feed, self._main = RowFeed(start.prefix, start.cursor), ChangeQueue(RowEvents())
+        self._feed = RowFeed(start.prefix, start.cursor)
+        self._main = ChangeQueue(RowEvents())
         self._commits = Commits(self._main, self._progress, is_own=bool(start.prefix))
-        self._behind = ""  # the cursor behind its changes
+        self._behind = ""  # the cursor after the changes in `_main`
         self._detours: list[Detour | CommitDetour] = []  # the last one is read first
         self._detours += [CommitDetour(self._commits, *commit, NO_LIMIT) for commit in start.commits]
         if start.part and start.key.startswith(start.prefix) and start.key.find(SLASH) >= COLLECTION_ID_BYTES:
@@ -69,7 +80,7 @@ class ChangeStream:
                     self._main, [key_group_of(start.key) + SLASH], self._progress.begin_detour(), NO_LIMIT, start.key
                 )
             )
-        self._gates: set[tuple[bytes, int]] = set()  # the collections and stamps of those that have had their detours
+        self._gates: set[tuple[bytes, int]] = set()  # collection and stamp of each gate that has had its detours
         self._last_names = {start.prefix: Namespace(*options.scope)} if start.prefix else {}  # by collection
         self._names: dict[bytes, Namespace] = {}  # by key group, at the position of the stream
         self._ready: deque[tuple[bytes, ResumeToken]] = deque()
@@ -82,11 +93,11 @@ class ChangeStream:
 
     @property
     def is_exhausted(self) -> bool:
-        """See Cursor."""
+        """Whether the cursor has returned all of its results."""
         return self._is_ended and not self._ready
 
     def next_batch(self, count: int, byte_limit: int = BATCH_BYTES_MAX, *, wait_ms: int = 0) -> Steps[list[bytes]]:
-        """See Cursor. If there are no events, wait for one."""
+        """Return the next events as BSON. If there are none, wait up to `wait_ms` for one."""
         if not self._is_ended:
             yield from store_checkpoint(self._state, self._options.scope, self._prefix)
         until_ms = self._state.environment().now_ms + wait_ms
@@ -114,7 +125,7 @@ class ChangeStream:
         return batch
 
     def _read(self, timeout_s: float) -> Steps[None]:
-        """Add the events of some changes. If there are none, wait for the next ones."""
+        """Turn some changes into events in `_ready`. If no change is queued, wait up to `timeout_s` for more."""
         queue = self._queue
         if not queue.changes:
             if not isinstance(queue, Detour | CommitDetour):
@@ -143,7 +154,10 @@ class ChangeStream:
         return self._detours[-1] if self._detours else self._main
 
     def _begin_change(self, queue: ChangeQueue) -> bool:
-        """Make the events of the first change. False: detours come first, or this detour does not have the change."""
+        """Compute the events of the queue's first change.
+
+        Returns False instead if a detour must come first, or if the queue is a detour that does not take this change.
+        """
         change, progress = queue.changes[0], self._progress
         gate, is_new = gate_in(change.key, change.stored), progress.is_new(change)
         if isinstance(queue, Detour | CommitDetour) and not queue.takes(change, gate):
@@ -167,7 +181,7 @@ class ChangeStream:
         return True
 
     def _waits_at(self, queue: ChangeQueue, step: Step) -> bool:
-        """Whether the queue must not pass its first change now, which begins this step."""
+        """Whether the queue must stop at its first change, which begins this step. This can start a detour."""
         if not any(commit == step.commit for commit, _ in self._running_commits):
             detour = self._commits.detour_at(queue.changes[0], step, queue)
             self._detours += [detour] if detour is not None else []
@@ -182,10 +196,13 @@ class ChangeStream:
 
     @property
     def _running_commits(self) -> tuple[tuple[int, bytes], ...]:
-        return tuple([(one.commit, one.first) for one in self._detours if isinstance(one, CommitDetour)])
+        return tuple([(detour.commit, detour.first) for detour in self._detours if isinstance(detour, CommitDetour)])
 
     def _add_next(self, queue: ChangeQueue) -> Steps[None]:
-        """Add the next event of the first change. One row of a transaction can make thousands."""
+        """Emit the next event of the queue's first change, and pass the change after its last event.
+
+        Events are emitted one at a time, because one row of a transaction can make thousands.
+        """
         change, progress, is_settled = queue.changes[0], self._progress, queue.rows.is_settled
         if queue.events:
             event, left = self._as_shown(queue.events[0]), len(queue.events) - 1
@@ -209,7 +226,10 @@ class ChangeStream:
                 queue.advance(change)
 
     def _as_shown(self, event: Event) -> Event:
-        """A stream of a collection that a rename replaces does not read the source. Its drop stands for the rename."""
+        """Turn the drop of a collection that a rename has replaced into the event of that rename.
+
+        A stream of only this collection needs that, because it does not read the rows of the renamed collection.
+        """
         if not self._prefix or not self._is_replaced(event):
             return event
         record, fields = event.record, event.record["fields"]
@@ -257,7 +277,10 @@ class ChangeStream:
             self._is_ended = True
 
     def _token_of_end(self, event: Event, token: ResumeToken) -> Steps[ResumeToken]:
-        """Where `startAfter` continues. A stream of one collection has no position in the shards of the next one."""
+        """Build the token of the `invalidate` event, from which `startAfter` continues.
+
+        A stream of one collection has no position in the shards of the name's next collection, so it looks one up.
+        """
         if not self._prefix:
             return token._replace(is_end=True)
         # In this order, the cursor precedes a successor that is not found.
@@ -277,9 +300,9 @@ class ChangeStream:
     def _permits(self, event: Event, change: Change, namespace: Namespace) -> Steps[bool]:
         """Whether the user may read the name that the collection had at the change.
 
-        Raises AccessDeniedError if it may not read the present one, and DocumentError if that name is not proven.
-
-        The name that the stream knows is a hint: a token can make it begin before a rename, or skip its event.
+        Raises AccessDeniedError if the user may not read the present name, and DocumentError if the name at the change
+        cannot be proven. `namespace` is only a hint, because a token can make the stream begin before a rename, or skip
+        its event.
         """
         if not event.key or self._reads_all:
             return True
@@ -309,7 +332,10 @@ class ChangeStream:
         return self._names[key_group]
 
     def _forget_name(self, key_group: bytes) -> None:
-        """The collection can have got another name. Only its first bucket has the event of the rename."""
+        """Drop the cached name after a row which shows that the collection may have been renamed.
+
+        The first bucket keeps its cached name, because it gets the new one from the event of the rename.
+        """
         collection = key_group[:COLLECTION_ID_BYTES]
         if not self._prefix:
             self._last_names.pop(collection, None)
@@ -326,16 +352,16 @@ class ChangeStream:
         return found
 
     def _uuid(self, collection: bytes) -> Steps[bytes | None]:
-        """None: release 0.3.0 has dropped the collection, or the user may not read its present name."""
+        """The UUID of a collection, or None if release 0.3.0 has dropped it or the user may not read its name."""
         if collection not in self._uuids:
-            self._uuids |= {one.id: one.uuid for one in (yield from self._state.catalogue.all_names())}
+            self._uuids |= {listed.id: listed.uuid for listed in (yield from self._state.catalogue.all_names())}
         if collection not in self._uuids:
             row = (yield from read_rows([CATALOGUE_UUIDS + collection]))[CATALOGUE_UUIDS + collection]
             self._uuids[collection] = row.value if row is not None else None
         return self._uuids[collection]
 
     def _emit(self, source: Event, kind: str, fields: Mapping[str, Any], token: ResumeToken) -> None:
-        """Send the event through the pipeline."""
+        """Add the common fields to an event, run it through the stream's pipeline, and queue the result."""
         now_ms, stamp = self._state.environment().now_ms, source.stamp
         identity = token.encode()
         event: Document = {
@@ -356,7 +382,7 @@ class ChangeStream:
 
 
 def open_stream(state: StoreState, options: StreamOptions) -> Steps[ChangeStream]:
-    """Begin a change stream. It has each change after this call, or after its resume token."""
+    """Begin a change stream. It returns each change after this call, or after its resume token or start time."""
     scope, start = options.scope, options.start
     state.catalogue.authority.require(Right.READ, scope.namespace)
     if start is None:
@@ -374,7 +400,10 @@ def open_stream(state: StoreState, options: StreamOptions) -> Steps[ChangeStream
 
 
 def _present(state: StoreState, collection: bytes, likely: Namespace) -> Steps[tuple[bool, Collection | None]]:
-    """Whether the user may read the collection with this id by its present or last name, and its state, if found."""
+    """Look up a collection by its id, first under the name `likely`.
+
+    Returns whether the user may read it under its present or last name, and the collection if it still exists.
+    """
     found = yield from state.catalogue.without_view(likely)
     if found is None or found.id != collection:
         namespace = (yield from state.catalogue.all_ids()).get(collection)

@@ -1,12 +1,14 @@
-"""Gives the events of a transaction their order across buckets.
+"""Returns the events of a transaction in the order of its operations, also if they are in several buckets.
 
-When any queue meets a step (see `changes.steps`), a detour follows all steps of that transaction from the first one. In
-each bucket it also takes the changes before the step. These can have other transactions, whose detours are then nested.
-No two detours wait for each other, because transactions have the same order in all buckets.
+When a stream meets a step of a transaction (see `changes.transaction_steps`), a detour follows all steps of that
+transaction from the first one. In each bucket, it also takes the changes before the step. These can belong to other
+transactions, whose detours are then nested. No two detours wait for each other, because transactions have the same
+order in all buckets.
 
-The queue waits meanwhile. So a token within a transaction has all of its steps after its cursor. It names the
-transaction, and a resumed stream first follows its steps again. If a stream has begun during a commit, a step can be
-before its cursor. Then the detour ends at the present, or at a step of a transaction that waits for it.
+The queue that has met the step waits meanwhile. So a resume token within a transaction has all of its steps after its
+cursor. The token names the transaction, and a resumed stream first follows its steps again. If a stream has begun
+during a commit, a step can lie before its cursor. The detour then ends at the present, or at a step of another
+transaction that waits for it.
 """
 
 from collections import deque
@@ -25,19 +27,23 @@ from zkv.documents.store.layout.requests import Steps
 
 
 class _Ahead(ChangeQueue):
-    """The changes of one bucket, which all these detours share. `version`: of the last one that they have passed."""
+    """The changes of one bucket that were read ahead of the stream. All detours of transactions share them.
+
+    `version` is that of the last change that a detour has passed.
+    """
 
     def __init__(self, main: ChangeQueue, root: bytes, cursor: str) -> None:
         super().__init__(main.rows.beside())
         self.version = 0
         self.end = ""  # the present, as it was last read
-        self._bucket, self._cursor = bucket_prefix_of(root), cursor
+        self._bucket = bucket_prefix_of(root)
+        self._cursor = cursor
         # The changes of a bucket from before it got its root have another prefix.
         self._prefix = root[:COLLECTION_ID_BYTES] if is_in_root(root) else root
         self._feed = RowFeed(self._prefix, cursor)
 
     def read(self) -> Steps[bool]:
-        """Add the next changes. False: there are none before `end`."""
+        """Read the next changes into the queue. Returns False if there are none before `end`."""
         batch = (yield from self._feed.batch_before(self.end)) if self.end else None
         if batch is not None:
             self._cursor = batch.cursor
@@ -45,23 +51,27 @@ class _Ahead(ChangeQueue):
         return batch is not None
 
     def extend_to(self, key: bytes) -> Steps[None]:
-        """Move `end` behind a write of this row that is known to be committed."""
+        """Move `end` to the present, after waiting until a committed write of this key has reached its shard."""
         yield from read_rows([key])  # waits until the commit has reached it
         self.end = yield from present_position(self._prefix)
         self._feed = RowFeed(self._prefix, self._cursor)
 
 
 class Commits:
-    """The transactions that one stream has met. `is_own`: the stream reads only one collection."""
+    """Starts the detours for the transactions that one stream meets, and keeps the buckets that they read ahead.
+
+    `is_own` says that the stream reads only one collection, so that it follows only the steps in that collection.
+    """
 
     def __init__(self, main: ChangeQueue, progress: Progress, *, is_own: bool) -> None:
         self.is_own = is_own
-        self._main, self._progress = main, progress
+        self._main = main
+        self._progress = progress
         self._buckets: dict[bytes, _Ahead] = {}  # by root
         self._met: dict[bytes, int] = {}  # by key group, the version of the last step that has begun a detour
 
     def detour_at(self, change: Change, step: Step, queue: ChangeQueue) -> "CommitDetour | None":
-        """The detour that must come before the queue passes this step, unless it has had one."""
+        """Return the detour that must run before `queue` passes this step, or None if none is needed any more."""
         first, key_group = step.own_first if self.is_own else step.first, key_group_of(change.key)
         if not first or change.version <= self._met.get(key_group, 0):
             return None
@@ -69,14 +79,14 @@ class Commits:
         return CommitDetour(self, step.commit, first, queue.stamp)
 
     def bucket_of(self, key: bytes) -> _Ahead:
-        """The changes among which this row comes."""
+        """Return the shared queue of changes for the bucket that has this key."""
         root, cursor = key_group_of(key) + SLASH, self._progress.begin_detour()
         if root not in self._buckets:
             self._buckets[root] = _Ahead(self._main, root, cursor)
         return self._buckets[root]
 
     def end_batch(self, cursor: str) -> None:
-        """The stream's own feed has reached the cursor. Forget the buckets in which no detour has come further."""
+        """Forget the buckets in which the stream's own feed, now at `cursor`, has overtaken all detours."""
         ranges = decode_cursor(cursor)[1] if self._buckets else ()
         self._buckets = {
             root: one for root, one in self._buckets.items() if position_at(ranges, root) <= position_of(one.version)
@@ -84,20 +94,21 @@ class Commits:
 
 
 class CommitDetour(ChangeQueue):
-    """Follows the steps of one transaction. `first`: the key of the row with which they begin."""
+    """Follows the steps of one transaction from bucket to bucket. `first` is the key of the first step's first row."""
 
     def __init__(self, commits: Commits, commit: int, first: bytes, stamp: int) -> None:
         self._bucket = commits.bucket_of(first)
         super().__init__(self._bucket.rows, stamp)
-        self.commit, self.first = commit, first
+        self.commit = commit
+        self.first = first
         self._commits = commits
-        self._step: Step | None = None  # None: its first row is still to come
+        self._step: Step | None = None  # the present step, or None until its first row has come
         self._awaited = first  # the key of that row, and then of the step's last one
         self._is_before_end = False  # whether that row is known to precede the `end` of its bucket
         self._begin(first)
 
     def read(self) -> Steps[bool]:
-        """Add the next changes. The result: whether the detour goes on."""
+        """Read further changes of the present step's bucket. Returns False if the detour has ended."""
         if not self._awaited:
             return False
         if (yield from self._bucket.read()):
@@ -109,7 +120,7 @@ class CommitDetour(ChangeQueue):
         return True
 
     def takes(self, change: Change, gate: Gate | None) -> bool:
-        """Whether the first change belongs to the detour; otherwise it ends. `gate`: the one that it has."""
+        """Whether the detour takes the next change. It ends at a `gate` that is not earlier than its own `stamp`."""
         if gate is not None and gate.stamp >= self.stamp:
             self.end()
         return bool(self._awaited)
@@ -119,7 +130,7 @@ class CommitDetour(ChangeQueue):
         self._begin(b"")
 
     def advance(self, change: Change) -> None:
-        """All events of the change have their tokens."""
+        """Note that the stream has passed this change, and move on to the next step after a step's last row."""
         self._bucket.version = change.version
         if change.key == self._awaited and self._step is None:
             step = step_in(change.key, change.stored)
@@ -133,7 +144,7 @@ class CommitDetour(ChangeQueue):
             self._begin(self._step.own_following if self._commits.is_own else self._step.following)
 
     def _begin(self, key: bytes) -> None:
-        """Go on with the step that begins with this row; b"": end."""
+        """Go on with the step that begins with the row under `key`. An empty key ends the detour."""
         self._step, self._awaited, self._is_before_end = None, key, False
         if key:
             self._bucket = self._commits.bucket_of(key)

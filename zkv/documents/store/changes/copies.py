@@ -1,9 +1,10 @@
-"""Rows with copies of the documents that a write has stored or deleted.
+"""Writes copies of stored or deleted documents, where change streams cannot use the documents' own rows.
 
-The shards of a bucket have no common order of changes, but its root has. So change streams take the documents from
-there. Each write ends with the same row, so it waits until a large transaction has applied all of its copies.
+The shards of a cut bucket have no common order of changes, but its bucket root lies in one shard and has one. So each
+write also copies its documents into the root, and change streams read them there. The last copy of each write goes to
+the same key. So a write waits until a large transaction before it has applied all of its copies.
 
-In any bucket, `journal` also writes copies: of the states that the same commit replaces.
+`journal` writes copies too, in any bucket: for the states of a document that the same commit replaces again.
 """
 
 import struct
@@ -30,9 +31,10 @@ FURTHER_ROWS_MS: Final = 1_000  # only the changefeed needs them
 
 
 def copy_rows(operations: Sequence[AtomicOperation]) -> list[AtomicOperation]:
-    """The operations that must follow these. A bucket has a root if they require an index row there.
+    """Build the operations that copy the documents written by `operations` into their bucket roots.
 
-    If they have copies in a root already, those are complete.
+    A bucket has a root if the operations require an index row there. A root that already has copies among the
+    operations is skipped, because `journal` has made those complete.
     """
     keys = [one.key for one in operations if not isinstance(one, CheckRange) and is_in_root(one.key)]
     rows = {bucket_prefix_of(key) + DOCUMENT: [bytearray()] for key in keys if kind_of(key) == INDEXES}
@@ -56,13 +58,13 @@ def copy_rows(operations: Sequence[AtomicOperation]) -> list[AtomicOperation]:
 
 
 def copy_of(key: bytes, value: bytes) -> bytes:
-    """The part of a row for the document with this key. `value` b"": it was deleted."""
+    """Encode the copy of one document, as a part of a row of copies. An empty `value` means that it was deleted."""
     encoded_id = key[key.index(SLASH) + 1 + len(DOCUMENT) :]
     return _SIZES.pack(len(encoded_id), len(value)) + encoded_id + value
 
 
 def copies_in(key: bytes, value: bytes) -> Iterator[tuple[bytes, bytes | None]]:
-    """The key and the value of each document in such a row. None: it was deleted."""
+    """Decode a row of copies to the key and the value of each document. A value of None means that it was deleted."""
     prefix, at = bucket_prefix_of(key) + DOCUMENT, 0
     while at < len(value):
         id_bytes, size = _SIZES.unpack_from(value, at)

@@ -1,6 +1,7 @@
-"""Descriptions: what an operation has done, beside the state of the document after it.
+"""Encodes descriptions, which tell a change stream what an operation has done to a document.
 
-A description is a BSON document, and a row has several. Only the changefeed keeps earlier ones. Their fields:
+A description is a BSON document, and one row can hold several. The next write overwrites that row, so only the
+changefeed keeps the earlier descriptions. They have these fields:
 
     type, _id            the operation and its document
     updated, removed     the changed fields of an update, by their dotted paths
@@ -10,9 +11,10 @@ A description is a BSON document, and a row has several. Only the changefeed kee
     before               the document before the operation, if the collection keeps images; null: it is too large
     undo                 turns the state after the operation into that before it: see `journal`
     at, lsid, txn, user  the stamp and the transaction; the first description has them for all of its row
-    step                 the place of the row among those of a transaction in other buckets: see `steps`
+    step                 the place of the row among those of a transaction in other buckets: see `transaction_steps`
 
-Release 0.3.0 knows neither `truncated` nor `places`. Such an update has the type `replace`, which is also true.
+Release 0.3.0 knows neither `truncated` nor `places`. So an update with these fields is stored with the type `replace`,
+which that release shows as a replacement by the new document.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -43,7 +45,10 @@ def describe(kind: str, identity: Any) -> bytes:
 
 
 def describe_update(identity: Any, found: Differences) -> bytes:
-    """Describe an update. If even its paths are too many, it counts as a replacement."""
+    """Describe an update. If the new values are too large, only their paths are stored.
+
+    If even the paths are too large, the update is described as a replacement.
+    """
     ambiguous: dict[str, Place] = {}
     pairs = found.updated if len(found.updated) < _FEW else each(found.updated)
     updated = {_path(place, ambiguous): value for place, value in pairs}
@@ -63,18 +68,18 @@ def describe_update(identity: Any, found: Differences) -> bytes:
 
 
 def with_image(description: bytes, before: bytes) -> bytes:
-    """The description with the document as it was before the operation."""
+    """Add the document as it was before the operation to a description, or null if the document is too large."""
     is_kept = len(before) <= limits.EVENT_BEFORE_BYTES_MAX
     return with_fields(description, b"%cbefore\0%b" % (OBJECT_TYPE, before) if is_kept else element("before", None))
 
 
 def with_fields(description: bytes, fields: bytes) -> bytes:
-    """The description with further encoded fields."""
+    """Append encoded BSON fields to a description."""
     return enclosed(description[4:-1] + fields)
 
 
 def commit_fields(stamp: int, transaction: RetryId | None = None) -> bytes:
-    """The encoded fields that all operations of a commit share. `stamp` 0: it has none."""
+    """Encode the fields that all operations of a commit share: its stamp, unless that is 0, and its transaction."""
     fields: Document = {"at": Int64(stamp)} if stamp else {}
     if transaction is not None:
         fields |= {"lsid": transaction.session, "txn": transaction.number}
@@ -88,17 +93,17 @@ def describe_rename(source: Mapping[str, str], target: Mapping[str, str]) -> byt
 
 
 def describe_database_drop(database: str, collections: Sequence[bytes], stamp: int) -> bytes:
-    """Describe that the database was dropped. Each of its collections gets this, after its own end."""
+    """Describe the drop of a database. Each of its collections gets this description, after its own drop."""
     return encode({"type": DROP_DATABASE, "database": database, "collections": list(collections), "at": Int64(stamp)})
 
 
 def describe_sharding() -> bytes:
-    """Describe that the documents of the collection get another place."""
+    """Describe that an empty collection is replaced by a sharded one, so that streams do not report a drop."""
     return encode({"type": SHARD})
 
 
 def descriptions(value: bytes) -> Iterator[tuple[Document, bytes]]:
-    """Each description in the value of a row, and its bytes."""
+    """Yield each description in the value of a row, both decoded and as bytes."""
     start = 0
     while start < len(value):
         end = start + int.from_bytes(value[start : start + 4], "little")
@@ -108,12 +113,12 @@ def descriptions(value: bytes) -> Iterator[tuple[Document, bytes]]:
 
 
 def dotted(place: Sequence[str | int]) -> str:
-    """The path as events have it."""
+    """Join field names and array positions to a dotted path, as events show it."""
     return ".".join(map(str, place))
 
 
 def _path(place: Place, ambiguous: dict[str, Place]) -> str:
-    """The dotted path. If its text does not show its parts, `ambiguous` gets them."""
+    """Return the dotted path of a place. If the path cannot be split back into its parts, add it to `ambiguous`."""
     path = dotted(place)
     if path.count(".") >= len(place) or (len(place) > 1 and any(map(_looks_like_position, place[1:]))):
         ambiguous[path] = place

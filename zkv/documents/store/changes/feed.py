@@ -1,8 +1,9 @@
-"""The changed rows that change streams need, in order, also across the moment at which a bucket gets a root.
+"""Reads the changed rows that change streams need from the changefeed, in the order of each bucket.
 
-The version of the row HAS_ROOT is that moment. Later changes of the bucket are left out: its root has their copies.
-Earlier ones precede all changes of the root. They were made in one shard, but a cut has divided them. So a stream that
-has not read them yet merges them by their versions.
+For a bucket without a root, that is simply the order of its shard. A bucket gets its root at the version of the row
+HAS_ROOT. Later changes in the bucket itself are left out, because the root has their copies. Earlier changes must come
+before all changes of the root. They were made in one shard, but a cut may have divided them since. So a stream that has
+not read them yet merges them by their versions.
 """
 
 from bisect import bisect_right
@@ -44,24 +45,27 @@ RESTORED: Final = b"restored"  # the value of HAS_ROOT after a restore: the buck
 
 
 class RowFeed:
-    """The changes of the keys with a prefix, after a cursor. Raises HistoryGone."""
+    """Reads the changes of all keys with `prefix`, from `cursor` on. Its methods raise HistoryGone.
+
+    Invariant: no change in a bucket root is returned before all changes that the bucket had before it got the root.
+    """
 
     def __init__(self, prefix: bytes, cursor: str) -> None:
         self._cursor = cursor
         self._feed = _feed_after(prefix, cursor)
-        self._roots_from: dict[bytes, int | None] = {}  # the version, by bucket; None: it has no root
+        self._roots_from: dict[bytes, int | None] = {}  # by bucket, the version from which it has a root, or None
         self._ended: list[FeedRange] = []  # for `batch_before`: the ranges without further changes
-        self._lagging: list[bytes] = []  # buckets with unread changes from before that version
+        self._lagging: list[bytes] = []  # buckets with unread changes from before they got their roots
 
     def next_batch(self, timeout_s: float) -> Steps[ChangeBatch]:
-        """The next changes. If there are none, wait for one; the result can be empty before the timeout."""
+        """Return the next changes, and wait up to `timeout_s` if there are none. An empty batch can come earlier."""
         batch: ChangeBatch | None = None
         if not self._lagging:
             batch = yield TimeLimited(self._feed.next_request(), timeout_s)
         return (yield from self._in_order(batch))
 
     def batch_before(self, end: str) -> Steps[ChangeBatch | None]:
-        """The next changes, without waiting. None: all before this cursor were returned."""
+        """Return the next changes without waiting, or None once all changes before the cursor `end` were returned."""
         if self._lagging:
             return (yield from self._in_order(None))
         feed, goals = self._feed, decode_cursor(end)[1]
@@ -79,7 +83,10 @@ class RowFeed:
         return None
 
     def _in_order(self, batch: ChangeBatch | None) -> Steps[ChangeBatch]:
-        """The needed changes of this batch of the feed, or those that must come before it."""
+        """Return the needed changes of this batch, or else changes from before a bucket root that must come first.
+
+        In the second case, the batch is dropped, and the feed reads it again later.
+        """
         if batch is not None:
             try:
                 buckets = yield from self._buckets_with_roots(batch.changes, self._feed.ranges)
@@ -97,7 +104,10 @@ class RowFeed:
         return batch
 
     def _buckets_with_roots(self, changes: Sequence[Change], ranges: Sequence[FeedRange]) -> Steps[list[bytes]]:
-        """Those of the changed buckets. In a bucket that is not cut, the feed itself shows when one gets its root."""
+        """Return those buckets of these changes that have a root, and read their marks where that is in doubt.
+
+        A bucket that is not cut needs no repeated read, because the feed itself shows when it gets a root.
+        """
         doubts: dict[bytes, bool] = {}
         for key in [one.key for one in changes if one.key.find(SLASH) >= COLLECTION_ID_BYTES]:
             bucket = bucket_prefix_of(key)
@@ -118,7 +128,10 @@ class RowFeed:
         return [one for one in doubts if self._roots_from[one] is not None and one.startswith(self._feed.prefix)]
 
     def _is_needed(self, change: Change) -> bool:
-        """A drop of the database that began before a bucket got its root describes itself in the bucket."""
+        """Whether a stream needs the change. Once a bucket has a root, only descriptions count outside of that root.
+
+        Those can come from a drop of the database that began before the bucket got its root.
+        """
         key_group, _, rest = change.key.partition(SLASH)
         return self._roots_from.get(key_group + SLASH) is None or rest == DESCRIPTION
 
@@ -153,7 +166,10 @@ class RowFeed:
 
 
 def present_position(prefix: bytes) -> Steps[str]:
-    """The cursor before all future changes of these keys, which are kept from now on. Raises NoSuchTable."""
+    """Return a cursor before all future changes of the keys with this prefix. Raises NoSuchTable.
+
+    The call also makes the shards keep these changes from now on.
+    """
     batch: ChangeBatch = yield _feed_after(prefix, None).start_request()
     return batch.cursor
 
@@ -165,7 +181,10 @@ def _feed_after(prefix: bytes, cursor: str | None) -> Changefeed:
 def moved(
     cursor: str, positions: Mapping[bytes, bytes], choose: Callable[[bytes, bytes], bytes]
 ) -> Sequence[RangePosition]:
-    """The ranges of the cursor, with these positions for the keys with these prefixes. `choose`: `max` or `min`."""
+    """Return the ranges of a cursor, with the keys of each prefix in `positions` moved to that position.
+
+    `choose` is `max` to move only forward, or `min` to move only back.
+    """
     ranges = [FeedRange(*one) for one in decode_cursor(cursor)[1]]
     for bucket, position in positions.items():
         first = _cut(ranges, bucket)
@@ -175,7 +194,7 @@ def moved(
 
 
 def _ranges(cursor: str, bucket: bytes) -> list[FeedRange]:
-    """The ranges of the cursor, also cut where the bucket begins and ends."""
+    """Decode the ranges of a cursor, and split them where the bucket begins and ends."""
     ranges = [FeedRange(*one) for one in decode_cursor(cursor)[1]]
     for border in (bucket, after_prefix(bucket)):
         _cut(ranges, border)
@@ -192,7 +211,7 @@ def _cut(ranges: list[FeedRange], border: bytes) -> int:
 
 
 def _reached(ranges: Sequence[FeedRange], bucket: bytes, position: bytes) -> tuple[RangePosition, ...]:
-    """The positions after all changes of the bucket before this one."""
+    """The positions of the ranges after all changes of this bucket before `position` were read."""
     return tuple(
         RangePosition(one.start, one.end, max(one.position, position) if one.start.startswith(bucket) else one.position)
         for one in ranges

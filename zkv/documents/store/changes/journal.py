@@ -1,11 +1,12 @@
-"""The operations of one commit, and the rows that replay them in their order.
+"""Collects the operations of one commit, and builds the rows from which a change stream replays them in order.
 
-A reader keeps each description until the next state of its document arrives. So before a document changes again, its
-state is written as a copy, and the later descriptions begin a new row.
+A reader keeps each description until the next state of its document arrives. So before a commit changes a document
+again, it writes the present state as a copy, and the later descriptions begin a new row.
 
-Consecutive changes of one document in a bucket are a run, which needs only its last state. Each later description of
-the run has `undo`: the bytes in which the state before it differs. So a counter is written once, however often a commit
-raises it. In a transaction, a run also ends at an operation in another bucket: see `steps`.
+Consecutive changes of one document in a bucket form a run, which needs only its last state. Each later description of
+the run has the field `undo`, with the bytes in which the state before it differs. So a counter is written once, however
+often a commit increments it. In a transaction, a run also ends at an operation in another bucket: see
+`transaction_steps`.
 """
 
 import zlib
@@ -36,7 +37,11 @@ _STEP_BYTES: Final = 300  # of the keys and fields of a step's rows, apart from 
 
 @dataclass(slots=True, eq=False)
 class _Run:
-    """Changes of one document. `descriptions`: b"" for an insert. `states_bytes`: of the states that they undo."""
+    """Consecutive changes of one document, of which only the last `state` is written.
+
+    The description of an insert is empty. `states_bytes` is the size of the earlier states, which a reader must
+    compute.
+    """
 
     root: bytes
     key: bytes
@@ -57,16 +62,21 @@ class _Row:
 
 
 class Journal:
-    """`size` and `count`: the bytes and, at most, the rows that it adds to those of the documents.
+    """The operations of one commit in their order. `add` records one, and `rows` builds the rows to commit.
 
-    `commit`: the random number of a transaction; 0: its buckets need no order.
-    `has_writer`: an operation of its transaction has begun to write documents.
+    Invariant: in the result of `rows`, each description is followed by a state of its document, from which a reader can
+    compute the state after that operation.
+
+    - `size`, `count`: the bytes, and at most how many rows, the journal adds to those of the documents.
+    - `commit`: a random number that identifies a transaction. With 0, no order across buckets is recorded.
+    - `has_writer`: an operation of the transaction has begun to write documents.
     """
 
     __slots__ = ("_commit", "_last", "_runs", "_runs_by_key", "count", "has_writer", "size")
 
     def __init__(self, commit: int = 0) -> None:
-        self.size = self.count = 0
+        self.size = 0
+        self.count = 0
         self.has_writer = False
         self._commit = commit
         self._runs: list[_Run] = []
@@ -78,13 +88,14 @@ class Journal:
 
     @property
     def memory(self) -> int:
-        """The bytes that it needs beside the last state of each document."""
+        """The bytes of memory that the journal needs, beside the last state of each document."""
         return self.size + _RUN_OVERHEAD_BYTES * len(self._runs)
 
     def add(self, root: bytes, key: bytes, description: bytes, state: bytes | None) -> None:
-        """Add an operation on the document with this key. `description` b"": an insert. `state` None: a deletion.
+        """Record an operation on the document with this key. `root` is the item of `Collection.roots` for its bucket.
 
-        `root`: the prefix of the bucket's descriptions. `key` b"": the operation concerns the collection.
+        An empty `description` means an insert, and a `state` of None a deletion. With an empty `key`, the operation
+        concerns the collection itself.
         """
         self.size += len(description)
         is_step = self._commit and self._runs and self._runs[-1].root != root
@@ -103,7 +114,10 @@ class Journal:
         self._runs.append(run)
 
     def rows(self, writes: Mapping[bytes, AtomicOperation], shared: bytes) -> list[AtomicOperation]:
-        """The writes of the documents, by their keys, among the rows of this journal. `shared`: see `commit_fields`."""
+        """Interleave the `writes` of the documents, by key, with the rows of descriptions and copies.
+
+        `shared` has the fields that all operations share: see `commit_fields`.
+        """
         own = {run for key, run in self._runs_by_key.items() if key in writes}
         has_steps = self._commit and len(self._last) > 1
         copied = {run.root for run in self._runs if run.key and (has_steps or run not in own) and is_in_root(run.root)}
@@ -128,12 +142,16 @@ class Journal:
             buckets[root].end_copies()
         if steps:
             self._mark(steps)
-        return [one.operation() if isinstance(one, _Row) else one for one in each(rows)]
+        return [row.operation() if isinstance(row, _Row) else row for row in each(rows)]
 
     def _mark(self, steps: Sequence[Sequence[Any]]) -> None:
-        """`steps`: the rows of each. Streams do not read the documents of a bucket that has a root."""
+        """Add the field `step` to the first description of each step. `steps` has the rows of each step.
+
+        A step ends with its last row in the same key group, because streams do not read the documents' own rows if the
+        bucket has a root.
+        """
         spans = [
-            (rows[0].key, next(one.key for one in reversed(rows) if key_group_of(one.key) == key_group_of(rows[0].key)))
+            (rows[0].key, next(row.key for row in reversed(rows) if key_group_of(row.key) == key_group_of(rows[0].key)))
             for rows in each(steps)
         ]
         for (row, *_), step in zip(each(steps), step_fields(self._commit, spans), strict=True):
@@ -141,7 +159,7 @@ class Journal:
             row.value[:size] = with_fields(bytes(row.value[:size]), step)
 
     def _extend(self, run: _Run, description: bytes, state: bytes | None) -> bool:
-        """Continue the run, if its reader can compute the earlier states within its limits."""
+        """Add the operation to the run, and return True, if a reader can still compute the earlier states cheaply."""
         if run.state is None or state is None or run.states_bytes + len(run.state) > limits.RUN_BYTES:
             return False
         undo = _undo(run.state, state)
@@ -154,17 +172,23 @@ class Journal:
 
 
 class _Bucket:
-    """Adds the rows of one bucket to `rows`. `copies`: the row that the next copy can join."""
+    """Appends the descriptions and copies of one bucket to `rows`. `copies` is the row that the next copy can join."""
 
     def __init__(self, root: bytes, rows: list[_Row | AtomicOperation], shared: bytes) -> None:
         self.copies: _Row | None = None
-        self._root, self._rows, self._shared = root, rows, shared
+        self._root = root
+        self._rows = rows
+        self._shared = shared
         self._descriptions: _Row | None = None
         self._keys: set[bytes] = set()  # of the documents since that row
         self._count = 0
 
     def describe(self, run: _Run, *, is_step: bool) -> None:
-        """Add the descriptions. An insert needs one for further fields, or if its row does not show the `_id`."""
+        """Add the descriptions of a run.
+
+        An insert gets one only if it begins a step, if the commit has shared fields, or if the document is stored in
+        pieces, so that its row does not show the `_id`.
+        """
         parts = run.descriptions
         if not parts[0] and run.state is not None:
             is_needed = is_step or self._shared or len(run.state) > limits.ROW_BYTES
@@ -185,7 +209,7 @@ class _Bucket:
         self.copies.value += copy
 
     def end_copies(self) -> None:
-        """In a root, each write ends with the same row: see `copies`."""
+        """Move the last copies to the fixed key with which each write in a bucket root ends: see `copies`."""
         row = self.copies or self._new_row(COPIES, is_further=True)
         row.key, row.is_further = self._root + COPIES, False
 
@@ -197,13 +221,16 @@ class _Bucket:
 
 
 def undone(state: bytes, undo: bytes) -> bytes:
-    """The state before the operation whose description has this `undo`."""
+    """Compute the state of a document before an operation, from its `state` afterwards and the field `undo`."""
     same = int.from_bytes(undo[:_LENGTH_BYTES], "big")
     return _xor(zlib.decompress(undo[_LENGTH_BYTES:]), state) + state[len(state) - same :]
 
 
 def _undo(before: bytes, after: bytes) -> bytes:
-    """The length of the common end, and the compressed XOR of the rest, which is zero where nothing has changed."""
+    """Encode what turns `after` back into `before`.
+
+    That is the length of their common end, and the compressed XOR of the rest, which is zero where nothing has changed.
+    """
     length = min(len(before), len(after))
     ends = int.from_bytes(before[-length:], "little") ^ int.from_bytes(after[-length:], "little")
     same = length - (ends.bit_length() + 7) // 8

@@ -1,7 +1,7 @@
-"""Reads the pieces of a large document from the kept changes, after a later write has deleted them.
+"""Recovers the pieces of a large document from the changefeed, after a later write has deleted them.
 
-Pieces are ordinary rows, so the changefeed has them before the row of their document. They can precede the resume token
-of a stream, or lie in other shards. So the reader searches backwards for them, in spans of versions that grow.
+Pieces are ordinary rows, so the changefeed has them before the row of their document. But they can precede the resume
+token of a stream, or lie in other shards. So the reader searches backwards for them, in growing spans of versions.
 """
 
 from typing import Final
@@ -22,9 +22,10 @@ _KEEP_MS: Final = round(KEEP_CHANGES_S * 1_000)
 
 
 def kept_content(key: bytes, header: bytes, version: int | None) -> Steps[bytes | None]:
-    """The document with this key and header; None: a piece is not among the kept changes.
+    """Rebuild the document with this key and header, or return None if a piece is no longer in the changefeed.
 
-    `version`: that of the document's change; None: the pieces can be in shards with other versions.
+    `version` is that of the document's change, where the search begins. Pass None if the pieces can be in other shards,
+    whose versions are unrelated.
     """
     keys = piece_keys(key, header)
     found: dict[bytes, bytes] = {}

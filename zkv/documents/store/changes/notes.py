@@ -1,10 +1,11 @@
-"""Notes: what a command has done to a collection, its indexes or a view, and when.
+"""Writes and reads notes, which tell change streams what a command has done to a collection, an index or a view.
 
-A note is written in the commit of its command, before the other rows. Most notes are events of `showExpandedEvents`.
-Those of a drop and a rename only add to the event that the following rows make, as they do for release 0.3.0.
+A note is written in the commit of its command, before the other rows. Most notes become events of `showExpandedEvents`.
+The note of a drop or a rename only adds fields to the event that the following rows make, since release 0.3.0 makes
+that event from these rows alone.
 
-Where a collection gets a name, each of its buckets has a gate before the notes. It tells a stream which events of other
-buckets come first.
+When a collection gets a name, each of its buckets gets a gate before the notes. A stream must not pass a gate before it
+has returned the earlier events of the other buckets, and of the collection that had the name before.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -30,16 +31,17 @@ _GATE_FIELDS: Final = ("heads", "after", "names", "stamp", "lost")  # the stored
 
 
 class Note(NamedTuple):
-    """The type of an event, and those of its fields that only `showExpandedEvents` shows."""
+    """A note to write: the type of its event, and the fields that only `showExpandedEvents` shows."""
 
     type: str
     fields: Mapping[str, Any] = {}
 
 
 class Gate(NamedTuple):
-    """The collection with these roots gets the last of `names`.
+    """A barrier in the changes of each bucket, at the time `stamp` when a collection gets the last name in `names`.
 
-    `after`: the roots of the one that had it before. `lost`: the stamp of its rename; 0: it was dropped.
+    `roots` has the `Collection.roots` of that collection, and `after` those of the collection that had the name before.
+    `lost` is the stamp at which that predecessor was renamed, or 0 if it was dropped.
     """
 
     roots: Sequence[bytes]
@@ -55,12 +57,15 @@ class Gate(NamedTuple):
 
 
 def described(kind: str, description: Mapping[str, Any], **further: Any) -> Note:
-    """A note with an `operationDescription`."""
+    """Build a note of this kind whose event has `description` as its `operationDescription`."""
     return Note(kind, {"operationDescription": description, **further})
 
 
 def index_notes(before: Collection, after: Sequence[Index]) -> list[Note]:
-    """The indexes that clients gain or lose. One that is rebuilt under its name stays the same for them."""
+    """Build the notes for the indexes that clients gain or lose when the collection gets the indexes `after`.
+
+    An index that is rebuilt under the same name gets no note.
+    """
     old = {index.name: index for index in before.ready_indexes}
     new = {index.name: index for index in before._replace(indexes=tuple(after)).ready_indexes}
     created = [index.listed for name, index in new.items() if name not in old]
@@ -79,7 +84,7 @@ def sharding_note(collection: Collection) -> Note:
 
 
 def modification_note(before: Collection, command: Mapping[str, Any], indexes: Sequence[Index]) -> Note:
-    """The note of `collMod`, after which the collection has these indexes."""
+    """Build the note of a `collMod` command, after which the collection has these indexes."""
     state: Document = {"collectionOptions": {"uuid": before.uuid_value, **before.options}}
     given = dict(command)
     for old, new in zip(before.indexes, indexes, strict=True):
@@ -91,18 +96,21 @@ def modification_note(before: Collection, command: Mapping[str, Any], indexes: S
 
 
 def rename_note(target: Namespace, replaced: Collection | None) -> Note:
-    """What a rename adds to its event."""
+    """Build the note that adds the target, and the collection that it replaces, to the event of a rename."""
     dropped = {"dropTarget": replaced.uuid_value} if replaced is not None else {}
     return described(RENAME, {"to": {"db": target.database, "coll": target.collection}, **dropped})
 
 
 def drop_note(successor: Collection | None) -> Note:
-    """What a drop adds to its event. If a rename replaces the collection, that is the source of the rename."""
+    """Build the note of a drop. If a rename replaces the dropped collection, `successor` is the renamed one."""
     return Note(DROP, {"source": successor.namespace._asdict(), "uuid": successor.uuid} if successor else {})
 
 
 def gated_notes(collection: Collection, note: Note, gate: Gate) -> list[AtomicOperation]:
-    """The rows with the note of a collection that gets a name."""
+    """Build the rows for the note of a collection that gets a name, with the gate in each of its buckets.
+
+    A collection with one bucket and no predecessor needs no gate.
+    """
     first = collection_notes(collection, [note], gate.stamp)
     if not gate.after and len(gate.roots) == 1:
         return [first]
@@ -112,7 +120,7 @@ def gated_notes(collection: Collection, note: Note, gate: Gate) -> list[AtomicOp
 
 
 def gate_in(key: bytes, value: object) -> Gate | None:
-    """The gate that this row has."""
+    """Decode the gate in a changed row, or return None if the row has none."""
     first = _first_note(key, value)
     if first.get("type") != GATE:
         return None
@@ -121,7 +129,7 @@ def gate_in(key: bytes, value: object) -> Gate | None:
 
 
 def stamp_in(key: bytes, value: object) -> int:
-    """The stamp of the gate or note that this row has; 0: it has none."""
+    """The stamp of the first gate or note in a changed row, or 0 if the row has neither."""
     first = _first_note(key, value)
     return int(first.get("stamp") or first.get("at", 0))
 
@@ -133,19 +141,19 @@ def _first_note(key: bytes, value: object) -> Document:
 
 
 def collection_notes(collection: Collection, notes: Iterable[Note], stamp: int) -> PutWithTtl:
-    """The row with notes of a collection, as it is after the command."""
+    """Build the row that holds these notes. It has the name and the UUID of `collection`, and expires soon."""
     common = {"ns": collection.namespace._asdict(), "at": Int64(stamp), "uuid": collection.uuid}
     return PutWithTtl(collection.roots[0] + NOTES, _encoded(notes, common), FURTHER_ROWS_MS)
 
 
 def view_note(namespace: Namespace, note: Note, stamp: int) -> PutWithTtl:
-    """The row with the note of a view, which has no rows of its own."""
+    """Build the row for the note of a view. It lies in the catalogue, because a view has no bucket."""
     common = {"ns": namespace._asdict(), "at": Int64(stamp)}
     return PutWithTtl(CATALOGUE_NOTES, _encoded([note], common), FURTHER_ROWS_MS)
 
 
 def _encoded(notes: Iterable[Note], common: Document) -> bytes:
-    """Large definitions are left out, so that the notes fit into one row wherever the definitions do."""
+    """Encode notes for one row. If they are too large for that, their `fields` are left out."""
     parts = [({"type": note.type, **common}, note.fields) for note in notes]
     value = b"".join(encode({**basic, "fields": fields}) for basic, fields in parts)
     return value if len(value) <= limits.EVENT_BEFORE_BYTES_MAX else b"".join(encode(basic) for basic, _ in parts)

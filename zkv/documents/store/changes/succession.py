@@ -1,10 +1,11 @@
-"""Connects the collections that have one name after each other, because their rows are in different shards.
+"""Lets change streams follow a name from one collection to the next, although their rows are in different shards.
 
-A collection that loses a name leaves a row under it. The next one reads that row, and names its predecessor in the
-gates of its note: see `notes`. A stream of the predecessor has not kept the changes of other shards. So if one has run,
-the successor keeps its own from the start, and stores that position for `startAfter`.
+A collection that loses its name leaves a row under that name. The next collection reads this row, and names its
+predecessor in its gates: see `notes`. A stream of the predecessor has made only the predecessor's shards keep changes.
+So if such a stream has run, the successor makes its own shards keep changes from its start, and stores that position
+for `startAfter`.
 
-Release 0.3.0 writes none of these rows. Its collections then count as unrelated.
+Release 0.3.0 writes none of these rows. The collections that it creates count as unrelated.
 """
 
 from typing import Final
@@ -26,13 +27,13 @@ _TTL_MS: Final = round(KEEP_CHANGES_S * 1_000)
 
 
 def loss_row(collection: Collection, stamp: int, *, is_rename: bool = False) -> PutWithTtl:
-    """The row for the commit in which the collection loses its name."""
+    """Build the row that tells the next collection with this name that this collection has lost the name."""
     value = encode({"heads": list(collection.roots), "at": Int64(stamp), "renamed": stamp if is_rename else 0})
     return PutWithTtl(_loss_key(collection.namespace), value, _TTL_MS)
 
 
 def drop_rows(collection: Collection, stamp: int, successor: Collection | None) -> list[AtomicOperation]:
-    """What streams need of a collection that is dropped, or replaced by the rename of another."""
+    """Build the rows that streams need when a collection is dropped, or replaced by the rename of `successor`."""
     uuid = PutWithTtl(CATALOGUE_UUIDS + collection.id, collection.uuid, _TTL_MS)
     return [notes.collection_notes(collection, [notes.drop_note(successor)], stamp), uuid, loss_row(collection, stamp)]
 
@@ -40,7 +41,7 @@ def drop_rows(collection: Collection, stamp: int, successor: Collection | None) 
 def gain_rows(
     collection: Collection, name: Namespace, replaced: Collection | None, stamp: int
 ) -> Steps[list[AtomicOperation]]:
-    """The rows for the commit that creates the collection, or that renames it if it has another name."""
+    """Build the rows that streams need when a collection gets `name`, by its creation or by a rename."""
     value = loss_row(replaced, stamp).value if replaced is not None else (yield from _read(_loss_key(name)))
     loss = decode(value) if value else {"heads": []}
     note = notes.creation_note(collection) if name == collection.namespace else notes.rename_note(name, replaced)
@@ -57,12 +58,15 @@ def gain_rows(
 
 
 def watch_row(collection: bytes, now_ms: int) -> PutWithTtl:
-    """The row which says that a stream reads only this collection. Its value is the time at which it expires."""
+    """Build the row which says that a stream of only this collection has run. Its value is its time of expiry."""
     return PutWithTtl(_watch_key(collection), b"%d" % (now_ms + _TTL_MS), _TTL_MS)
 
 
 def successor_of(collection: bytes, stamp: int) -> Steps[tuple[str, bytes] | None]:
-    """A cursor before the changes of the collection that has got the name after this loss, and its id."""
+    """Find the collection that took over the name which `collection` lost at `stamp`.
+
+    Returns a cursor before the successor's changes and its id, or None if no position was stored.
+    """
     value = yield from _read(_successor_key(collection, stamp))
     return (decode(value)["cursor"], decode(value)["prefix"]) if value else None
 

@@ -1,7 +1,8 @@
-"""The order of a transaction's operations across buckets, whose changes a stream reads side by side.
+"""Records the order of a transaction's operations across buckets, whose changes reach a stream in any order.
 
-A step is a sequence of operations in one bucket. It begins with a row of descriptions, and the first of them has the
-field `step`, which names the row of the next step. A transaction within one bucket has no steps.
+A step is a sequence of consecutive operations in one bucket. It begins with a row of descriptions. The first
+description has the field `step`, which names the row with which the next step begins, so the steps form a linked list.
+A transaction within one bucket has no steps.
 """
 
 from collections.abc import Sequence
@@ -19,10 +20,14 @@ _ENCODED_NAME: Final = b"\x04step\0"
 
 
 class Step(NamedTuple):
-    """`commit`: the random number of the transaction. `last`: the key of the step's last row, without its group.
+    """The field `step` of a description, which links one step of a transaction to the others.
 
-    `first` and `following` are the keys with which the first step and the next one begin; b"": there is none. The other
-    two are the same among the steps of this collection, if these are in several buckets.
+    - `commit`: the random number that identifies the transaction.
+    - `last`: the key of this step's last row, without its key group.
+    - `first`, `following`: the keys with which the transaction's first step and its next step begin. `following` is
+      empty in the last step.
+    - `own_first`, `own_following`: such keys among only the steps of this collection, for a stream of one collection.
+      They are empty unless these steps are in several buckets.
     """
 
     commit: int
@@ -34,7 +39,7 @@ class Step(NamedTuple):
 
 
 def step_fields(commit: int, spans: Sequence[tuple[bytes, bytes]]) -> list[bytes]:
-    """The encoded field of each step. `spans`: the keys of its first row and of its last one."""
+    """Encode the field `step` for each step. `spans` has the keys of the first and the last row of each step."""
     keys = [key for key, _ in spans]
     by_collection: dict[bytes, list[bytes]] = {}
     for key in each(keys):
@@ -50,12 +55,12 @@ def step_fields(commit: int, spans: Sequence[tuple[bytes, bytes]]) -> list[bytes
 
 
 def can_be_step(key: bytes) -> bool:
-    """Whether the row has descriptions."""
+    """Whether this is the key of a row of descriptions, the only kind of row with which a step can begin."""
     return key.find(SLASH) >= COLLECTION_ID_BYTES and kind_of(key) == DESCRIPTION
 
 
 def step_in(key: bytes, value: object) -> Step | None:
-    """The step that begins with this row."""
+    """Decode the step that begins with this changed row, or return None if none does."""
     if not can_be_step(key) or not isinstance(value, bytes) or _ENCODED_NAME not in value:
         return None
     first, _ = next(descriptions(value))

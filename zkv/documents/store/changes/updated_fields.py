@@ -1,7 +1,8 @@
-"""What an update has changed in a document, as the field `updateDescription` of a change event says it.
+"""Finds which fields an update has changed, for the `updateDescription` of its change event.
 
-MongoDB 7.0 has two rules. An update with operators names the paths that it has written. The result of a pipeline is
-compared with the document, and an object or array counts as one value if its differences would take more bytes.
+MongoDB 7.0 has two rules, which this module follows. An update with operators names the paths that it has written. The
+result of a pipeline is compared with the old document, and an object or array is reported whole if listing its
+differences would take more bytes.
 """
 
 from collections.abc import Mapping
@@ -40,16 +41,17 @@ class Differences:
         self.truncated: list[tuple[Place, int]] = []
 
     def extend(self, other: "Differences") -> None:
-        """Add those of a part of the document."""
+        """Add the differences that were found in a part of the document."""
         self.updated += other.updated
         self.removed += other.removed
         self.truncated += other.truncated
 
 
 def differences(before: Mapping[str, Any], after: Mapping[str, Any], targets: Targets | None) -> Differences | None:
-    """What an update with these targets has changed. Without any, it is a pipeline. None: it counts as a replacement.
+    """Compare the exact forms of a document before and after an update.
 
-    Both documents have their exact values.
+    `targets` has the paths that the update's operators write, and is None for a pipeline. Returns None if the update
+    counts as a replacement, because its differences would be as large as the document.
     """
     found = Differences()
     if targets is not None:
@@ -64,7 +66,11 @@ def differences(before: Mapping[str, Any], after: Mapping[str, Any], targets: Ta
 def _written_fields(
     branch: Branch, before: Mapping[str, Any], after: Mapping[str, Any], at: Place, targets: Targets, found: Differences
 ) -> None:
-    """Changed fields come first, then new ones, then the parts of others. A new object is one value."""
+    """Add the differences among the fields of an object that the update has written.
+
+    The order is MongoDB's: changed fields, then new fields, then changes within other fields. A new object is reported
+    whole.
+    """
     new: list[tuple[Place, Any]] = []
     parts: list[Differences] = []
     for name, node in branch.items() if len(branch) < _FEW else each(branch.items()):
@@ -104,7 +110,11 @@ def _written(node: Branch | Modifier, old: Any, new: Any, at: Place, targets: Ta
 def _written_elements(
     branch: Branch, before: list[Any], after: list[Any], at: Place, targets: Targets, found: Differences
 ) -> None:
-    """If `$[]` or a filter selects several elements, the value is the only changed element, or else the array."""
+    """Add the differences among the elements of an array that the update has written.
+
+    If `$[]` or an array filter has changed one element, that element is reported. If it has changed several, the whole
+    array is.
+    """
     is_selection = tuple(map(str, at)) in targets.selections
     changed: list[int] = []
     for name, node in each(branch.items()):
@@ -135,7 +145,10 @@ def _is_same(one: Any, other: Any) -> bool:
 
 
 def _compare_objects(before: Mapping[str, Any], after: Mapping[str, Any], at: Place, found: Differences) -> int:
-    """Add the differences, and return their bytes. From the first field that is out of order, all count as new."""
+    """Add the differences of two objects, and return their size in MongoDB's log.
+
+    From the first field that is out of its old order on, all fields count as new.
+    """
     names, kept, size = list(after), 0, _OBJECT
     changed: list[str] = []
     removed: list[str] = []
@@ -178,7 +191,10 @@ def _compare_arrays(before: list[Any], after: list[Any], at: Place, found: Diffe
 
 
 def _compare_parts(old: Any, new: Any, at: Place, found: Differences) -> int:
-    """Add the differences of two objects or arrays, and return their bytes. 0: the new one counts as one value."""
+    """Add the differences of two objects or two arrays, and return their size in MongoDB's log.
+
+    Returns 0 and adds nothing if the new value must be reported whole.
+    """
     part = Differences()
     if isinstance(old, list) and isinstance(new, list):
         size = _compare_arrays(old, new, at, part)

@@ -1,8 +1,8 @@
-"""Adds the entries of the documents that a bucket had before a new index.
+"""Adds the entries of the documents that a bucket already had when an index was created.
 
 Each log entry requires the versions of its documents and of the index row, and stores how far the build has come. So
-any number of clients can do this at once, and one that was paused writes nothing that is old. While no document
-is changed or deleted, one condition on the row of descriptions replaces those on the documents.
+any number of clients can do this at once, and a client that was paused writes no outdated entry. While no document is
+updated or deleted, one condition on the bucket's row of descriptions replaces the conditions on the documents.
 """
 
 from collections.abc import Iterable, Sequence
@@ -38,7 +38,7 @@ Entries = list[Put | PutIf]  # of one document
 
 
 class CannotBuild(Exception):
-    """The index cannot have a document. `error` says why."""
+    """The build must fail, because a stored document cannot be put into the index. `error` says why."""
 
     def __init__(self, error: DocumentError) -> None:
         super().__init__(error.what)
@@ -46,12 +46,19 @@ class CannotBuild(Exception):
 
 
 def progress_key(prefix: bytes, build: int) -> bytes:
-    """The row with the number of the index that is being filled in a bucket, and the encoded `_id` to continue at."""
+    """The key of a build's progress row in a bucket.
+
+    The row has the number of the index that is being filled, and the encoded `_id` at which to continue.
+    """
     return prefix + BUILD + index_number_bytes(build)
 
 
 class Backfill:
-    """Fills one index in one bucket. `collection` gets the versions that this writes."""
+    """Fills one index in one bucket, page by page, from where the progress row says.
+
+    Invariant: each document before `_after` has its entries, because the progress row changes in the same commit as
+    they do. `collection` is updated if the backfill writes a new version of the index row.
+    """
 
     def __init__(self, state: StoreState, collection: Collection, bucket: int, index: Index) -> None:
         self.collection = collection
@@ -60,13 +67,16 @@ class Backfill:
         self._index = index
         self._is_renewal = any(other.is_ready and other.name == index.name for other in collection.indexes)
         self._key = progress_key(collection.prefixes[bucket], index.build)
-        self._version = 0  # of that row
-        self._after: bytes | None = b""  # None: the bucket is at a later index of the build
+        self._version = 0  # the version of the progress row
+        self._after: bytes | None = b""  # the `_id` to continue at; None: the bucket is at a later index of the build
         self._rows = limits.BUILD_PAGE_ROWS
         self._marker: CheckVersion | None = None  # the row of descriptions before the last page
 
     def run(self, lease: Lease) -> Steps[None]:
-        """Continue where any client has stopped. Raises ChangedCollection and CannotBuild."""
+        """Continue from where any client has stopped, up to the last document.
+
+        Raises ChangedCollection and CannotBuild.
+        """
         yield from self._read_progress()
         if self._index.has_progress_rows and not self._version:  # the build has ended, or a restore has not
             yield from OpenCollection(self.collection).check([self._bucket])
@@ -103,7 +113,10 @@ class Backfill:
         self._after = value[INDEX_NUMBER_BYTES:] if number == own else b"" if number < own else None
 
     def _quiet_marker(self) -> Steps[CheckVersion | None]:
-        """The condition that no document changes from now on; None: one has changed since the page before."""
+        """Return one condition which ensures that no document is updated or deleted from now on.
+
+        Returns None if that has happened since the previous page. The condition would then probably fail.
+        """
         key = self.collection.roots[self._bucket] + DESCRIPTION
         row = (yield requests.read_rows([key]))[key]
         before, self._marker = self._marker, CheckVersion(key, row.version if row is not None else 0)
@@ -114,13 +127,17 @@ class Backfill:
         return self._state.is_in_transaction or (yield requests.read_rows([key]))[key] is not None
 
     def _end(self) -> Steps[bytes]:
-        """The encoded `_id` after the last document. Those that are inserted from now on get their entries at once."""
+        """The encoded `_id` just after the last document. Later inserts get their entries from their writers."""
         start = self.collection.prefixes[self._bucket] + DOCUMENT
         page = yield from requests.first_page(start, after_prefix(start), limit=1, reverse=True)
         return page.rows[0][0].removeprefix(start) + b"\0" if page.rows else b""
 
     def _add_before_writers(self, stored: Stored) -> Steps[None]:
-        """Add a document that changes all the time. A new version of the index row delays its writers."""
+        """Add the entries of a document that changes too often for a normal attempt.
+
+        A new version of the index row makes the document's writers read the collection again, which leaves time for the
+        commit.
+        """
         name = name_rows(self.collection)[self._bucket : self._bucket + 1]
         outcome = yield from requests.written([index_rows(self.collection)[self._bucket], *name])
         if outcome.failed is not None:
@@ -133,7 +150,7 @@ class Backfill:
             yield from self._add(page, None)
 
     def _add(self, page: Sequence[Stored], marker: CheckVersion | None) -> Steps[bool]:
-        """Add the entries of as many documents as fit into one log entry. The result: whether that was done."""
+        """Commit the entries of as many documents of the page as fit into one log entry. Returns whether it did."""
         parts = yield from self._parts(page, checks_each=marker is None)
         if not parts:
             return False
@@ -155,7 +172,7 @@ class Backfill:
         return outcome.failed is None
 
     def _parts(self, page: Sequence[Stored], *, checks_each: bool) -> Steps[Sequence[Sequence[AtomicOperation]]]:
-        """The operations for each of the first documents; none: read the page again."""
+        """Build the operations for each of the page's first documents. An empty result means: read the page again."""
         entries = yield from self._entries(page, checks=int(checks_each))
         if self._index.is_unique:
             entries = yield from self._without_taken(page, entries)
@@ -167,7 +184,11 @@ class Backfill:
         ]
 
     def _without_taken(self, page: Sequence[Stored], entries: Sequence[Entries]) -> Steps[list[Entries]]:
-        """The entries of a unique index that are not stored yet, up to a document with one of another document."""
+        """Leave out the entries of a unique index that are already stored.
+
+        The result ends before a document whose value belongs to another document. If that is the first one, the build
+        fails.
+        """
         owners = yield from self._owners([entry.key for some in entries for entry in some])
         found: list[Entries] = []
         for stored, some in zip(page, entries, strict=False):
@@ -182,7 +203,7 @@ class Backfill:
         return found
 
     def _entries(self, page: Sequence[Stored], *, checks: int) -> Steps[list[Entries]]:
-        """The entries of as many documents as fit into one log entry, each with so many conditions."""
+        """Compute the entries of as many documents as fit into one log entry, with `checks` conditions for each."""
         found: list[Entries] = []
         count = size = 0
         index = self._index
@@ -203,7 +224,10 @@ class Backfill:
         return found
 
     def _values(self, document: Document) -> Steps[Iterable[bytes]]:
-        """The values of a document's entries, in order. The index must allow them first."""
+        """Compute the sorted values of a document's entries.
+
+        If the index must first be marked as multikey, this does so and raises ChangedCollection.
+        """
         index = self._index
         try:
             entries = on_indexed_texts(entries_of, index, document) if self._is_renewal else entries_of(index, document)
@@ -219,12 +243,12 @@ class Backfill:
         raise ChangedCollection
 
     def _owners(self, keys: Sequence[bytes]) -> Steps[dict[bytes, bytes]]:
-        """The encoded `_id`s in those entries of a unique index that exist."""
+        """Read these entries of a unique index, and return the encoded `_id` in each one that exists."""
         rows = yield from requests.read_many_rows(keys, limits.READ_ROWS)
         return {key: row.value for key, row in rows.items() if row is not None}
 
     def _refuse(self, stored: Stored, error: DocumentError) -> Steps[None]:
-        """Raise CannotBuild if the document still had its value when the entry of the other one was read."""
+        """Raise CannotBuild for a duplicate, unless the document has changed since it was read."""
         found = yield from read_stored(OpenCollection(self.collection), [(self._bucket, stored.encoded_id)])
         if found and found[0].row.version == stored.row.version:
             raise CannotBuild(error)

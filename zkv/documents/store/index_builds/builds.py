@@ -1,8 +1,13 @@
 """Creates and drops indexes while other clients write.
 
-The new indexes of a command are one build. They first appear in the index rows as not ready. From then on, every write
-maintains them, since a write requires the present index rows. Then the entries of the older documents are added. At
-last, all indexes of the build become ready in one commit, or all are dropped. Any client can do each of these steps.
+The new indexes of one command are one build, which has three steps:
+
+- The indexes are added to the index rows as not ready. From then on every write maintains them, because a write
+  requires the present version of the index row.
+- `backfill` adds the entries of the older documents.
+- One commit makes all indexes of the build ready. If a document cannot be indexed, one commit drops them all.
+
+Any client can continue a build that another client has begun.
 """
 
 from collections.abc import Mapping, Sequence
@@ -37,7 +42,7 @@ _RENEWAL_ERROR_CHARACTERS: Final = 300
 
 
 def create_indexes(state: StoreState, namespace: Namespace, specs: Sequence[Mapping[str, Any]]) -> Steps[Document]:
-    """Create the indexes that do not exist yet, and wait until they are ready. After a DocumentError, none stays."""
+    """Create the indexes that do not exist yet, and wait until they are ready. If one fails, none of them stays."""
     is_new = False
     for _ in attempts():
         collection = yield from state.catalogue.current(namespace)
@@ -69,7 +74,7 @@ def create_indexes(state: StoreState, namespace: Namespace, specs: Sequence[Mapp
 
 
 def begin_build(state: StoreState, collection: Collection, added: Sequence[Index]) -> Steps[bool]:
-    """Add the indexes of one build, and wait until they are ready. False: the collection has changed meanwhile."""
+    """Add the indexes as one build, and wait until they are ready. Returns False if the collection changed before."""
     places = () if (yield from _keeps_array_places(state)) else None
     added = [index._replace(has_progress_rows=True, array_places=None if index.kind else places) for index in added]
     indexes = (*collection.indexes, *added)
@@ -83,7 +88,7 @@ def begin_build(state: StoreState, collection: Collection, added: Sequence[Index
 
 
 def _keeps_array_places(state: StoreState) -> Steps[bool]:
-    """Whether all writers maintain `Index.array_places`. An index also works without them."""
+    """Whether all writers maintain `Index.array_places`. In doubt this is False: an index works without them."""
     with suppress(Timeout, Unavailable):
         return not state.is_in_transaction and (yield from is_upgraded())
     return False
@@ -116,7 +121,7 @@ def drop_indexes(state: StoreState, namespace: Namespace, wanted: object) -> Ste
 
 
 class _Build:
-    """The unready indexes of one command."""
+    """One index build, which is the unready indexes of one command. It holds a `lease` while it works."""
 
     def __init__(self, state: StoreState, collection: Collection, number: int) -> None:
         name = collection.id + index_number_bytes(number)
@@ -127,7 +132,7 @@ class _Build:
         self._failure_key = CATALOGUE_FAILURES + name
 
     def complete(self) -> Steps[None]:
-        """Make the indexes ready for the command that has added them. Raises DocumentError if they were dropped."""
+        """Finish the build for the command that began it. Raises DocumentError if its indexes were dropped instead."""
         wanted = self._unready(self._collection)
         error = yield from self._run(is_own=True)
         if error is not None:
@@ -151,11 +156,11 @@ class _Build:
         raise DocumentError(what, Code.IndexBuildAborted)
 
     def help(self) -> Steps[None]:
-        """Make the indexes of another command ready, or drop them."""
+        """Finish the build of another command, or roll it back if it fails."""
         yield from self._run(is_own=False)
 
     def _run(self, *, is_own: bool) -> Steps[DocumentError | None]:
-        """Work until the build has ended. The result: the error for which this client has rolled it back."""
+        """Work until the build has ended. If this client has rolled it back, return the error that caused that."""
         catalogue = self._state.catalogue
         error: DocumentError | None = None
         while error is None and (collection := (yield from catalogue.follow(self._collection))) is not None:
@@ -192,7 +197,7 @@ class _Build:
         return [index for index in collection.indexes if not index.is_ready and index.build == self._number]
 
     def _report(self, error: DocumentError) -> Steps[None]:
-        """Keep the error for the command that has added the indexes, if it still runs."""
+        """Store the error of the build for a short time, so that the command that began it can report it."""
         failure = {"what": error.what[:1_000], "code": error.code}
         value = encode({**failure, "details": dict(error.details)})
         if len(value) > _FAILURE_BYTES_MAX:
@@ -202,7 +207,7 @@ class _Build:
 
 
 def _with_ready(indexes: Sequence[Index], built: Sequence[Index]) -> list[Index]:
-    """The indexes after a build. One that replaces another gets its place."""
+    """The collection's indexes after a build has made `built` ready. A rebuilt index takes the old one's position."""
     new = {index.name: index._replace(is_ready=True, build=0, has_progress_rows=False) for index in built}
     replaced = {index.name for index in indexes if index.is_ready and index.name in new}
     kept = [index for index in indexes if not (index in built and index.name in replaced)]
@@ -213,15 +218,16 @@ def _with_ready(indexes: Sequence[Index], built: Sequence[Index]) -> list[Index]
 
 
 def _with_options_of(old: Index, new: Index) -> Index:
-    """A `collMod` during the build has changed the old options. The entries were made with the new collation."""
+    """Give a rebuilt index the old one's options, which `collMod` may have changed, but keep its own collation."""
     collation = {"collation": new.options["collation"]} if "collation" in new.options else {}
     return new._replace(options={**old.options, **collation})
 
 
 def _with_failed_renewal(collection: Collection, failed: Index, error: DocumentError) -> Collection:
-    """If the index was to renew another, record the error in that one.
+    """If the failed index was to replace an old one, return the collection with the error noted in the old index.
 
-    Raises the error if its cause is this process: the build then stays, and is continued later.
+    If the cause lies in this process, such as a lack of memory, this raises the error. The build then stays, and is
+    continued later.
     """
     old = next((index for index in collection.indexes if index.is_ready and index.name == failed.name), None)
     if old is None or old.declared_collation != failed.declared_collation:

@@ -1,7 +1,8 @@
-"""Compares the index entries that documents need with the stored ones, in any order and in bounded memory.
+"""Compares the index entries that documents need with the stored entries, in any order and in bounded memory.
 
-A needed entry adds its hash to a sum, and a stored one subtracts it. Only a difference leaves a sum other than 0. The
-keys are spread over slots with sums of their own. So a second pass finds the entries if it keeps those of a few slots.
+A needed entry adds its hash to a sum, and a stored entry subtracts its hash. So only a difference leaves a sum other
+than 0. The keys are spread over slots, each with a sum of its own. A second pass can then name the differing entries,
+by keeping in memory only the entries of a few slots whose sums were not 0.
 """
 
 from collections import Counter
@@ -19,7 +20,7 @@ _ENTRY_BYTES: Final = 300  # in memory, beside the key and the value
 
 
 class Entry(NamedTuple):
-    """A row of the index with this number."""
+    """One row of an index: the number of the index, and the key and the value of the row."""
 
     number: int
     key: bytes
@@ -27,9 +28,10 @@ class Entry(NamedTuple):
 
 
 class Differences:
-    """The differences of one pass. `suspects`: the slots whose entries are kept.
+    """Compares needed and stored entries during one pass over a collection.
 
-    `missing`: each with the encoded `_id` of its document. `extra`: stored entries that no document needs.
+    It keeps single entries only for the slots in `suspects`. Of these, `missing` has the entries that are needed but
+    not stored, each with the encoded `_id` of its document. `extra` has the stored entries that no document needs.
     """
 
     def __init__(self, suspects: Set[int] = frozenset()) -> None:
@@ -44,7 +46,7 @@ class Differences:
         self._hold = Hold()
 
     def add_needed(self, entry: Entry, encoded_id: bytes) -> None:
-        """A document needs the entry."""
+        """Record that the document with this encoded `_id` needs the entry."""
         if not self._add(entry, 1):
             return
         self._keys[entry.key] += 1
@@ -54,7 +56,7 @@ class Differences:
             self.missing[entry] = encoded_id
 
     def add_stored(self, entry: Entry) -> None:
-        """The index has the entry."""
+        """Record that the entry is stored in its index."""
         self.stored[entry.number] += 1
         if self._add(entry, -1) and self.missing.pop(entry, None) is None:
             self.extra[entry] = None
@@ -68,13 +70,13 @@ class Differences:
         return self._keys[entry.key] > 1
 
     def suspects(self) -> frozenset[int]:
-        """Slots with differences, as many as the next pass can keep. There is at least one if an index differs."""
+        """Choose slots with differences for a second pass, as many as fit into its memory, and at least one if any."""
         entries = self._entries // limits.VALIDATION_SLOTS + 1  # of one slot
         differing = sorted(slot for slot, total in self._slots.items() if total)
         return frozenset(differing[: max(1, limits.VALIDATION_ENTRIES // entries)])
 
     def _add(self, entry: Entry, sign: int) -> bool:
-        """Add to the sums. The result: whether the entry is kept."""
+        """Add the entry's hash to the sums, with this sign. Returns whether its slot is one of the suspects."""
         number, key, value = entry
         digest = blake2b(b"%d %b%b" % (len(key), key, value), digest_size=_HASH_BYTES).digest()
         amount, slot = sign * int.from_bytes(digest, "big"), crc32(key) % limits.VALIDATION_SLOTS

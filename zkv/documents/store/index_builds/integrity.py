@@ -29,7 +29,10 @@ _LISTED_MAX: Final = 100  # of each list in the reply
 
 
 def validate(state: StoreState, namespace: Namespace) -> Steps[Document]:
-    """The fields of MongoDB's reply. If an index differs, a second pass names some entries. Raises DocumentError."""
+    """Check a collection, and return the fields of MongoDB's reply. Raises DocumentError.
+
+    If an index differs from the documents, a second pass names some of the differing entries.
+    """
     check = yield from _checked(state, namespace, frozenset())
     if suspects := check.differences.suspects():
         check = yield from _checked(state, namespace, suspects)
@@ -44,7 +47,11 @@ def _checked(state: StoreState, namespace: Namespace, suspects: Set[int]) -> Ste
 
 
 def _one_pass(state: StoreState, namespace: Namespace, suspects: Set[int]) -> Steps["_Check"]:
-    """The snapshot has the indexes of the collection if they are the same before and after it was taken."""
+    """Check all rows of the collection on a new snapshot.
+
+    The collection is read before and after the snapshot is taken. If it is unchanged, the snapshot has the same
+    indexes.
+    """
     for _ in attempts():
         collection = yield from state.catalogue.current(namespace)
         if collection is None:
@@ -79,14 +86,17 @@ def _read(snapshot: OpenSnapshot, prefix: bytes, check: "_Check") -> Steps[None]
 
 
 class _Check:
-    """What one pass has found so far."""
+    """Checks the rows of one collection as they arrive in key order, and collects the problems for `report`."""
 
     def __init__(self, collection: Collection, suspects: Set[int]) -> None:
         self.differences = Differences(suspects)
         self._collection = collection
         self._indexes = {index.number: index for index in collection.ready_indexes}
         self._problems: dict[int, str] = {}  # of indexes, beside their entries
-        self._documents = self._counted = self._invalid = self._refused = 0
+        self._documents = 0
+        self._counted = 0
+        self._invalid = 0
+        self._refused = 0
         self._corrupt: list[bytes] = []  # the first keys of invalid documents
         self._large: dict[bytes, tuple[bytes, list[bytes]]] = {}  # by first piece: the document's key, and all pieces
         self._reading: tuple[bytes, list[bytes]] = (b"", [])  # the one whose pieces arrive, with those still to come
@@ -165,7 +175,7 @@ class _Check:
             self.differences.add_needed(Entry(index.number, put.key, put.value), encoded)
 
     def report(self) -> Document:
-        """The reply, after the last row."""
+        """Build the reply of `validate`, after the last row was added."""
         differences, names = self.differences, {number: index.name for number, index in self._indexes.items()}
         problems = dict.fromkeys(filter(differences.differs, names), "differs from the documents") | self._problems
         shared = [entry.number for entry in differences.missing if differences.is_shared(entry)]
@@ -201,6 +211,6 @@ class _Check:
 
 
 def _raise_if_of_memory(error: Exception) -> None:
-    """A lack of memory says nothing about the collection."""
+    """Raise the error again if it is a lack of memory, which is no sign of a damaged collection."""
     if isinstance(error, DocumentError) and error.code == Code.ExceededMemoryLimit:
         raise error

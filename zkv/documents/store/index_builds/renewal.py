@@ -1,9 +1,11 @@
-"""Rebuilds the indexes that are approximate, or whose entries come from an older version of a library.
+"""Rebuilds an index that is approximate, or whose entries come from an older version of a library.
 
-The new index is built beside the old one, and replaces it in one commit. Writes maintain both if the old one is
-approximate. Otherwise no gateway has both versions, so none changes the entries of either meanwhile. In both cases a
-unique index stays unique. If the build fails, the old index stays and records the error. Only a still newer version
-tries again, or this one after a `collMod`.
+The new index is built beside the old one, and replaces it in one commit. If the old index is approximate, writes
+maintain both. Otherwise no gateway has both versions of the library, so writes that would change the entries are
+refused meanwhile. In both cases a unique index stays unique.
+
+If the build fails, the old index stays and records the error. The rebuild is tried again only with a still newer
+library, or after a `collMod`.
 """
 
 from zkv.documents.errors import DocumentError
@@ -17,7 +19,7 @@ from zkv.documents.store.layout.requests import Steps
 
 
 def outdated(collection: Collection) -> list[Index]:
-    """The indexes that this process can renew now."""
+    """The indexes that this process can rebuild with a newer library. There are none while another build runs."""
     return list(filter(is_outdated, collection.indexes)) if all(one.is_ready for one in collection.indexes) else []
 
 

@@ -1,4 +1,4 @@
-"""The entries of a document in an index."""
+"""Computes the entries of a document in an index: its indexed values, encoded so that their bytes sort in order."""
 
 from collections.abc import Iterable, Mapping, Sequence
 from functools import lru_cache, partial
@@ -23,14 +23,14 @@ from zkv.documents.values.order import MISSING
 VALUES_BYTES_MAX: Final = 2_000  # of an entry, so that the encoded `_id` fits into the key, too
 HASH_BYTES: Final = 16
 KEPT_BYTES: Final = VALUES_BYTES_MAX - HASH_BYTES  # of longer values
-_CHANGING_OPTIONS: Final = frozenset(("sparse", "partialFilterExpression", "collation"))  # which entries there are
+_CHANGING_OPTIONS: Final = frozenset(("sparse", "partialFilterExpression", "collation"))  # they change the entries
 
 
 class Entries(NamedTuple):
-    """The encoded values of one document in an index.
+    """The entries of one document in one index, each as its encoded values.
 
-    `is_multikey`: they are not in the order of the documents, because of an array or of values that are too long.
-    `array_places`: the places of the fields in which they differ.
+    `is_multikey` says that the index must be marked as multikey: the document has several entries, or values that are
+    too long to keep their order. `array_places` has the positions of the fields in which the entries differ.
     """
 
     values: frozenset[bytes]
@@ -38,7 +38,7 @@ class Entries(NamedTuple):
     array_places: Sequence[int] = ()
 
     def needed_index(self, index: Index) -> Index | None:
-        """What the index must become before it gets these entries; None: it can stay."""
+        """The index with the multikey marks that these entries need, or None if it already has them."""
         if not self.is_multikey or (index.is_multikey and all(map(index.has_array, self.array_places))):
             return None
         return index.as_multikey(self.array_places)
@@ -48,9 +48,10 @@ NO_ENTRIES: Final = Entries(frozenset(), False)
 
 
 def entries_of(index: Index, document: Document, replaced: Document | None = None) -> Entries:
-    """The entries of a document. Raises DocumentError if the index cannot have it.
+    """Compute the entries of a document. Raises DocumentError if the index cannot hold it.
 
-    `replaced`: for a write, the document before it, or an empty one.
+    A write passes `replaced`: the previous document, or an empty one for an insert. Some limits apply only to values
+    that the write adds.
     """
     tick()
     if index.library:
@@ -64,7 +65,11 @@ def entries_of(index: Index, document: Document, replaced: Document | None = Non
 
 
 def _entries_of_stored_texts(index: Index, document: Document, replaced: Document | None) -> Entries:
-    """An index of an earlier release can have texts above the limit of ICU. Their documents can still change."""
+    """Compute the entries of a document that has a text above the limit for ICU.
+
+    An earlier release can have indexed such a text. It stays allowed, so that its document can still be changed or
+    deleted.
+    """
     if replaced is None:
         return on_indexed_texts(_entries, index, document, None)
     indexed: set[str] = set()
@@ -103,7 +108,10 @@ def _entries(index: Index, document: Document, replaced: Document | None) -> Ent
 
 
 def scalar_entry(index: Index, document: Document) -> bytes | None:
-    """The only entry of the document in the usual case, for speed. None: `entries_of` must find the entries."""
+    """A shortcut for the usual case: return the only entry of a document with short values and no arrays.
+
+    Returns None if the document or the index needs `entries_of`.
+    """
     if index.kind or not _CHANGING_OPTIONS.isdisjoint(index.options):
         return None
     values = b""
@@ -139,7 +147,7 @@ def _values_of_kind(index: Index, document: Document, replaced: Document | None 
 
 
 def sorted_entries(values: frozenset[bytes]) -> Iterable[bytes]:
-    """The values in order, for one loop. Other operations can run between many of them."""
+    """Sort the values of entries for one loop. If there are many, other operations can run during the loop."""
     return each(ordered(values)) if len(values) > limits.READ_ROWS else sorted(values)
 
 
@@ -166,7 +174,7 @@ def shortened(values: bytes) -> bytes:
 
 
 def key_value(index: Index, document: Mapping[str, Any], taken: bytes) -> Document:
-    """The values of the document's entry with these encoded values, for the message about a duplicate."""
+    """Find the field values of the document whose encoding is `taken`, for the message of a duplicate key."""
     paths, collation = [path for path, _ in index.fields], index.collation
     for values in each(() if index.kind else index_entries(document, paths)):
         compared = values if collation is None else on_indexed_texts(fold, list(values), collation)

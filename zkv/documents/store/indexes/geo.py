@@ -1,4 +1,4 @@
-"""The indexes `2dsphere` and `2d`. The column of a location has the names of the cells around it."""
+"""Defines the indexes `2dsphere` and `2d`. An entry names a grid cell that covers a part of the location."""
 
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
@@ -30,7 +30,7 @@ _NO_KEYS: Final = 16755
 
 
 def grid_of(index: Index) -> Grid:
-    """The cells of an index."""
+    """The grid of cells by which this index divides the sphere or the plane."""
     return _flat_grid(index.options) if index.kind == FLAT.name else Grid()
 
 
@@ -84,7 +84,7 @@ def _flat_grid(options: Mapping[str, Any]) -> Grid:
 def _entries(
     index: Index, document: Document, cells_of: Callable[[Grid, Any], list[Cell]]
 ) -> Sequence[tuple[Any, ...]]:
-    """A document without any location has no entry."""
+    """Compute the entries, with `cells_of` for the cells of each location. A document without one has no entry."""
     grid = grid_of(index)
     names = {
         path: {cell.name for value in each(values_at(document, path)) for cell in cells_of(grid, value)}
@@ -100,15 +100,16 @@ def _entries(
 
 
 def _written_entries(index: Index, document: Document, replaced: Document) -> Sequence[tuple[Any, ...]]:
-    """A write cannot add a shape above a limit. One that is stored has entries, so it can stay or be deleted."""
+    """Compute the entries for a write, which may keep a shape above the limits, but may not add one."""
     kept = [value for path in location_paths(index) for value in values_at(replaced, path)] if replaced else []
     return _entries(index, document, partial(_sphere_cells, kept=kept))
 
 
 def _sphere_cells(grid: Grid, value: Any, kept: list[Any] | None = None) -> list[Cell]:
-    """A line or a polygon has at least two cells. So an index that is not multikey has only points.
+    """The cells that cover a location in a `2dsphere` index.
 
-    `kept`: only these values may exceed a limit; None: all may.
+    A line or a polygon gets at least two cells, so an index that is not multikey has only points. Only the values in
+    `kept` may exceed the limits for shapes. If `kept` is None, any value may.
     """
     if value is None or value == [] or value == {}:
         return []
@@ -130,7 +131,7 @@ def _sphere_cells(grid: Grid, value: Any, kept: list[Any] | None = None) -> list
 
 
 def _flat_cells(grid: Grid, value: Any) -> list[Cell]:
-    """The value is a pair, or has pairs. Other types have no location."""
+    """The cells of a coordinate pair, or of a list of pairs, in a `2d` index. Other types have no location."""
     first = first_items(value, 1)
     locations = [value] if first and is_number(first[0]) else first_items(value, len(value) if first else 0)
     if not all(isinstance(one, list | Mapping) for one in each(locations)):

@@ -1,4 +1,4 @@
-"""What a kind of index defines, such as text or 2dsphere. An ordinary index has no kind."""
+"""The interface that each special kind of index implements, such as text or 2dsphere. An ordinary index has no kind."""
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
@@ -12,7 +12,7 @@ Field = tuple[str, bool]  # a column of the entries: its path, and whether it is
 
 
 class Definition(NamedTuple):
-    """`options`: the key and the kind's own options with their defaults, as `listIndexes` returns them."""
+    """A checked index specification: the columns of its entries, and its options as `listIndexes` returns them."""
 
     fields: tuple[Field, ...]
     options: dict[str, Any]
@@ -23,12 +23,15 @@ def _paths_of_fields(index: Index) -> Iterable[str]:
 
 
 class Kind(NamedTuple):
-    """A kind of index. Its `name` is stored with each index.
+    """The functions that make up one special kind of index. Its `name` is stored with each index of the kind.
 
-    `claims`: whether a field of a key, with its value, asks for this kind. `options`: the kind's own options.
-    `define`: checks a specification of `createIndexes`. `values`: the entries of a document, each with a value for each
-    of the index's `fields`. Both raise DocumentError. `paths`: what `values` reads of a document; None: anything.
-    `written`: in place of `values` for a write, if that can refuse more. It also gets the document before the write.
+    - `claims`: whether a field of a key pattern, with its value, asks for this kind.
+    - `options`: the names of the options that only this kind has.
+    - `define`: checks a specification of `createIndexes`. It raises DocumentError.
+    - `values`: computes the entries of a document, each with a value for each of the index's `fields`. It raises
+      DocumentError.
+    - `paths`: the paths that `values` reads of a document, or None if it can read any.
+    - `written`: replaces `values` for a write, if a write must refuse more. It also gets the previous document.
     """
 
     name: str
@@ -60,7 +63,7 @@ def ordered_field(path: str, direction: object) -> Field:
 
 
 def single_value(document: Document, path: str, code: int) -> Any:
-    """The value of a field that cannot be in an array; None: it is missing. Raises DocumentError with this code."""
+    """The value at a path, or None if it is missing. Raises DocumentError with `code` if the path meets an array."""
     value: Any = document
     for name in path.split("."):
         value = (as_document(value) or {}).get(name)

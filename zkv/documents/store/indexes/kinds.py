@@ -1,4 +1,4 @@
-"""The kinds of indexes beside the ordinary one."""
+"""Lists the special kinds of indexes, and finds the kind that a key pattern asks for."""
 
 from collections.abc import Mapping
 from itertools import starmap

@@ -1,4 +1,4 @@
-"""Checks what `createIndexes` was given."""
+"""Checks the index specifications of `createIndexes`, and compares them with the indexes that exist."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import starmap
@@ -27,9 +27,9 @@ _TOO_MANY_FIELDS: Final = 13103
 
 
 def new_indexes(collection: Collection, specs: Sequence[Mapping[str, Any]]) -> list[Index]:
-    """The indexes that are not among the ready ones, with their numbers, as one build. Raises DocumentError.
+    """Turn specifications into the numbered indexes of one build, without those that exist. Raises DocumentError.
 
-    One with the name of a ready index replaces that: see `_adds_normalization`.
+    A new index can have the name of a ready one, which it then replaces: see `_adds_normalization`.
     """
     added: list[Index] = []
     kept = list(collection.ready_indexes)
@@ -59,7 +59,10 @@ def _adds_normalization(index: Index, other: Index) -> bool:
 
 
 def _check_id_collation(collection: Collection, index: Index) -> None:
-    """Release 0.2.0 has accepted a built-in collation, and had no collections with a default one."""
+    """Raise DocumentError if a specification gives the index of `_id` another collation than the collection has.
+
+    Without a default collation, a built-in one is still accepted, because release 0.2.0 accepted it.
+    """
     if collection.collation is None and (not index.library or needs_table(index)):
         return
     if index.kind or index.options.get("collation") == collection.options.get("collation"):
@@ -90,7 +93,7 @@ def _check_size(index: Index, indexes: int) -> None:
 
 
 def is_related(index: Index, others: Sequence[Index]) -> bool:
-    """Whether one of the others equals the index or conflicts with it."""
+    """Whether one of `others` has the name or the identity of the index, so that it equals it or conflicts with it."""
     return any(index.name == other.name or _identity(index) == _identity(other) for other in others)
 
 
@@ -172,7 +175,7 @@ def _unsupported(spec: Mapping[str, Any]) -> Iterator[str]:
 
 
 def _identity(index: Index) -> tuple[object, ...]:
-    """What two indexes of a collection cannot have in common."""
+    """The properties that identify an index. Two indexes of a collection cannot have the same identity."""
     filter, collation = index.partial_filter and _conditions(index.partial_filter), index.declared_collation
     if index.kind == "text":
         return (index.kind,)  # a collection has at most one
@@ -182,7 +185,7 @@ def _identity(index: Index) -> tuple[object, ...]:
 
 
 def _meaning(index: Index) -> tuple[object, ...]:
-    """What is equal in two statements of one index."""
+    """The properties that must be equal for a specification to repeat an existing index of the same name."""
     flags = ("unique", "sparse", "hidden")
     others = {name: value for name, value in index.options.items() if name not in flags and value is not None}
     if index.partial_filter is not None:

@@ -1,4 +1,7 @@
-"""Text indexes. An entry has the fields before the text, a term, and the fields after the text."""
+"""Defines text indexes. A document has one entry for each term of its texts.
+
+In a compound index, the entry also has the values of the key's other fields, before and after the term.
+"""
 
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final

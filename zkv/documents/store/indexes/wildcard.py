@@ -1,6 +1,7 @@
-"""Wildcard indexes. An entry has the fields before the wildcard, a path, a value there, and the remaining fields.
+"""Defines wildcard indexes. A document has one entry for each indexed path and value.
 
-Objects have no entries, but their fields do. An array has one for each element.
+An object has no entry itself, but its fields do. An array has an entry for each element. In a compound index, the entry
+also has the values of the key's other fields, before and after the path and its value.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence

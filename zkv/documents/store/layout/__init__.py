@@ -1,6 +1,7 @@
-"""Says which rows hold a collection, and how documents and outcomes are encoded in them.
+"""Defines which rows hold a collection, and how documents and the outcomes of writes are encoded in them.
 
-Begin with `keys` for the rows and `requests` for what the store asks of zkv. `collection` is the catalogue's record of
-a collection, `stored_documents` and `large_values` are the values of documents, and `sessions` has the outcomes of
-retryable writes.
+Begin with `keys`, which lists the rows, and `requests`, which builds the reads and atomic batches that the store sends
+to zkv. `collection` is the catalogue's record of a collection and its indexes. `stored_documents` has the value of a
+document's row, and `large_values` splits a value that is too large for one row. `retryable_writes` stores the outcome
+of a write, so that a driver can safely repeat it. The modules with `bson` in their names encode and decode.
 """

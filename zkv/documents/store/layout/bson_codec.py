@@ -1,4 +1,4 @@
-"""BSON bytes and the values that filters and updates work with."""
+"""Converts between BSON bytes and the Python values that filters and updates work with."""
 
 from collections.abc import Mapping
 from typing import Any, Final
@@ -23,7 +23,11 @@ _UNENCODABLE: Final = (InvalidDocument, OverflowError, RecursionError, TypeError
 
 
 class Repeated(str):
-    """A name that occurs again later in its object. It equals no plain name, so paths find the last field."""
+    """A field name that occurs again later in the same BSON object.
+
+    It is not equal to any ordinary string. So a dict can hold all occurrences of the name, and a path finds the last
+    one.
+    """
 
     occurrence: int
 
@@ -54,7 +58,7 @@ def decode(content: bytes) -> Document:
 
 
 def decode_joined(contents: bytes) -> list[Document]:
-    """Decode small documents that follow each other, without ticks. Raises DocumentError."""
+    """Decode the concatenated BSON of several small documents in one call, without ticks. Raises DocumentError."""
     try:
         return bson.decode_all(contents, _OPTIONS)
     except (InvalidBSON, RecursionError) as error:
@@ -72,9 +76,10 @@ def encodes_to(decoded: Document, content: bytes) -> bool:
 
 
 def encode(document: Mapping[str, Any]) -> bytes:
-    """Encode a document, also one with `Verbatim` values. Raises DocumentError.
+    """Encode a document, which may have `Verbatim` values. Raises DocumentError.
 
-    A `Repeated` name is left out unless its plain name follows: otherwise paths would find its value.
+    A field with a `Repeated` name is kept only if a later field has the same name as an ordinary string. Otherwise it
+    would become the last occurrence, and paths would find its hidden value.
     """
     try:
         return bson.encode(document, codec_options=_OPTIONS)
@@ -85,7 +90,7 @@ def encode(document: Mapping[str, Any]) -> bytes:
 
 
 def encode_exactly(document: Mapping[str, Any]) -> bytes:
-    """Encode each field of a document, in their order. Raises DocumentError."""
+    """Encode all fields of a document in their order, including repeated names. Raises DocumentError."""
     return _encode_fields(document, keeps_all=True)
 
 
@@ -107,7 +112,10 @@ def element(name: str, value: Any, *, keeps_all: bool = True) -> bytes:
 
 
 def encode_result(document: Mapping[str, Any]) -> bytes:
-    """Encode a computed document, which can be far larger than its memory. Raises DocumentError."""
+    """Check the limits of a computed document, and encode it. Raises DocumentError.
+
+    The check comes first because the BSON can be far larger than the document is in memory, where values are shared.
+    """
     return encode(check_result(document))
 
 

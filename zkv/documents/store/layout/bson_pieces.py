@@ -1,6 +1,7 @@
-"""Decodes large BSON in pieces, with ticks. One call of `bson` takes seconds for millions of small values.
+"""Decodes a large BSON document piece by piece, so that other operations can run in between.
 
-A piece is a series of whole fields. This module only finds their borders; `bson` checks and decodes them.
+One call of the library `bson` takes seconds for millions of small values. A piece is a series of whole fields. This
+module only finds the borders of the pieces and calls `tick`; `bson` checks and decodes them.
 """
 
 from collections.abc import Iterator
@@ -22,7 +23,7 @@ _REGEX_TYPE: Final = 11
 _CODE_TYPE: Final = 13
 _SCOPED_CODE_TYPE: Final = 15
 _WITH_FIELDS: Final = (OBJECT_TYPE, ARRAY_TYPE, _SCOPED_CODE_TYPE)
-# The bytes of a value by its type: always so many, or so many more than its first four say.
+# The size of a value by its BSON type: either fixed, or the length in its first four bytes plus a constant.
 _FIXED: Final = {1: 8, 6: 0, 7: 12, 8: 1, 9: 8, 10: 0, 16: 4, 17: 8, 18: 8, 19: 16, 127: 0, 255: 0}
 _BESIDE_LENGTH: Final = {2: 4, OBJECT_TYPE: 0, ARRAY_TYPE: 0, 5: 5, 12: 16, 13: 4, 14: 4, 15: 0}
 _LENGTH: Final = Struct("<I")
@@ -32,7 +33,10 @@ Options = CodecOptions[dict[str, Any]]
 
 
 class _Piece(NamedTuple):
-    """Fields from `start` to `end`. `inner`: where the value begins, if it is one large field with own fields."""
+    """The fields between the offsets `start` and `end`.
+
+    If the piece is a single large field with nested fields, `inner` is the offset of its value. Otherwise it is 0.
+    """
 
     start: int
     end: int
@@ -59,7 +63,7 @@ def enclosed(elements: bytes) -> bytes:
 
 
 def value_end(content: bytes, kind: int, start: int) -> int:
-    """Return where the value of this type ends that begins at `start`."""
+    """Return the offset after the value that begins at `start` and has the BSON type `kind`."""
     if kind in _FIXED:
         return start + _FIXED[kind]
     if kind == _REGEX_TYPE:
@@ -69,7 +73,7 @@ def value_end(content: bytes, kind: int, start: int) -> int:
 
 
 def _pieces(content: bytes, start: int, end: int) -> Iterator[_Piece]:
-    """Divide the object or array from `start` to `end`."""
+    """Divide the object or array between the offsets `start` and `end` into pieces of about PIECE_BYTES."""
     last = end - 1
     if end - start < _EMPTY_BYTES or _LENGTH.unpack_from(content, start)[0] != end - start or content[last]:
         raise InvalidBSON("an object or array has an invalid length")
@@ -137,7 +141,10 @@ def _is_reference(fields: dict[str, Any]) -> bool:
 
 
 def _surviving_names(content: bytes, start: int, end: int, options: Options) -> dict[str, None] | None:
-    """The names of an object. None: one is repeated, or a value can change."""
+    """The field names of an object, or None if decoding and encoding can change the object.
+
+    That can happen if a name is repeated, or if a value has a form that `bson` does not keep.
+    """
     names: dict[str, None] = {}
     for piece in _pieces(content, start, end):
         if piece.inner:
@@ -174,5 +181,5 @@ def _large_value_survives(content: bytes, field: _Piece, options: Options) -> bo
 
 
 def _encoded(fields: dict[str, Any], options: Options) -> bytes:
-    """The fields in their order, without a length and an end."""
+    """Encode the fields in their order, without the length and the final zero of a document."""
     return bson.encode({"": fields}, codec_options=options)[10:-2]

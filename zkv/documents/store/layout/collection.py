@@ -28,16 +28,25 @@ class Namespace(NamedTuple):
 
 
 class Index(NamedTuple):
-    """An index. Its `number` is never used for another index of the collection.
+    """The definition and the state of one index, as the index row stores them.
 
-    `fields`: (path, descending). `options`: what `createIndexes` was given beside the key and the name. `is_ready`: all
-    documents have their entries. `is_multikey`: a document may have several entries. `build`: equal in the unready
-    indexes of one command, which become ready or are dropped together. `has_progress_rows`: the build has had its row
-    in each bucket from its start, unlike one of release 0.2.0. `kind`: a name of `KINDS`; empty: an ordinary index.
-    `library`: the version of Snowball, ICU or the collation table that the entries depend on, if any.
-    `array_places`: the places in `fields` at which the entries of one document can differ; None: any. A gateway of
-    release 0.2.0 would not maintain them, so an index has them only if `is_upgraded` held at its creation.
-    `failed_renewal`: the newer library with which it could not be rebuilt, and the error; empty: there was none.
+    Invariant: a `number` is never used again for another index of the collection, so entries of a dropped index cannot
+    be taken for those of a new one.
+
+    - `fields`: the pairs (path, descending) of the key.
+    - `options`: what `createIndexes` was given beside the name.
+    - `is_ready`: all documents have their entries, so queries may use the index.
+    - `is_multikey`: a document may have several entries.
+    - `build`: a number that the unready indexes of one command share. They become ready together, or are dropped
+      together.
+    - `has_progress_rows`: the build has had a progress row in each bucket from its start. A build of release 0.2.0 has
+      not.
+    - `kind`: a name of `KINDS`, such as "text". It is empty for an ordinary index.
+    - `library`: the version of Snowball, ICU or the collation table that the entries depend on, if any.
+    - `array_places`: the positions in `fields` at which the entries of one document can differ; None means any
+      position. A gateway of release 0.2.0 would not maintain them, so an index has them only if `is_upgraded` held
+      at its creation.
+    - `failed_renewal`: after a failed rebuild with a newer library, that library and the error. Otherwise it is empty.
     """
 
     number: int
@@ -54,11 +63,11 @@ class Index(NamedTuple):
     failed_renewal: tuple[str, ...] = ()
 
     def has_array(self, place: int) -> bool:
-        """Whether a document may have several values in the field at this place."""
+        """Whether a document may have several values in the field at this position of `fields`."""
         return self.is_multikey and (self.array_places is None or place in self.array_places)
 
     def as_multikey(self, array_places: Sequence[int]) -> "Index":
-        """The index as it must be before it gets a document with several values at these places."""
+        """Return the index marked as multikey, for a document with several values at these positions of `fields`."""
         known = self.array_places
         places = None if known is None else tuple(sorted({*known, *array_places}))
         return self._replace(is_multikey=True, array_places=places)
@@ -70,18 +79,21 @@ class Index(NamedTuple):
 
     @property
     def is_sparse(self) -> bool:
-        """Whether documents without all of the fields have no entry."""
+        """Whether a document that has none of the indexed fields gets no entry."""
         return bool(self.options.get("sparse"))
 
     @property
     def partial_filter(self) -> Mapping[str, Any] | None:
-        """The filter of the documents that have entries; None: all."""
+        """The filter that a document must match to get entries, or None if the index is not partial."""
         given: Mapping[str, Any] | None = self.options.get("partialFilterExpression")
         return given
 
     @property
     def collation(self) -> Collation | None:
-        """How the entries compare strings; None: by their bytes. If they are approximate, no query has it."""
+        """The collation in which the entries compare strings, or None if they compare bytes.
+
+        An approximate index returns a collation that no query has. So no query uses it to compare strings.
+        """
         return approximate_collation(self.options["collation"]) if self.is_approximate else self.declared_collation
 
     @property
@@ -97,7 +109,7 @@ class Index(NamedTuple):
 
     @property
     def prefix(self) -> bytes:
-        """What follows the prefix of a bucket in each entry."""
+        """The bytes that follow the prefix of a bucket in the key of each entry."""
         return index_prefix(self.number, is_unique=self.is_unique)
 
     @property
@@ -114,15 +126,24 @@ class Index(NamedTuple):
 
 
 class Collection(NamedTuple):
-    """A collection as of the versions of its index rows: one row for each of `roots`.
+    """What a client knows about one collection: where its rows are, its options and its indexes.
 
-    A write requires these versions, so it keeps exactly the indexes that the collection has. `next_index` is the number
-    of the next new index. `validation`: see `validation_of`. `name_versions`: the versions that its row of the
-    catalogue had before changes of the options, then the present one. `former`: the collections that had its name
-    lately, for `former_prefixes`; None: no attempt of a retryable write can have ended elsewhere.
+    The object is immutable, and can be out of date. Invariant: each change of the collection gives its index rows new
+    versions, and each write requires the `versions` that it has seen. So a write maintains exactly the indexes that
+    exist when it commits.
 
-    `root_prefixes`: none, unless its buckets can be cut. `earlier_count`: its documents when it got roots.
-    `declared_key`: the one that `shardCollection` was given.
+    - `id`: the random bytes that begin all keys of the collection.
+    - `prefixes`: the key prefix of each bucket.
+    - `next_index`: the number that the next new index gets.
+    - `versions`: the version of the index row of each bucket, in the order of `roots`.
+    - `validation`: the encoded validator; see `validation_of`.
+    - `name_versions`: the versions of the collection's row in the catalogue. Those from before changes of the options
+      come first, and the present one is last.
+    - `former`: the collections that had this name lately, encoded for `former_prefixes`. If it is None, no attempt of a
+      retryable write can have stored its outcome elsewhere.
+    - `root_prefixes`: the prefix of each bucket root. It is empty until the buckets get roots.
+    - `earlier_count`: the number of documents when the buckets got their roots. The counts in the roots start at 0.
+    - `declared_key`: the shard key that `shardCollection` was given.
     """
 
     namespace: Namespace
@@ -143,30 +164,40 @@ class Collection(NamedTuple):
 
     @property
     def roots(self) -> tuple[bytes, ...]:
-        """For each bucket, the prefix of its index row, count, descriptions and sessions."""
+        """For each bucket, the prefix of its index row, count, descriptions and sessions.
+
+        That is the bucket root if there is one, and else the bucket itself.
+        """
         return self.root_prefixes or self.prefixes
 
     @property
     def has_roots(self) -> bool:
-        """Whether the rows of a bucket can be in several shards, so that their versions do not compare."""
+        """Whether the buckets have roots. Their rows can then be in several shards, whose versions are unrelated."""
         return bool(self.root_prefixes)
 
     def with_roots(self) -> "Collection":
-        """The same collection with a root for each bucket."""
+        """Return the same collection with a root for each bucket."""
         return self._replace(root_prefixes=bucket_prefixes(self.id + ROOT, is_sharded=self.is_sharded))
 
     @property
     def shard_key(self) -> Mapping[str, Any] | None:
-        """The key that clients see; None: they see an unsharded collection. It does not place documents."""
+        """The shard key that clients see, or None for an unsharded collection. It does not place documents."""
         return self.declared_key or (HASHED_ID if self.is_sharded else None)
 
     def entry_prefix(self, bucket: int, index: Index) -> bytes:
-        """The prefix of the entries of a bucket's documents. The first bucket has all of a unique index."""
+        """The key prefix of the entries that the documents of this bucket have in the index.
+
+        All entries of a unique index are in the first bucket, so that equal values meet at the same key.
+        """
         return self.prefixes[0 if index.is_unique else bucket] + index.prefix
 
     @property
     def ready_indexes(self) -> list[Index]:
-        """The indexes that clients see beside that of `_id`, which has entries only if there is a default collation."""
+        """The indexes that clients see, without the index of `_id`.
+
+        The index of `_id` is among `indexes` only if the collection has a default collation. Otherwise the keys of the
+        documents serve as that index.
+        """
         return [index for index in self.indexes if index.is_ready and index.name != ID_INDEX]
 
     @property
@@ -177,13 +208,13 @@ class Collection(NamedTuple):
 
     @property
     def collation(self) -> Collation | None:
-        """How commands and indexes without a collation compare strings; None: by their bytes."""
+        """The default collation for commands and indexes, or None if strings compare by their bytes."""
         if "collation" not in self.options:
             return None
         return next((index.declared_collation for index in self.indexes if index.name == ID_INDEX), None)
 
     def folds_id(self, encoded_id: bytes) -> bool:
-        """Whether an `_id` with another encoding can equal this one in the default collation."""
+        """Whether the default collation can make this `_id` equal to an `_id` with other bytes, as "a" and "A"."""
         return "collation" in self.options and encoded_id[0] in (STRING, OBJECT) and self.collation is not None
 
     def index_numbered(self, number: int) -> Index | None:
@@ -205,7 +236,7 @@ class Collection(NamedTuple):
         return len(self.prefixes) > 1
 
     def bucket(self, content: bytes) -> int:
-        """The bucket of an encoded `_id` or of a session."""
+        """The number of the bucket for `content`, which is an encoded `_id` or the id of a session."""
         return bucket_of(content, len(self.prefixes))
 
 
@@ -220,7 +251,7 @@ def encode_name_row(collection: Collection) -> bytes:
 
 
 def decode_name_row(namespace: Namespace, value: bytes, version: int) -> Collection:
-    """The collection without its indexes."""
+    """Decode a collection's row in the catalogue. The result has no indexes yet: `with_indexes` adds them."""
     row = decode(value)
     prefixes = bucket_prefixes(row["id"], is_sharded=row["sharded"])
     versions = (*map(int, row.get("earlier", ())), version)
@@ -230,12 +261,15 @@ def decode_name_row(namespace: Namespace, value: bytes, version: int) -> Collect
 
 
 def encode_former(collection: Collection) -> bytes:
-    """The former collections of the name, after this one has lost it. A `*` follows the id of a sharded one."""
+    """Encode the list of former collections that the name has after this collection has lost it.
+
+    The list has their ids, the newest first. A `*` follows the id of a sharded collection.
+    """
     return b" ".join(_all_former(collection)[: limits.FORMER_COLLECTIONS_MAX])
 
 
 def forgotten_prefixes(collection: Collection) -> list[bytes]:
-    """The `roots` of the former collections that `encode_former` leaves out."""
+    """The `roots` of the oldest former collections, which no longer fit into the list of `encode_former`."""
     return former_prefixes(b" ".join(_all_former(collection)[limits.FORMER_COLLECTIONS_MAX :]))
 
 
@@ -245,12 +279,12 @@ def _all_former(collection: Collection) -> list[bytes]:
 
 
 def former_prefixes(former: bytes) -> list[bytes]:
-    """The `roots` of the former collections."""
+    """Decode a result of `encode_former` to the `roots` of all collections in it."""
     return [one for old in former.split() for one in bucket_prefixes(old.rstrip(b"*"), is_sharded=old.endswith(b"*"))]
 
 
 def encode_indexes(indexes: Sequence[Index], next_index: int, validation: bytes) -> bytes:
-    """The value of the index rows."""
+    """Encode the value of the index row, which is the same in all buckets."""
     return encode(
         {
             "next": next_index,
@@ -274,9 +308,11 @@ def encode_indexes(indexes: Sequence[Index], next_index: int, validation: bytes)
 
 
 def _stored_options(index: Index) -> Document:
-    """The options in the row. A gateway of 0.2.0 would give an index of a new kind or collation wrong entries.
+    """The options of an index as the index row stores them.
 
-    So it finds a collation that it refuses, and a filter, which makes it compute the entries for each write.
+    A gateway of release 0.2.0 would write wrong entries into an index with a newer kind or collation. So the options of
+    such an index are wrapped in two decoys: a partial filter, which makes that gateway compute the entries for each
+    write, and a collation that it then refuses.
     """
     is_new_collation = index.name == ID_INDEX or {"collation", "partialFilterExpression"} <= index.options.keys()
     if not (index.kind or index.library or is_new_collation):
@@ -287,7 +323,7 @@ def _stored_options(index: Index) -> Document:
 
 
 def with_indexes(collection: Collection, value: bytes, versions: Sequence[int]) -> Collection:
-    """The collection with the indexes in the value of an index row."""
+    """Return the collection with the indexes and the validator that are decoded from the value of an index row."""
     content = decode(value)
     indexes = tuple(
         Index(
@@ -315,5 +351,5 @@ def with_indexes(collection: Collection, value: bytes, versions: Sequence[int]) 
 
 
 def index_row_keys(prefixes: Sequence[bytes]) -> list[bytes]:
-    """The keys of the index rows."""
+    """The key of the index row under each of these prefixes."""
     return [prefix + INDEXES for prefix in prefixes]

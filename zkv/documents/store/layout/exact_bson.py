@@ -1,8 +1,11 @@
-"""Documents whose bytes change by decoding and encoding.
+"""Preserves documents whose bytes would change by decoding and encoding.
 
-`bson` turns a symbol into a string and undefined into null, drops repeated names and unknown flags of regular
-expressions, and sorts the fields of a DBRef. This module decodes such a document with these parts as bytes.
-Whatever returns or stores a value of a stored document takes it from here. Filters and indexes use the decoded forms.
+The library `bson` turns a symbol into a string and undefined into null, drops repeated names and unknown flags of
+regular expressions, and sorts the fields of a DBRef. This module decodes such a document to its exact form, in which
+these parts keep their bytes.
+
+Code that returns or stores a value of a stored document uses the exact form. Filters and indexes use the ordinary
+decoded form.
 """
 
 from collections import Counter
@@ -35,7 +38,7 @@ _FILTERS: Final = ("$match", "restrictSearchWithMatch")
 
 
 class Inexact(Document):
-    """A statement or command that has lost something by decoding. `content` has its bytes."""
+    """A decoded statement or command that no longer encodes to the bytes that were sent. `content` has these bytes."""
 
     def __init__(self, decoded: Document, content: bytes) -> None:
         super().__init__(decoded)
@@ -43,7 +46,7 @@ class Inexact(Document):
 
 
 def with_bytes(decoded: Document, content: bytes) -> Document:
-    """Return the decoded document; as `Inexact` if it does not give these bytes again. Raises DocumentError."""
+    """Return `decoded`, wrapped as `Inexact` if it does not encode to `content` again. Raises DocumentError."""
     return decoded if encodes_to(decoded, content) else Inexact(decoded, content)
 
 
@@ -58,7 +61,7 @@ def exact_document(content: bytes) -> Document:
 
 
 def exact_documents(contents: Sequence[bytes]) -> Iterator[Document]:
-    """Yield `exact_document` of each. Small ones are decoded and checked together, which is several times quicker."""
+    """Decode stored documents without loss. Small ones are decoded together, which is several times quicker."""
     for start in range(0, len(contents), len(_ITEM_PREFIXES)):
         some = contents[start : start + len(_ITEM_PREFIXES)]
         if sum(map(len, some)) > TOGETHER_BYTES:
@@ -72,15 +75,16 @@ def exact_documents(contents: Sequence[bytes]) -> Iterator[Document]:
 
 
 def with_exact_literals(command: Inexact) -> Document:
-    """Return a decoded `aggregate` command whose expressions have the values that were sent."""
+    """Return a decoded `aggregate` command in which the literals of expressions keep the bytes that were sent."""
     exact = decode_exactly(command.content)
     return command | {name: _literals(exact[name]) for name in ("pipeline", "let") if name in command}
 
 
 def exact_result(content: bytes, compute: Callable[[], Mapping[str, Any]]) -> bytes | None:
-    """Compute a document again, from results of `decode_exactly`. None: that fails, or gives other values.
+    """Compute a result again from exact forms, and return its BSON.
 
-    `content` is the result for the decoded values.
+    `content` is the result that was computed from the ordinary decoded values, and `compute` repeats that with results
+    of `decode_exactly`. Returns None if `compute` fails, or if its result decodes to other values than `content`.
     """
     with suppress(DocumentError):
         exact = encode_exactly(compute())
@@ -105,7 +109,7 @@ def decode_exactly(content: bytes) -> Document:
 
 
 def without_bytes(value: Any) -> Any:
-    """Return a part of a result of `decode_exactly` with decoded values. The order of its fields stays."""
+    """Replace the `Verbatim` values in a part of an exact form by their decoded values. The order of fields stays."""
     if isinstance(value, dict):
         return {name: without_bytes(part) for name, part in each(value.items())}
     if isinstance(value, list):
@@ -114,18 +118,18 @@ def without_bytes(value: Any) -> Any:
 
 
 def as_decoded(value: T) -> T:
-    """Return a value that can have parts from `decode_exactly`, as `bson` decodes it."""
+    """Convert a value that can have exact parts to what `bson` would decode it to."""
     decoded: T = decode(encode({"": value}))[""]
     return decoded
 
 
 def with_id(content: bytes, identifier: object) -> bytes:
-    """Return valid BSON without an `_id` with this one as its first field."""
+    """Add `identifier` as the first field `_id` to valid BSON that has no `_id`."""
     return enclosed(element("_id", identifier) + content[4:-1])
 
 
 def with_id_first(content: bytes, decoded: Document) -> bytes:
-    """Return valid BSON with its `_id` as the first field."""
+    """Move the `_id` of valid BSON to the front, and keep the bytes of all fields."""
     if next(reversed(decoded)) == "_id" and encode({"": decoded})[6:-1] == content:  # as some drivers send each one
         own = element("_id", decoded["_id"])
         return enclosed(own + content[4 : -1 - len(own)])
@@ -140,7 +144,7 @@ def with_id_first(content: bytes, decoded: Document) -> bytes:
 
 
 def only_id(content: bytes) -> bytes:
-    """Return valid BSON without other fields than its `_id`."""
+    """Return a BSON document that has only the `_id` field of `content`."""
     for kind, name, value in _elements(content):
         if name == "_id":
             return enclosed(b"%c_id\0%b" % (kind, value))
@@ -154,7 +158,7 @@ def single_fields(content: bytes) -> Iterator[tuple[str, bytes]]:
 
 
 def documents_in(content: bytes, field: str) -> list[bytes] | None:
-    """Return the BSON of each item of a field of valid BSON. None: the field is no array of documents."""
+    """Return the BSON of each document in the array `field` of `content`, or None if it is no array of documents."""
     kind, array = 0, b""
     for own_kind, name, value in _elements(content):
         if name == field:
@@ -170,7 +174,7 @@ def documents_in(content: bytes, field: str) -> list[bytes] | None:
 
 
 def _literals(spec: Any) -> Any:
-    """Return a part of an exact pipeline as stages take it: without repeated names, and with decoded filters."""
+    """Convert a part of an exact pipeline for its stages: drop repeated names, and decode the values in filters."""
     if isinstance(spec, list):
         return list(map(_literals, each(spec)))
     if not isinstance(spec, dict):

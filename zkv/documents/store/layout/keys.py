@@ -1,12 +1,13 @@
 """Where collections, documents and indexes lie in the table `documents`.
 
-All keys of a collection begin with its random id. A sharded collection has 16 buckets, and the digit of the bucket
-follows the id. The delimiter then ends the part of the key that no split of the table can cut. So all rows of a bucket
-are in one shard, and an atomic batch on them costs one log entry:
+All keys of a collection begin with its random id. Its rows are divided into buckets: one for an ordinary collection,
+and 16 for a sharded one, where the digit of the bucket follows the id. The part of a key before the `/` is its key
+group, which an ordinary split of the table never divides. So all rows of a bucket are in one shard, and an atomic batch
+on them costs one log entry. The letter after the `/` is the kind of the row:
 
-    ID [BUCKET] / c                        the indexes and the validator, equal in all buckets
+    ID [BUCKET] / c                        the index row: all index definitions and the validator; equal in all buckets
     ID [BUCKET] / d ENCODED_ID             a document as BSON
-    ID [BUCKET] / e [NUMBER]               what the last changes of documents were, for change streams
+    ID [BUCKET] / e [NUMBER]               descriptions of the last changes of documents, for change streams
     ID [BUCKET] / f NUMBER                 copies of documents that the same commit has changed again; they expire
     ID [BUCKET] / i INDEX VALUES ENCODED_ID    an entry of an index; the value is the length of VALUES
     ID [BUCKET] / j                        what was last done to the collection, for change streams; it expires
@@ -42,9 +43,12 @@ are in one shard, and an atomic batch on them costs one log entry:
     catalogue/ x NONCE DATABASE            the collections that a drop of the database must still drop
     gateways/ KIND / NAME                  the addresses of a running MongoDB gateway; it expires
 
-Before a bucket is cut into several shards, it gets a root: the group `ID ! [BUCKET] /`, which is never cut. The rows
-c, e, j, n, r and s are then written there. `!` sorts before all buckets, so the shard of a root commits, without
-locks.
+A bucket that outgrows its shard is cut: its key group is divided among several shards. Before the first cut, it gets a
+bucket root: the key group `ID ! [BUCKET] /`, which is never cut. The rows c, e, j, n, r and s are then written in the
+root. `!` sorts before all buckets, so in a write over several shards, the shard of the root commits and needs no locks.
+
+The rows c, e and n are the markers of a bucket. Each write of documents and each change of the collection changes one
+of them. So a reader that finds the markers unchanged knows that no document of the bucket has changed.
 """
 
 from typing import Final
@@ -90,7 +94,7 @@ RENAMED: Final = b"r"
 SESSION: Final = b"s"
 UNIQUE_ENTRY: Final = b"u"
 BUILD: Final = b"z"
-MARKERS: Final = (INDEXES, DESCRIPTION, COUNT)  # each write of documents or change of the collection changes one
+MARKERS: Final = (INDEXES, DESCRIPTION, COUNT)  # see the docstring of the module
 
 COLLECTION_ID_BYTES: Final = 16  # longer than the first part of all other keys
 INDEX_NUMBER_BYTES: Final = 2
@@ -99,30 +103,30 @@ ROOT: Final = b"!"
 
 
 SESSION_TTL_MS: Final = 1_800_000  # drivers end a session that was not used for this time
-# Of the outcome of a transaction. An application can repeat a commit by itself, also after the end of its session.
+# The TTL of a transaction's outcome. An application can repeat a commit by itself, also after its session has ended.
 OUTCOME_TTL_MS: Final = 86_400_000
-# Of a session's row before its first commit. It is short, because each commit that a full table refuses leaves one.
+# The TTL of a session's row before its first commit. It is short: each commit that a full table refuses leaves one.
 PLACEHOLDER_TTL_MS: Final = 60_000
-KEEP_CHANGES_S: Final = 86_400.0  # so long, a change stream can continue after an interruption
+KEEP_CHANGES_S: Final = 86_400.0  # an interrupted change stream can resume within this time
 
 
 def name_key(database: str, collection: str) -> bytes:
-    """The catalogue's row of a collection."""
+    """The key of the catalogue's row that maps this name to a collection or view."""
     return CATALOGUE_NAMES + f"{database}\0{collection}".encode()
 
 
 def former_key(database: str, collection: str) -> bytes:
-    """The catalogue's row with the collections that had this name."""
+    """The key of the catalogue's row that lists the collections that had this name before."""
     return CATALOGUE_FORMER + f"{database}\0{collection}".encode()
 
 
 def sessions_of_name(database: str, collection: str) -> bytes:
-    """What stands in place of a bucket's prefix in the rows of sessions that belong to a name without a collection."""
+    """The prefix of the session rows that belong to a name, for the times when no collection has that name."""
     return former_key(database, collection) + b"\0"
 
 
 def transaction_key(session: bytes) -> bytes:
-    """The row with the outcome of a session's last transaction. The hash spreads them over the shards."""
+    """The key of the outcome of a session's last transaction. A hash spreads these keys over the shards."""
     return b"%02xtransactions/%b" % (crc32(session) & 0xFF, session)
 
 
@@ -134,37 +138,37 @@ def bucket_prefixes(collection_id: bytes, *, is_sharded: bool) -> tuple[bytes, .
 
 
 def is_in_bucket(key: bytes) -> bool:
-    """Whether the key is one of a collection."""
+    """Whether the key belongs to a collection, as opposed to the catalogue, a transaction's outcome or a gateway."""
     return len(key_group_of(key)) >= COLLECTION_ID_BYTES
 
 
 def is_in_root(key: bytes) -> bool:
-    """Whether this key of a collection is in a root."""
+    """Whether this key of a collection is in a bucket root."""
     return key[COLLECTION_ID_BYTES : COLLECTION_ID_BYTES + 1] == ROOT
 
 
 def root_of(key: bytes) -> bytes:
-    """The prefix of the root that the bucket of this key has, or would get."""
+    """The prefix of the root of this key's bucket, whether or not the bucket has a root yet."""
     return key[:COLLECTION_ID_BYTES] + ROOT + bucket_prefix_of(key)[COLLECTION_ID_BYTES:]
 
 
 def bucket_prefix_of(key: bytes) -> bytes:
-    """The prefix of the bucket with this key, which can be in its root."""
+    """The prefix of the bucket to which this key belongs. A key in a bucket root belongs to that root's bucket."""
     return key_group_of(key).replace(ROOT, b"") + SLASH
 
 
 def bucket_of(content: bytes, buckets: int) -> int:
-    """The bucket of an encoded `_id` or of a session."""
+    """The number of the bucket for `content`, which is an encoded `_id` or the id of a session."""
     return crc32(content) % buckets if buckets > 1 else 0
 
 
 def key_group_of(key: bytes) -> bytes:
-    """The part of the key that no split cuts."""
+    """The key group: the part of the key before the delimiter. Only a cut puts one key group into several shards."""
     return key[: key.index(SLASH)]
 
 
 def kind_of(key: bytes) -> bytes:
-    """The letter after the delimiter."""
+    """The kind of the row, such as DOCUMENT or ENTRY: the letter after the delimiter."""
     at = key.index(SLASH) + 1
     return key[at : at + 1]
 
@@ -176,10 +180,10 @@ def index_number_of(key: bytes) -> int:
 
 
 def index_prefix(number: int, *, is_unique: bool) -> bytes:
-    """What follows the prefix of the bucket in all entries of an index."""
+    """The bytes that follow the prefix of the bucket in the keys of all entries of an index."""
     return (UNIQUE_ENTRY if is_unique else ENTRY) + index_number_bytes(number)
 
 
 def index_number_bytes(number: int) -> bytes:
-    """The number of an index or a build within a key."""
+    """Encode the number of an index or of an index build as a part of a key."""
     return number.to_bytes(INDEX_NUMBER_BYTES, "big")

@@ -1,10 +1,11 @@
-"""Documents and rows of sessions above ROW_BYTES, in pieces that are ordinary rows of the bucket.
+"""Stores a document or a session's row above ROW_BYTES in pieces, which are ordinary rows of the bucket.
 
-The pieces are written first, with a TTL, so that those of an interrupted write vanish. The row then gets a header that
-names them, and in the same log entry they lose their TTL. For a commit over several shards, see `pending_pieces`.
+The pieces are written first, with a TTL, so that the pieces of an interrupted write expire. The row then gets a header
+that names them, and the same log entry removes the TTL from the pieces of a document. For a commit over several shards,
+see `pending_pieces`.
 
-Processes of protocol 3 know only this form, and no writer can know that none of them will read. The store also reads
-a document that is a large value of zkv, so that the next protocol can write those.
+zkv's own large values would be simpler. But processes of protocol 3 cannot read them, and a writer cannot know that no
+such process will read. The store already reads documents in that form, so that a later protocol can write it.
 """
 
 from collections.abc import Callable
@@ -24,13 +25,13 @@ _OF_SESSION: Final = b"\xff\xff\xff"  # begins the names of the pieces of a sess
 
 
 def piece_keys(key: bytes, header: bytes) -> list[bytes]:
-    """The keys of the pieces of the row with this key and header. A large value of zkv has none."""
+    """The keys of the pieces that this header names. There are none if it stands for a `LargeValue` of zkv."""
     count = -(-size_of(header) // limits.ROW_BYTES) if len(header) == HEADER_BYTES else 0
     return [key_group_of(key) + SLASH + PIECE + name_of(header) + place.to_bytes(1, "big") for place in range(count)]
 
 
 def is_of_session(key: bytes) -> bool:
-    """Whether this key of a bucket is that of a session's row, or of one of its pieces."""
+    """Whether this key in a bucket belongs to a session: its row, a further part, or a piece of either."""
     return key.partition(SLASH)[2].startswith((SESSION, PIECE + _OF_SESSION))
 
 
@@ -48,7 +49,7 @@ def write_pieces(key: bytes, content: bytes, random: Callable[[], float]) -> Ste
 
 
 def read_pieces(key: bytes, header: bytes) -> Steps[bytes | None]:
-    """The value of the row with this key and header; None: it was replaced or deleted meanwhile."""
+    """Read and join the pieces that a header names. Returns None if the value was replaced or deleted meanwhile."""
     if len(header) == HEADER_BYTES:
         return (yield from _read_rows(piece_keys(key, header)))
     try:

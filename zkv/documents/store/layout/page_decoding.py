@@ -28,19 +28,26 @@ _CHANGING_TYPES: Final = rb"[\x03-\x06\x0b-\x0f]"
 
 
 def decoded_page(page: Sequence[Stored], paths: Paths) -> Iterator[Document]:
-    """Yield for each document what `Stored.document` is, as far as these paths are concerned."""
+    """Yield the decoded form of each document. Fields that none of the `paths` needs can be left out."""
     return chain.from_iterable(
         part.documents or _decoded(part, _cut(part.contents, paths)) for part in _parts(as_page(page))
     )
 
 
 def exact_page(page: Sequence[Stored], paths: Paths = None) -> Iterator[Document]:
-    """The same for `Stored.exact`. The paths are those of expressions, in which a number is no place in an array."""
+    """Yield each document in a form that is exact at these `paths`; see `exact_bson`. Other fields can be left out.
+
+    The paths are read as in expressions, where a number is a field name and never a position in an array.
+    """
     return chain.from_iterable(_exact(part, paths) for part in _parts(as_page(page)))
 
 
 def matching(found: Sequence[Stored], filter: Filter, paths: Paths) -> Page:
-    """Return the documents that match the filter, which tests these paths. Whole ones stay decoded for the caller."""
+    """Return the documents that match the filter, which reads only these `paths`.
+
+    If the matches were decoded whole, the page keeps their decoded forms, so that the caller need not decode them
+    again.
+    """
     page = as_page(found)
     passes: list[bool] = []
     kept: list[Document] = []
@@ -76,7 +83,7 @@ def _exact(part: Page, paths: Paths) -> Iterable[Document]:
 
 
 def _can_change(contents: bytes, path: str) -> bool:
-    """Whether decoding can change a value at the path. Bytes that only look like such a field count, too."""
+    """Whether decoding can change a value at the path. It searches bytes, so a false alarm is possible."""
     _, dot, last = path.rpartition(".")
     if len(last) > _FIELD_BYTES or (dot and b"$ref\0" in contents):  # a long pattern is slow to compile
         return True
@@ -85,7 +92,10 @@ def _can_change(contents: bytes, path: str) -> bool:
 
 
 def _cut(contents: Sequence[bytes], paths: Paths) -> list[bytes] | None:
-    """The documents without the fields at the top with which no path begins; None: the first shows no gain by that."""
+    """Return the documents without the top-level fields that no path needs.
+
+    Returns None if that saves no work for the first document, which stands for all.
+    """
     if paths is None or len(contents[0]) < _CUT_BYTES_MIN or len(paths) > _CUT_FIELDS_MAX:
         return None
     names = {_encoded(path.partition(".")[0]) for path in paths}
@@ -94,7 +104,10 @@ def _cut(contents: Sequence[bytes], paths: Paths) -> list[bytes] | None:
 
 
 def _only(content: bytes, names: set[bytes]) -> tuple[bytes, int]:
-    """Valid BSON with at least these fields. Also about how many bytes need no decoding, less the cost of the cut."""
+    """Reduce valid BSON to the fields with these names, and estimate the gain.
+
+    The gain is the bytes that need no decoding, less the cost of finding them. A document with many fields stays whole.
+    """
     kept: list[bytes] = []
     position, gain = 4, 0
     for count in range(_CUT_FIELDS_MAX):

@@ -1,4 +1,4 @@
-"""A page of documents as columns. Counts, filters and groups use its contents, and need no object for each document."""
+"""A page of documents in columns, so that counts, filters and `$group` need no Python object for each document."""
 
 from collections.abc import Callable, Iterator, Sequence
 from itertools import compress
@@ -9,9 +9,10 @@ from zkv.documents.store.layout.stored_documents import Stored
 
 
 class Page(Sequence[Stored]):
-    """Documents that become `Stored` only when a caller takes them: `make` is then called with one of `origins`.
+    """A sequence of documents that creates each `Stored` object only when a caller asks for it.
 
-    `contents`: the BSON or the header of each. `documents`: their decoded forms, if all are known.
+    To create one, it calls `make` with the item of `origins` at that position. `contents` has the BSON or the header of
+    each document. `documents` has their decoded forms if all are known, and is empty otherwise.
     """
 
     __slots__ = ("_make", "_origins", "contents", "documents")
@@ -46,12 +47,12 @@ class Page(Sequence[Stored]):
         return stored.with_document(self.documents[place]) if self.documents else stored
 
     def only(self, passes: Sequence[object], documents: Sequence[Document] = ()) -> "Page":
-        """Return the documents at the places where `passes` is true. `documents`: their decoded forms, or none."""
+        """Return the documents for which `passes` is true. `documents` has their decoded forms, or is empty."""
         return Page([*compress(self._origins, passes)], self._make, [*compress(self.contents, passes)], documents)
 
 
 def as_page(found: Sequence[Stored]) -> Page:
-    """Return the documents as columns."""
+    """Return the documents as a `Page`."""
     if isinstance(found, Page):
         return found
     documents = [one.document for one in found] if all(one.is_decoded for one in found) else ()

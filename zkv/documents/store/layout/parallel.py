@@ -1,6 +1,6 @@
-"""Runs several operations on documents: one after the other, or at once.
+"""Runs several operations on documents, either one after the other or with their requests sent together.
 
-See DocumentStore: only some runners accept `Together`.
+Only some callers of the store can send requests together: see `runs_together` of DocumentStore.
 """
 
 from collections.abc import Callable, Sequence
@@ -15,7 +15,7 @@ T = TypeVar("T")
 
 
 def at_once(run: Callable[[], T]) -> Steps[T]:
-    """Compute as an operation, so that its runner meters the work."""
+    """Wrap a computation as an operation without requests, so that its runner limits its time and memory."""
     return run()
     yield  # a generator, as all steps are
 
@@ -61,7 +61,7 @@ def together(operations: Sequence[Steps[T]]) -> Steps[list[T]]:
 
 
 def _send(wanted: Sequence[Request[Any]]) -> Steps[list[Any]]:
-    """The answers to requests that are sent together. An operation may itself want several at once."""
+    """Send requests together, and return their answers. A nested `Together` gets a list of answers."""
     flat = [one for request in wanted for one in (request.requests if isinstance(request, Together) else [request])]
     answers = iter((yield Together(flat)))
     return [
@@ -71,7 +71,7 @@ def _send(wanted: Sequence[Request[Any]]) -> Steps[list[Any]]:
 
 
 def each(operations: Sequence[Steps[T]]) -> Steps[list[T]]:
-    """Run operations one after the other, also after one has failed. Raises the first ZkvError at the end."""
+    """Run all operations one after the other, even if some fail. Then raise the first ZkvError, if there was one."""
     results: list[T] = []
     errors: list[ZkvError] = []
     for operation in operations:

@@ -1,6 +1,8 @@
-"""What the store has in place of a value in pieces: four zero bytes, the name of the pieces (8), and the size (4).
+"""The header that a row holds in place of a value that is stored in pieces.
 
-A large value of zkv is read as such a header with a name of zeros, followed by the header of zkv.
+A header has four zero bytes, the name of the pieces (8 bytes), and the size of the value (4 bytes). zkv also has large
+values of its own (`LargeValue`). The store reads such a value as a header whose name is all zeros, followed by zkv's
+own header.
 """
 
 from collections.abc import Sequence
@@ -15,30 +17,30 @@ _SIZE_AT: Final = len(_MARK) + NAME_BYTES
 
 
 def header_of(name: bytes, size: int) -> bytes:
-    """The value of a row whose pieces have this name."""
+    """Build the header for a value of `size` bytes whose pieces have this name."""
     return _MARK + name + size.to_bytes(HEADER_BYTES - _SIZE_AT, "big")
 
 
 def as_bytes(value: StoredValue) -> bytes:
-    """The value of a row, or the header that stands for it."""
+    """Return the value of a row as bytes. A `LargeValue` of zkv becomes a header."""
     return header_of(bytes(NAME_BYTES), value.size) + encode(value) if isinstance(value, LargeValue) else value
 
 
 def is_header(value: bytes) -> bool:
-    """Whether the value of a row names pieces."""
+    """Whether the value of a row is a header, so that the content is in pieces."""
     return value.startswith(_MARK)
 
 
 def has_header(values: Sequence[bytes]) -> bool:
-    """Whether the row of one of these documents names pieces."""
+    """Whether any of these values of document rows is a header."""
     return bool(values) and is_header(min(values))  # a header sorts before all BSON
 
 
 def name_of(header: bytes) -> bytes:
-    """The name of the pieces."""
+    """The name in a header, which is a part of the key of each piece."""
     return header[len(_MARK) : _SIZE_AT]
 
 
 def size_of(value: bytes) -> int:
-    """The size of the value in a row, or of the pieces that it names."""
+    """The size of a row's content: the length of the value, or for a header the total size of the pieces."""
     return int.from_bytes(value[_SIZE_AT:HEADER_BYTES], "big") if is_header(value) else len(value)

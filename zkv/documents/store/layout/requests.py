@@ -1,6 +1,6 @@
-"""The zkv requests that the store yields: reads of rows, pages of a scan, atomic batches.
+"""Builds the zkv requests that the store yields: reads of rows, pages of a scan, and atomic batches.
 
-Of a large value, reads return only what `headers` describes.
+For a value that is stored in pieces, a read returns only its header: see `piece_headers`.
 """
 
 from collections.abc import Callable, Sequence
@@ -40,9 +40,11 @@ LOCKED: Final = -1
 
 
 class Outcome(NamedTuple):
-    """What an atomic batch did. `failed`: the place of the operation whose condition did not hold; None: none.
+    """The result of an atomic batch.
 
-    LOCKED: a transaction uses a row, and the batch can be repeated.
+    `failed` is None if the batch was applied. Otherwise nothing was written, and it is the position of the operation
+    whose condition did not hold, or LOCKED if a transaction holds one of the rows. After LOCKED, the batch can be
+    repeated. `results` has the result of each operation, which for a put is the new version.
     """
 
     failed: int | None
@@ -50,7 +52,7 @@ class Outcome(NamedTuple):
 
 
 def read_rows(keys: Sequence[bytes]) -> KeyRequest[dict[bytes, Row | None]]:
-    """Read rows with their versions, at most limits.BATCH_OPERATIONS_MAX."""
+    """Read rows with their versions. One request has at most BATCH_OPERATIONS_MAX keys."""
     wanted = tuple(dict.fromkeys(keys))
     size = sum(map(len, wanted)) + OPERATION_BYTES * len(wanted)
     return with_headers(KeyRequest(READ, TABLE, LINEARIZABLE, wanted, _rows, size, single=False))
@@ -59,7 +61,7 @@ def read_rows(keys: Sequence[bytes]) -> KeyRequest[dict[bytes, Row | None]]:
 def scan_page(
     start: bytes, end: bytes, *, limit: int, reverse: bool = False, position: bytes | None = None
 ) -> KeyRequest[ScanPage]:
-    """Read one page of the rows with start <= key < end. `position`: that of the page before."""
+    """Read one page of the rows with start <= key < end. To continue, pass the `position` of the previous page."""
     limit = max(1, min(limit, limits.SCAN_PAGE_ROWS_MAX))
     window = ScanWindow(start, end, b"", limit, reverse, position)
     return with_headers(
@@ -68,7 +70,7 @@ def scan_page(
 
 
 def first_page(start: bytes, end: bytes, *, limit: int, reverse: bool = False) -> Steps[ScanPage]:
-    """Read the first page that has rows, or else the last one."""
+    """Scan until a page has rows, and return that page. If the range is empty, return its last, empty page."""
     page: ScanPage = yield scan_page(start, end, limit=limit, reverse=reverse)
     while not page.rows and page.position is not None:
         page = yield scan_page(start, end, limit=limit, reverse=reverse, position=page.position)
@@ -76,7 +78,10 @@ def first_page(start: bytes, end: bytes, *, limit: int, reverse: bool = False) -
 
 
 def write(operations: Sequence[AtomicOperation]) -> Request[Outcome]:
-    """Do all operations or none. If all keys are of one bucket, that is one log entry."""
+    """Build the request that applies all operations or none. Raises TooLarge.
+
+    If all keys are in one key group, it is an atomic batch, which costs one log entry. Otherwise it is a transaction.
+    """
     if len(operations) > limits.BATCH_OPERATIONS_MAX:
         raise TooLarge(f"the write needs {len(operations)} rows; the maximum is {limits.BATCH_OPERATIONS_MAX}")
     size = sum(map(operation_bytes, operations))
@@ -92,7 +97,10 @@ def write(operations: Sequence[AtomicOperation]) -> Request[Outcome]:
 
 
 def write_in_parts(operations: Sequence[AtomicOperation]) -> Request[Outcome]:
-    """As `write`, up to the size of a transaction. Beyond the first part, the results have no versions."""
+    """Build a request like `write`, but allow the size of a transaction, which a shard applies in several parts.
+
+    Only the results of the first part have versions.
+    """
     require_transaction_size(len(operations), 0)
     size = sum(map(operation_bytes, each(operations)))
     if len(operations) <= limits.PART_OPERATIONS_MAX and size <= limits.BATCH_BYTES_MAX:
@@ -111,12 +119,15 @@ def is_one_entry(operations: Sequence[AtomicOperation]) -> bool:
 
 
 def commit(operations: Sequence[AtomicOperation], size: int) -> CommitRequest[Outcome]:
-    """A transaction with any conditions and writes. `size`: that of all operations."""
+    """Build a zkv transaction from any conditions and writes. `size` is the bytes of all operations."""
     return CommitRequest(tuple([(TABLE, operation) for operation in each(operations)]), _outcome, size)
 
 
 def written(operations: Sequence[AtomicOperation], *, in_parts: bool = False) -> Steps[Outcome]:
-    """Do `write` or `write_in_parts`, also in a bucket that was cut. There, an ExtendTtl raises SeveralShards."""
+    """Send `write` or `write_in_parts`, and repeat it as a transaction if the bucket turns out to be cut.
+
+    A transaction cannot change a TTL. So in a cut bucket, a batch with an ExtendTtl raises SeveralShards.
+    """
     try:
         outcome: Outcome = yield (write_in_parts if in_parts else write)(operations)
     except SeveralShards as error:
@@ -128,7 +139,7 @@ def written(operations: Sequence[AtomicOperation], *, in_parts: bool = False) ->
 
 
 def read_many_rows(keys: Sequence[bytes], most: int) -> Steps[dict[bytes, Row | None]]:
-    """As `read_rows`, with one request for each `most` keys."""
+    """Read any number of rows, with one request for each `most` keys."""
     rows: dict[bytes, Row | None] = {}
     for start in range(0, len(keys), most):
         rows |= yield read_rows(keys[start : start + most])
@@ -136,7 +147,7 @@ def read_many_rows(keys: Sequence[bytes], most: int) -> Steps[dict[bytes, Row | 
 
 
 def if_table(steps: Callable[[], Steps[T]], nothing: T) -> Steps[T]:
-    """Do steps that read. Without the table `documents` there are no documents: the result is `nothing`."""
+    """Run a read, and return `nothing` if the table `documents` does not exist."""
     try:
         return (yield from steps())
     except NoSuchTable:
@@ -144,7 +155,11 @@ def if_table(steps: Callable[[], Steps[T]], nothing: T) -> Steps[T]:
 
 
 def unfinished(steps: Steps[T], advice: str) -> Steps[T]:
-    """Do later steps of a command that has written. If the cluster fails them, the error does not deny that effect."""
+    """Run the later steps of a command that has already written something.
+
+    If the cluster fails these steps, the error gets the effect "unknown" and this `advice`. It must not claim that the
+    command has had no effect.
+    """
     try:
         return (yield from steps)
     except ZkvError as error:

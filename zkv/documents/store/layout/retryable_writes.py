@@ -1,15 +1,16 @@
-"""Retryable writes: the outcomes of a session's last write lie in the same log entry as the write.
+"""Makes a retryable write take effect once, by storing its outcome in the same commit as the write.
 
-A driver repeats a write with the same number if it got no answer, perhaps through another gateway, and perhaps while
-the first attempt still runs. Each attempt looks for a statement's outcome in the session's row. If there is none, it
-writes its own on condition that the row still has that version. So one attempt decides, also on an error or no match.
+A driver repeats a write with the same session and number if it got no answer, perhaps through another gateway, and
+perhaps while the first attempt still runs. Each attempt looks for the outcome of a statement in the session's row. If
+there is none, it writes its own outcome, on condition that the row still has the version that it saw. So exactly one
+attempt decides, also if the outcome is an error or "no match".
 
-The condition is never that there is no row, because that holds again once the row has expired. So the first write of a
-session in a bucket stores a placeholder, and requires its version.
+The condition is never that the row is absent, because that would hold again after the row has expired. So the first
+write of a session in a bucket stores a placeholder row, and then requires the version of the placeholder.
 
-A session belongs to a user, but the key of its row has only its id: release 0.2.0 looks for it there. So the row names
-its owner in the field `o`, and `x` has the outcomes of other users with the same id. A row without an owner, which a
-gateway without users or of release 0.2.0 has stored, belongs to the next user that writes it.
+A session belongs to a user, but the key of its row has only the session's id, because release 0.2.0 looks for it there.
+So the row names its owner in the field `o`, and the field `x` has the outcomes of other users with the same id. A
+gateway without users, or of release 0.2.0, stores no owner. Such a row belongs to the next user that writes it.
 """
 
 from collections.abc import Mapping, Sequence
@@ -44,7 +45,7 @@ _OTHER: Final = 255
 class RetryId(NamedTuple):
     """The session and the number of a retryable write or a transaction (`lsid`, `txnNumber`).
 
-    `owner` tells the sessions of different users apart; "": there is no user.
+    `owner` tells apart the sessions of different users. It is empty if there is no user.
     """
 
     session: bytes
@@ -53,12 +54,12 @@ class RetryId(NamedTuple):
 
     @property
     def owned_session(self) -> bytes:
-        """Differs for each user and session."""
+        """The id of the session together with its owner, so that two users never share a session."""
         return self.session + self.owner.encode()
 
 
 class OutdatedNumber(DocumentError):
-    """The session has gone on to a higher number. That ends the whole command, with an unknown outcome."""
+    """The session has already used a higher `txnNumber`. This ends the whole command, with an unknown outcome."""
 
     def __init__(self, number: int, newest: int) -> None:
         what = f"txnNumber {number} is prohibited: txnNumber {newest} has already started on this session"
@@ -66,11 +67,15 @@ class OutdatedNumber(DocumentError):
 
 
 class SessionRow(NamedTuple):
-    """What the session's row has in one bucket. `version` 0: there is no row.
+    """The content of a session's row in one bucket: the outcomes of the session's last write, for one user.
 
-    `codes`: one byte for each statement of the write; `answers`: those that have no code; `errors`: by statement.
-    `parts`: earlier answers and errors of a long command. Each part is a further row that is written once.
-    `others`: the fields of the row that are of other users. `is_second`: another user is the owner of the row.
+    - `number`: the `txnNumber` of that write, or -1.
+    - `codes`: one byte for each statement, which stands for a frequent answer such as `{"n": 1}`.
+    - `answers`, `errors`: the answers that have no code, and the errors, by the number of their statement.
+    - `version`: the version of the row, or 0 if there is no row.
+    - `parts`: earlier answers and errors of a long command. Each part is a further row that is written once.
+    - `others`: the fields of the row that belong to other users, which a write must keep.
+    - `is_second`: another user owns the row, so these outcomes go into its field `x`.
     """
 
     number: int = -1
@@ -105,7 +110,7 @@ class SessionRow(NamedTuple):
         return None
 
     def with_outcomes(self, number: int, new: Mapping[int, Outcome], owner: str) -> "SessionRow":
-        """The row with further outcomes. Those of an older write are dropped."""
+        """Return the row with further outcomes of the write `number`. The outcomes of an older write are dropped."""
         old = self if self.number == number else _NO_ROW
         codes, answers, errors, parts = bytearray(old.codes), dict(old.answers), dict(old.errors), old.parts
         if len(answers) + len(errors) >= limits.SESSION_OUTCOMES:
@@ -123,7 +128,7 @@ class SessionRow(NamedTuple):
         )
 
     def put(self, key: bytes, ttl_ms: int = SESSION_TTL_MS) -> PutWithTtl:
-        """Store the row if the table still has the version that it is based on."""
+        """Build the operation that stores this content, on condition that the row still has `version`."""
         content: Document = {"n": self.number, "c": self.codes}
         if self.answers:
             content["a"] = self.answers
@@ -138,7 +143,7 @@ class SessionRow(NamedTuple):
         return PutWithTtl(key, encode(content), ttl_ms, self.version)
 
     def part_key(self, key: bytes, place: int) -> bytes:
-        """The key of a part of the row with this key."""
+        """The key of the further row that holds `parts[place]`. `key` is the key of the session's row."""
         return b"%b/%b/%d" % (key, self.owner.encode(), place) if self.is_second else b"%b/%d" % (key, place)
 
 
@@ -146,7 +151,11 @@ _NO_ROW: Final = SessionRow()
 
 
 class Sessions:
-    """What one client knows of sessions. An outcome or a number never changes, so an old row only costs an attempt."""
+    """One client's cache of sessions: the rows that it has seen last, and the highest number of each session.
+
+    The cache is a hint. A stored outcome never changes, and a commit requires the version of the row. So an old row
+    costs only a further attempt.
+    """
 
     def __init__(self) -> None:
         self._rows: dict[bytes, SessionRow] = {}
@@ -169,11 +178,11 @@ class Sessions:
             raise OutdatedNumber(retry.number, newest)
 
     def known(self, key: bytes) -> SessionRow:
-        """The row that was written or read last."""
+        """The cached row with this key, or an empty row with version 0."""
         return self._rows.get(key, _NO_ROW)
 
     def learn(self, key: bytes, row: SessionRow | None) -> None:
-        """Keep the row for the next write of the session; None: forget it."""
+        """Cache the row for the next write of the session. A `row` of None removes it from the cache."""
         if row is None:
             self._rows.pop(key, None)
         else:
@@ -181,9 +190,12 @@ class Sessions:
 
 
 class RetryableWrite:
-    """One attempt of a retryable write. Raises OutdatedNumber.
+    """One attempt of a retryable write, from the command's arrival to its reply. Raises OutdatedNumber.
 
-    It has its own view of the session's rows: the row in which it found no outcome is the condition of its commit.
+    Invariant: a commit requires the very version of the session's row in which this attempt found no outcome. So the
+    attempt keeps its own copy of the rows in `_rows`, which other attempts in this process cannot refresh.
+
+    `id` is the session and the number. `_former` has the session's rows from collections that had the same name before.
     """
 
     __slots__ = ("_former", "_former_of", "_meter", "_owner", "_rows", "_sessions", "id")
@@ -205,9 +217,10 @@ class RetryableWrite:
 
     @property
     def must_end(self) -> bool:
-        """Whether another operation does this write, and the write's own one must end.
+        """Whether this write must stop, when another caller's operation is about to commit it (see `by_id`).
 
-        The time limit of an attempt stops only the requests of its own operation, and another one can have none.
+        The time limit of an attempt stops only the requests of its own operation. The other operation may have no
+        limit, so it has to ask.
         """
         return self._meter is not CURRENT.get() and self._meter.must_end()
 
@@ -216,7 +229,10 @@ class RetryableWrite:
         return prefix + SESSION + self.id.session
 
     def outcome(self, key: bytes, statement: int) -> Outcome | None:
-        """The outcome of a statement, as far as it is known. A commit finds out the rest. Raises OutdatedNumber."""
+        """The stored outcome of a statement, as far as this attempt knows it without a read. Raises OutdatedNumber.
+
+        None can be out of date. The commit then fails on the version of the session's row.
+        """
         self._sessions.require_newest(self.id)
         row = self._rows.get(key)
         if row is None:
@@ -227,40 +243,40 @@ class RetryableWrite:
         return row.outcome(self.id.number, statement)
 
     def knows_former(self, collection: Collection) -> bool:
-        """Whether `outcome` has all that attempts have stored before this collection got its name."""
+        """Whether this attempt already knows its outcomes in the collections that had this collection's name before."""
         if collection.former is None:
             return True
         name, number = self._former_id(collection), self.id.number
         return name == self._former_of or self._sessions.former_numbers.get(name, number) < number
 
     def learn_former(self, collection: Collection | None, rows: Sequence[SessionRow]) -> None:
-        """These are the session's rows in the collections that had the name before this one, or before now."""
+        """Record the session's rows from the former collections of a name. `collection` has the name now, if any."""
         self._former = [row for row in rows if row.number >= self.id.number]
         self._former_of = self._former_id(collection) if collection is not None else b""
         if collection is not None:
             _keep(self._sessions.former_numbers, self._former_of, max(row.number for row in rows))
 
     def has_row(self, key: bytes) -> bool:
-        """Whether `outcome` has looked into a stored row."""
+        """Whether the session is known to have a row under this key. If not, a commit first needs a placeholder."""
         return self._rows[key].version != 0
 
     def row_with(self, key: bytes, outcomes: Mapping[int, Outcome]) -> SessionRow:
-        """The row in which `outcome` found nothing, with these outcomes."""
+        """Return the session's row that this attempt has seen, with these new outcomes added."""
         return self._rows[key].with_outcomes(self.id.number, outcomes, self.id.owner)
 
     def parts(self, key: bytes) -> tuple[Document, ...]:
-        """The stored parts of this write that it knows."""
+        """The further rows with earlier outcomes of this write, as far as this attempt has read or written them."""
         row = self._rows.get(key, _NO_ROW)
         return row.parts if row.number == self.id.number else ()
 
     def new_parts(self, key: bytes, row: SessionRow) -> list[PutWithTtl]:
-        """Store the part that `row_with` has added, if any."""
+        """Build the operation that stores the part which `row_with` has added to `row`, if it has added one."""
         if len(row.parts) == len(self.parts(key)):
             return []
         return [PutWithTtl(row.part_key(key, len(row.parts) - 1), encode(row.parts[-1]), SESSION_TTL_MS)]
 
     def learn(self, key: bytes, row: SessionRow, size: int) -> None:
-        """The table has this row, of `size` bytes."""
+        """Record the session's row as it was just read or written. It is also cached, unless `size` is too large."""
         self._rows[key] = row
         is_kept = size <= limits.CACHED_SESSION_BYTES and not row.parts
         self._sessions.learn(key + self._owner, row if is_kept else None)
@@ -270,16 +286,20 @@ class RetryableWrite:
 
 
 def read_sessions(writes: Sequence[tuple[RetryableWrite, bytes]]) -> Steps[None]:
-    """Read the rows with these keys, after a commit has found another version of one."""
+    """Read the session's row of each write again, after a commit has failed on the version of such a row."""
     rows: dict[bytes, Row | None] = yield requests.read_rows([key for _, key in writes])
     for write, key in writes:
         write.learn(key, *(yield from session_row(key, rows[key], write)))
 
 
 def store_placeholders(writes: Sequence[tuple[RetryableWrite, bytes]], *, only_deletes: bool) -> Steps[bool]:
-    """Give the writes rows without outcomes under these keys. False: they have read the rows, and must begin again.
+    """Store a session row without outcomes for each write, so that its commit can require a version.
 
-    If the commit `only_deletes`, the rows are empty. A full disk gives such rows the space that it keeps for deletions.
+    Returns False if a row existed or its version is unknown. The writes have then read their rows, and must begin
+    again.
+
+    If the commit `only_deletes`, the placeholders are empty. A full disk accepts empty rows in the space that it keeps
+    for deletions.
     """
     rows = [SessionRow(owner=write.id.owner) for write, _ in writes]
     puts = [row.put(key, PLACEHOLDER_TTL_MS) for (_, key), row in zip(writes, rows, strict=True)]
@@ -296,7 +316,10 @@ def store_placeholders(writes: Sequence[tuple[RetryableWrite, bytes]], *, only_d
 
 
 def session_row(key: bytes, row: Row | None, write: RetryableWrite) -> Steps[tuple[SessionRow, int]]:
-    """The content of the row with this key, and its size. Only the write that has its parts reads them, once."""
+    """Decode a session's row for this write's user, and return it with its size.
+
+    The further parts of the row are read only if they belong to this write, and each only once.
+    """
     whole, size = yield from _content(key, row)
     content, found = _of_owner(whole, write.id.owner)
     newest, number = content.get("n", -1), write.id.number
@@ -313,14 +336,17 @@ def session_row(key: bytes, row: Row | None, write: RetryableWrite) -> Steps[tup
 
 
 def numbers_in(key: bytes, value: bytes) -> Steps[dict[str, int]]:
-    """The last number of each user in the row of a session. A part of such a row has none."""
+    """Decode a session's row to the last `txnNumber` of each user. A further part of such a row gives no numbers."""
     whole, _ = yield from _content(key, Row(0, value))
     by_owner = {**whole.get("x", {}), whole.get("o", ""): whole}
     return {owner: content["n"] for owner, content in by_owner.items() if "c" in content}
 
 
 def outdating(key: bytes, row: Row | None, numbers: Mapping[str, int]) -> Steps[PutWithTtl | None]:
-    """The next write that takes the row of a session beyond these numbers of its users. None: it is beyond all."""
+    """Build a write that raises the stored `txnNumber` of one user above the one in `numbers`.
+
+    Returns None once the row is above these numbers for all users. The caller repeats the call until then.
+    """
     whole, _ = yield from _content(key, row)
     for owner, number in numbers.items():
         content, found = _of_owner(whole, owner)
@@ -330,7 +356,7 @@ def outdating(key: bytes, row: Row | None, numbers: Mapping[str, int]) -> Steps[
 
 
 def _of_owner(whole: Document, owner: str) -> tuple[Document, SessionRow]:
-    """The fields of a row that are of this user, and a row with only those of others."""
+    """Split a decoded row into the fields of this user, and a SessionRow that has only the fields of other users."""
     if whole.get("o", owner) == owner:
         return whole, SessionRow(owner=owner, others={"x": whole["x"]} if "x" in whole else {})
     return whole.get("x", {}).get(owner, {}), SessionRow(owner=owner, others=whole, is_second=True)

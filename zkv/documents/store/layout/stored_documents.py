@@ -1,4 +1,4 @@
-"""Documents on their way into and out of the table."""
+"""A document that is about to be stored (`NewDocument`), and a document that was read (`Stored`)."""
 
 from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple
@@ -22,7 +22,7 @@ _LEVEL_BYTES: Final = 7  # of BSON, at least: a type, an empty name, a length an
 
 
 class NewDocument(NamedTuple):
-    """A document to store. `place`: the number of its statement. `content` is its BSON, with `_id` first."""
+    """A checked document to store. `place` is the number of its statement. `content` is its BSON, with `_id` first."""
 
     place: int
     document: Document
@@ -31,14 +31,15 @@ class NewDocument(NamedTuple):
 
     @property
     def exact(self) -> Document:
-        """See Stored."""
+        """The document in a form that encodes to exactly `content`: see `exact_bson`."""
         return exact_form(self.document, self.content)
 
 
 class Stored:
-    """A document as it was read. It is decoded when its content is needed.
+    """A document as it was read, with the version of its row. It is decoded only when a caller needs its fields.
 
-    `header`: names the pieces of a large document. Until they are read, the header takes the place of the content.
+    For a large document, `header` names its pieces. Until the pieces are read, `row.value` is that header too, and
+    `is_complete` is False.
     """
 
     __slots__ = ("_document", "bucket", "encoded_id", "header", "row")
@@ -52,12 +53,12 @@ class Stored:
 
     @property
     def is_complete(self) -> bool:
-        """Whether the content is known."""
+        """Whether `row.value` is the document itself, and not just the header of its pieces."""
         return not self.header or not is_header(self.row.value)
 
     @property
     def is_decoded(self) -> bool:
-        """Whether `document` is at hand."""
+        """Whether the document was already decoded, so that `document` costs nothing."""
         return self._document is not None
 
     @property
@@ -75,7 +76,7 @@ class Stored:
         return exact_form(self.document, self.row.value)
 
     def seen_by(self, filter: Filter) -> Document:
-        """The form of the document that this filter must test."""
+        """The document for this filter: the exact form if the filter tests types, and else the decoded form."""
         return self.exact if filter.tests_types else self.document
 
     def forget_document(self) -> None:
@@ -118,7 +119,7 @@ def new_document(place: int, given: bytes | Mapping[str, Any], new_id: Callable[
 
 
 def encoded_id(value: object) -> bytes:
-    """The encoded `_id`. Raises DocumentError if a document cannot have it."""
+    """Encode an `_id` as it appears in keys. Raises DocumentError if the value is not allowed as an `_id`."""
     if isinstance(value, list):
         raise DocumentError("The '_id' value cannot be of type array", Code.InvalidIdField)
     if isinstance(value, dict) and any(name.startswith("$") for name in value):
@@ -132,12 +133,12 @@ def encoded_id(value: object) -> bytes:
 
 
 def shown(value: object) -> str:
-    """A value in a message."""
+    """Format a value for an error message."""
     return f'"{value}"' if isinstance(value, str) else "null" if value is None else str(value)
 
 
 def document_name(namespace: Namespace, value: bytes) -> str:
-    """The document with this row, for a message. b"": it is not known."""
+    """Name a document for an error message, with its `_id` if `value`, the content of its row, shows that."""
     if not value or is_header(value):
         return f"a document of {namespace}"
     return f"the document {{ _id: {shown(decode(value)['_id'])[:_SHOWN_CHARACTERS]} }} of {namespace}"

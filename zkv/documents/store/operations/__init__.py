@@ -1,4 +1,6 @@
-"""Has the operations that are more than one query or write: pipelines, counts, administration and restores.
+"""The operations that are more than one query or write: pipelines, counts, administration and restores.
 
-Each module is one subject, and `document_store` calls it. `housekeeping` does the work that no command asks for.
+Each module is one subject, so begin with the method in `document_store` that calls it. A pipeline passes through
+`view_reads`, `collated_runs` and `aggregates`, and uses `foreign_collections` for `$lookup` and `out_and_merge` for its
+output. `housekeeping` does the background work that no command asks for, such as `expiry`.
 """

@@ -36,7 +36,10 @@ def aggregate(
     hint: Hint = None,
     verbosity: Verbosity | None = None,
 ) -> Steps[Cursor]:
-    """Run a pipeline. The cursor has its results; none if it stores them. With `verbosity`, it has the explanation."""
+    """Run a pipeline, and return a cursor with its results.
+
+    The cursor is empty if `$out` or `$merge` stores the results. With `verbosity`, it has the explanation instead.
+    """
     environment = state.environment()
     stages = yield from Foreign(state, namespace.database).with_location_key(namespace.collection, stages)
     pipeline = compile_pipeline(stages, let, variables_of(environment))
@@ -71,7 +74,10 @@ def aggregate(
 
 
 def require_rights(state: StoreState, namespace: Namespace, pipeline: Pipeline) -> None:
-    """Refuse the pipeline before its work. The catalogue would do so only when a stage opens its collection."""
+    """Check the rights on all collections of a pipeline before it does any work. Raises AccessDeniedError.
+
+    The catalogue would check each right only when a stage opens that collection.
+    """
     require, output = state.catalogue.authority.require, pipeline.output
     for name in (*([namespace.collection] if namespace.collection != NO_COLLECTION else []), *pipeline.foreign):
         require(Right.READ, Namespace(namespace.database, name))
@@ -80,7 +86,7 @@ def require_rights(state: StoreState, namespace: Namespace, pipeline: Pipeline) 
 
 
 def _source(state: StoreState, namespace: Namespace, name: str, options: Any) -> Steps[Iterable[Document]]:
-    """The documents of a first stage that takes the place of the collection."""
+    """Compute the input of a pipeline that begins with `$collStats` or `$indexStats`, which read no documents."""
     if name == "$collStats":
         scale = stage_scale(options)
         stats = scaled((yield from collection_stats(state, namespace)), scale)

@@ -15,9 +15,11 @@ Run = Callable[[StoreState], Steps[Cursor]]
 
 
 def in_collation(state: StoreState, namespace: Namespace, run: Run, *, only_reads: bool) -> Steps[Cursor]:
-    """Begin the run. Its reads of other collections have the same collation, whatever their default is.
+    """Start `run` in the collation of the command, or else in the default collation of the collection.
 
-    `only_reads`: it reads the collection by its first batch, which checks the cached one, and it stores nothing.
+    Its reads of other collections use the same collation, whatever their defaults are. `only_reads` says that the run
+    stores nothing, and that its first batch checks the cached collection. It can then rely on the cache, which saves a
+    read.
     """
     known = state.catalogue.known(namespace) if only_reads and state.collation is None else None
     again = partial(_in_current_collation, state, namespace, run)
@@ -38,7 +40,10 @@ def _in_current_collation(state: StoreState, namespace: Namespace, run: Run) -> 
 
 
 class _GuessedCursor:
-    """See Cursor. It has the collation of a cached collection. Unless that `is_current`, the run begins `again`."""
+    """Wraps a `Cursor` whose collation was taken from a cached collection.
+
+    If `is_current` is False after the first batch, that batch is dropped, and `again` starts the run anew.
+    """
 
     def __init__(self, cursor: Cursor, is_current: Callable[[], bool], again: Callable[[], Steps[Cursor]]) -> None:
         self._cursor = cursor
@@ -48,11 +53,11 @@ class _GuessedCursor:
 
     @property
     def is_exhausted(self) -> bool:
-        """See Cursor."""
+        """Whether the cursor has returned all of its results."""
         return self._cursor.is_exhausted
 
     def next_batch(self, count: int, byte_limit: int = BATCH_BYTES_MAX) -> Steps[list[bytes]]:
-        """See Cursor."""
+        """Return the next results. If the first batch shows that the cached collection was old, start over."""
         if not self._is_checked:
             batch = yield from self._first_batch(count, byte_limit)
             if batch is None:
@@ -73,7 +78,7 @@ class _GuessedCursor:
 
 
 class _CollatedCursor:
-    """See Cursor."""
+    """Wraps a `Cursor`, and computes each of its batches with `collation` in force."""
 
     def __init__(self, cursor: Cursor, collation: Collation) -> None:
         self._cursor = cursor
@@ -81,11 +86,11 @@ class _CollatedCursor:
 
     @property
     def is_exhausted(self) -> bool:
-        """See Cursor."""
+        """Whether the cursor has returned all of its results."""
         return self._cursor.is_exhausted
 
     def next_batch(self, count: int, byte_limit: int = BATCH_BYTES_MAX) -> Steps[list[bytes]]:
-        """See Cursor."""
+        """Return the next results of the wrapped cursor, computed in the collation."""
         return steps_in(self._collation, self._batch(count, byte_limit))
 
     def _batch(self, count: int, byte_limit: int) -> Steps[list[bytes]]:

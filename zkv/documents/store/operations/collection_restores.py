@@ -1,7 +1,8 @@
-"""Restores one collection of a backup into a table `documents` that serves.
+"""Restores one collection of a backup while the table `documents` goes on serving.
 
-As with `$out`, the rows fill a temporary collection with a new id and a lease, and one commit gives it its name. It has
-no indexes until all rows are there, so that no client expires its documents or rebuilds an index before.
+As with `$out`, the rows fill a temporary collection with a new id and a lease, and one commit then gives it its name.
+It has no index definitions until all rows are there. So no client expires its documents or rebuilds an index before
+that.
 """
 
 from collections.abc import Iterable
@@ -10,9 +11,10 @@ from typing import Final, NamedTuple
 from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.core.shard.commands import Put, PutIf
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store.catalogue.catalogue import TEMPORARY, index_rows, random_bytes
+from zkv.documents.store.catalogue.catalogue import index_rows, random_bytes
 from zkv.documents.store.catalogue.garbage import delete_some
 from zkv.documents.store.catalogue.leases import Lease
+from zkv.documents.store.catalogue.name_rules import TEMPORARY
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.catalogue.view import VIEW_ON
 from zkv.documents.store.layout import keys as k
@@ -38,7 +40,7 @@ _NAMES_SHOWN: Final = 20
 
 
 class SavedCollection(NamedTuple):
-    """A collection with its indexes. `garbage`: the prefixes of its rows that no document or index uses."""
+    """A collection in a backup, with its indexes. `garbage` has the prefixes of its rows that are not restored."""
 
     collection: Collection
     garbage: tuple[bytes, ...]
@@ -53,7 +55,7 @@ class SavedCatalogue:
         self._garbage: list[bytes] = []
 
     def add(self, rows: Iterable[tuple[bytes, bytes]]) -> None:
-        """Note these keys and values."""
+        """Take rows of the backup as (key, value), and keep those that define collections or mark garbage."""
         for key, value in rows:
             if key.startswith(k.CATALOGUE_NAMES):
                 self._names[key] = value
@@ -63,7 +65,7 @@ class SavedCatalogue:
                 self._indexes[key[: k.COLLECTION_ID_BYTES]] = value
 
     def find(self, namespace: Namespace) -> SavedCollection:
-        """Raises InvalidRequest if the backup does not have such a collection."""
+        """Return the saved collection with this name. Raises InvalidRequest if the backup does not have it."""
         value = self._names.get(k.name_key(*namespace))
         if value is None:
             names = sorted(key.removeprefix(k.CATALOGUE_NAMES).replace(b"\0", b".").decode() for key in self._names)
@@ -80,10 +82,16 @@ class SavedCatalogue:
 
 
 class CollectionRestore:
-    """Run `begin`, write each row under its `new_key`, and run `finish`, or else `abandon`. Renew `lease` meanwhile."""
+    """The steps that restore one saved collection under the name `target`.
+
+    The caller runs `begin`, writes each row of the backup under its `new_key`, and renews `lease` meanwhile. It then
+    runs `finish`, or `abandon` after an error.
+    """
 
     def __init__(self, state: StoreState, saved: SavedCollection, target: Namespace) -> None:
-        self._state, self._saved, self._target = state, saved, target
+        self._state = state
+        self._saved = saved
+        self._target = target
         self._ready = tuple([index for index in saved.collection.indexes if index.is_ready])
         self._entries = tuple([index.prefix for index in self._ready])
         uuid = random_bytes(state.environment(), 16)
@@ -93,7 +101,7 @@ class CollectionRestore:
         self.lease = Lease(state, name.collection.encode())
 
     def replaces_one(self) -> Steps[bool]:
-        """Whether a collection has the name. Raises IsView."""
+        """Whether a collection already has the target name. Raises IsView if a view has it."""
         return (yield from self._state.catalogue.current(self._target)) is not None
 
     def begin(self) -> Steps[None]:
@@ -126,7 +134,10 @@ class CollectionRestore:
         yield from delete_some(self._state, [replaced.id] if replaced is not None else [])
 
     def abandon(self) -> Steps[None]:
-        """Make garbage of the rows, also of those that followed a drop, unless the collection has got its name."""
+        """Drop the temporary collection, unless it has already got its name.
+
+        Its rows are marked as garbage again, because some can have been written after another client dropped it.
+        """
         catalogue = self._state.catalogue
         yield from catalogue.drop(self._new.namespace)
         if (yield from catalogue.follow(self._new)) is None:

@@ -21,7 +21,10 @@ from zkv.documents.store.sources.open_collection import ChangedCollection, OpenC
 
 
 def count(state: StoreState, namespace: Namespace, query: Query, matches: Matches | None = None) -> Steps[int]:
-    """The number of documents that match. `matches`: those of the query without its sort, to see what was read."""
+    """Count the documents that match: from the stored counts, from index entries alone, or else by reading them.
+
+    `explain` passes `matches`, the run of the query without its sort, to see afterwards what was read.
+    """
     found: int | None
     if is_total(query):
         found = yield from _total(state, namespace)
@@ -67,7 +70,7 @@ def collection_stats(state: StoreState, namespace: Namespace) -> Steps[Document]
 
 
 def _capped_stats(collection: Collection) -> Steps[Document]:
-    """A capped collection knows its size."""
+    """The statistics about capping. A capped collection also reports its exact size, from its totals."""
     cap = cap_of(collection)
     if cap is None:
         return {"capped": False}
@@ -99,7 +102,7 @@ def _count_entries(state: StoreState, matches: Matches, most: int | None, opened
 
 
 def entries_in(state: StoreState, plan: Plan, opened: OpenCollection, most: int | None) -> Steps[int]:
-    """The number of documents in the scans of the plan. If there are more than `most`, it can be too low."""
+    """Count the documents that have entries in the plan's scans. Counting may stop once it has reached `most`."""
     sources = plan._replace(is_sorted=False).entries(opened, state.run_all)
     return max((yield from state.run_all([source.count(most) for source in sources])))  # they count together
 

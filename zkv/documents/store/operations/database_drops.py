@@ -1,7 +1,7 @@
 """Drops all collections of a database.
 
-A row first names their ids. From then on, any client finishes the drop. A collection that is created later has another
-id, and stays.
+The drop first writes one row that lists the ids of these collections. From then on, any client can finish it. A
+collection that is created later has another id, so it stays.
 """
 
 from collections.abc import Sequence
@@ -65,7 +65,10 @@ def _finish(state: StoreState, key: bytes) -> Steps[None]:
 
 
 def _marks(database: str, prefixes: Sequence[bytes], stamp: int) -> Steps[list[AtomicOperation]]:
-    """Tell change streams which collections were dropped with their database. One that was moved away was not."""
+    """Build the rows that tell change streams which collections were dropped with their database.
+
+    A collection that was renamed into another database meanwhile is left out.
+    """
     ids = {prefix[:COLLECTION_ID_BYTES]: prefix for prefix in prefixes}
     rows = yield from read_rows([CATALOGUE_DROPPED + one for one in ids])
     dropped = [one for one in ids if rows[CATALOGUE_DROPPED + one] is not None]

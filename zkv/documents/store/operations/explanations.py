@@ -22,7 +22,7 @@ from zkv.documents.store.reading.plan_stages import count_stages, stages
 
 
 class Verbosity(Enum):
-    """What the explanation of a pipeline has. For EXECUTION it runs, but stores nothing."""
+    """How much the explanation of a pipeline has. With EXECUTION, the pipeline runs, but stores nothing."""
 
     PLAN = "queryPlanner"
     EXECUTION = "executionStats"
@@ -36,7 +36,7 @@ def explain_pipeline(
     start: Callable[[Iterable[Item]], Iterator[Item]],
     verbosity: Verbosity,
 ) -> Steps[Document]:
-    """The plan of the query of a pipeline, and the stages after it. `query` None: it reads no collection."""
+    """Explain a pipeline: the plan of its query, and the later stages. `query` is None if it reads no collection."""
     parsed = [*([pipeline.source] if pipeline.source is not None else []), *pipeline.stages.parsed, *pipeline.last]
     later: list[Document] = [{name: _shown(name, spec)} for name, spec in parsed]
     if query is None:
@@ -61,7 +61,7 @@ def _shown(name: str, spec: Any) -> Any:
 
 
 class _Counts:
-    """The documents that a pipeline takes, and its results."""
+    """Counts the documents that go into a pipeline, and the results that come out."""
 
     documents = results = 0
 
@@ -80,7 +80,7 @@ class _Counts:
 def explain(
     state: StoreState, namespace: Namespace, query: Query, projection: Mapping[str, Any], *, executes: bool
 ) -> Steps[Document]:
-    """The plans of a query. `executes`: also read the documents and count them."""
+    """Explain the plans of a query. With `executes`, also run it and report what it has read."""
     collection = yield from state.catalogue.current(namespace)
     matches = Matches(state, namespace, query)
     if not executes and collection is not None:
@@ -90,7 +90,7 @@ def explain(
 
 
 def explain_count(state: StoreState, namespace: Namespace, query: Query, *, executes: bool) -> Steps[Document]:
-    """As `explain`, for a count. It returns no documents, and reads them only if no index tells enough."""
+    """Explain the plans of a count. With `executes`, also run it and report what it has read."""
     collection, query = (yield from state.catalogue.current(namespace)), query._replace(sort={})
     matches, started_ms = Matches(state, namespace, query), state.environment().now_ms
     counted, statistics = {}, None
@@ -114,7 +114,7 @@ def _explained(
     statistics: Document | None,
     unplanned: str = "EOF",
 ) -> Document:
-    """The winner is the plan that has ended the read, or else the one that would begin it."""
+    """Build the reply of `explain`. The winning plan is the one that ended the run, or else would begin it."""
     winner = matches.plan
     stage = {"stage": unplanned} if winner is None else shown(winner)
     rejected = [shown(plan) for plan in matches.plans if winner is not None and plan is not winner]

@@ -1,4 +1,4 @@
-"""The other collections of a database, as the stages of a pipeline read them."""
+"""Gives stages such as `$lookup` and `$unionWith` access to the other collections and views of a database."""
 
 from collections.abc import Iterator, Mapping
 from typing import Any, TypeVar
@@ -21,7 +21,7 @@ T = TypeVar("T")
 
 
 class Foreign:
-    """See Collections."""
+    """Implements the pipeline's interface `Collections` on the store, for one database. It also resolves views."""
 
     def __init__(self, state: StoreState, database: str, depth: int = 0) -> None:
         self._state = state
@@ -30,7 +30,7 @@ class Foreign:
         self._views: dict[str, tuple[Resolved, Foreign]] = {}
 
     def find(self, name: str, query: Find) -> Iterator[Item]:
-        """See Collections."""
+        """Yield the documents of the named collection or view that match the query, and a `Wait` for each read."""
         if name not in self._views:
             matches = self._matches(name, query)
             while (page := (yield from waiting(self._unless_view(name, matches.next_page())))) is not None:
@@ -43,12 +43,15 @@ class Foreign:
         yield from pipeline.run(documents, inner, self._state.environment(), self._state.disk)
 
     def has_index(self, name: str, filter: Mapping[str, Any], path: str) -> Steps[bool]:
-        """See Collections. That is so if different values need different rows."""
+        """Whether a query with this filter can look up values at `path` without reading all documents.
+
+        It plans the query for two sets of values. If the plans read different rows, an index or `_id` narrows the read.
+        """
         queries = [Find({"$and": [filter, {path: {"$in": values}}]}) for values in (["a", "b"], ["c", "d"])]
         return self._has_different_plans(name, queries)
 
     def count(self, name: str) -> Steps[int]:
-        """See Collections."""
+        """The number of documents in the named collection. For a view, it is the number in the view's collection."""
         found = yield from self._unless_view(name, count(self._state, Namespace(self._database, name), Query()))
         if found is not None:
             return found
@@ -67,7 +70,7 @@ class Foreign:
         return (yield from inner._has_different_plans(view.source.collection, pushed))
 
     def _unless_view(self, name: str, steps: Steps[T]) -> Steps[T | None]:
-        """The result of steps that open the collection. None: it is a view, which `_views` then has."""
+        """Run steps that open the collection `name`. If that is a view, resolve it into `_views` and return None."""
         try:
             return (yield from steps)
         except IsView as found:
@@ -78,12 +81,12 @@ class Foreign:
         return None
 
     def location_key(self, name: str) -> Steps[str]:
-        """See Collections. Without the collection, any field gives no documents."""
+        """The field that `$geoNear` uses if it has no `key`. For an absent collection, any field will do."""
         collection = yield from self._state.catalogue.current(Namespace(self._database, name))
         return "_id" if collection is None else location_key(collection)
 
     def with_location_key(self, name: str, stages: Any) -> Steps[Any]:
-        """A pipeline on this collection in which a leading `$geoNear` has its `key`."""
+        """Return the pipeline with the default `key` filled in, if it begins with a `$geoNear` that has none."""
         first = stages[0] if isinstance(stages, list) and stages else None
         spec = first.get(GEO_NEAR) if isinstance(first, Mapping) else None
         if first is None or not isinstance(spec, Mapping) or "key" in spec:

@@ -1,6 +1,7 @@
-"""Work that no command asks for: expiry, and what the commands of ended clients have left.
+"""Background work: expires documents, and finishes or cleans up the commands of clients that have stopped.
 
-Any number of clients can do it at once. An error in one collection is raised after all others have had their turn.
+Any number of clients can do this at once. An error in one collection is raised only after all other collections were
+handled.
 """
 
 from collections.abc import Callable, Sequence
@@ -63,7 +64,7 @@ def _in_collections(
 
 
 def _with_work(names: Sequence[Collection], has_work: Callable[[Collection], bool]) -> Steps[list[Collection]]:
-    """The collections that may have work, by one read. If a shard is unavailable, these are all."""
+    """Select the collections that have work, by one read of their index rows. If that read fails, select all."""
     keys = index_row_keys([collection.roots[0] for collection in names])
     try:
         rows = yield from read_rows(keys)

@@ -18,7 +18,10 @@ from zkv.documents.store.writing.row_operations import put_entry
 
 
 def index_sizes(state: StoreState, collection: Collection, documents: int) -> Steps[dict[str, int]]:
-    """The bytes of the rows of each index, estimated from the first documents. For `_id`, those of their keys."""
+    """Estimate the bytes of each index from a sample of the first documents.
+
+    The size of the index of `_id` is that of the documents' keys.
+    """
     query = Query(limit=limits.SAMPLE_ROWS)
     sample = yield from Matches(state._replace(reads=None), collection.namespace, query).next_page(limits.SAMPLE_ROWS)
     sizes = dict.fromkeys([ID_INDEX, *(index.name for index in collection.ready_indexes)], 0)
@@ -33,7 +36,7 @@ def index_sizes(state: StoreState, collection: Collection, documents: int) -> St
 
 
 def index_stats(state: StoreState, namespace: Namespace) -> Steps[list[Document]]:
-    """The documents of `$indexStats`. Only a gateway counts `accesses`: those of its own clients."""
+    """Build the documents of `$indexStats`. Only a gateway adds `accesses`, which counts its own clients' queries."""
     specs = yield from list_indexes(state, namespace)
     found: list[Document] = [{"name": spec["name"], "key": spec["key"], "spec": spec} for spec in specs]
     collection = yield from state.catalogue.find(namespace)

@@ -1,7 +1,8 @@
 """Stores the results of a pipeline: `$out` and `$merge`.
 
-`$out` fills a temporary collection, and one commit gives it the name of the target. If its lease expires before, any
-client drops it. No insert creates it again, so the target gets all results or none.
+`$out` fills a temporary collection, and one commit then gives it the name of the target. If its lease expires before
+that, any client drops it, and no insert creates it again. So the target gets all results or none. `$merge` writes each
+result on its own.
 """
 
 import re
@@ -19,9 +20,10 @@ from zkv.documents.errors import FAILURES, Code, DocumentError, after_writes
 from zkv.documents.meter import ordered
 from zkv.documents.store.capped.options import cap_of
 from zkv.documents.store.catalogue.authority import StandIn
-from zkv.documents.store.catalogue.catalogue import TEMPORARY, is_temporary, random_bytes
+from zkv.documents.store.catalogue.catalogue import random_bytes
 from zkv.documents.store.catalogue.garbage import delete_some
 from zkv.documents.store.catalogue.leases import Lease
+from zkv.documents.store.catalogue.name_rules import TEMPORARY, is_temporary
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.bson_codec import Document
@@ -82,12 +84,12 @@ def replace_collection(state: StoreState, target: Namespace, results: Iterator[D
 
 
 def drop_abandoned_outputs(state: StoreState) -> Steps[None]:
-    """Drop the temporary collections that no client fills."""
+    """Drop the temporary collections whose lease has expired, because their client has stopped."""
     yield from each([_drop_abandoned(state, one.namespace) for one in (yield from state.catalogue.all_names())])
 
 
 def merge(state: StoreState, target: Namespace, output: Output, results: Iterator[Document]) -> Steps[None]:
-    """Merge each result into the document with the same values."""
+    """Run `$merge`: write each result into the target's document that has the same values in the fields `on`."""
     pattern: Mapping[str, Any] = {"_id": 1}
     if output.on != ("_id",):
         unique = partial(_unique_pattern, output.on, effective(state.collation, None))
@@ -111,7 +113,7 @@ def _spread(state: StoreState, target: Namespace) -> Steps[None]:
 
 
 def _take(results: Iterator[Document], lease: Lease | None) -> list[Document]:
-    """The next results; fewer if the lease must be renewed."""
+    """Take the next batch of results. The batch ends early if the lease is due for renewal."""
     return Batch(results, limits.PAGE_ROWS, lambda: lease is not None and lease.is_due)
 
 
@@ -122,7 +124,7 @@ def _require_temporary(collection: Collection | None) -> None:
 
 
 def _require_like(before: Collection | None, target: Collection | None) -> None:
-    """A replacement must not undo a change of the target's options or indexes."""
+    """Raise DocumentError if the target's options or indexes have changed, since `$out` would undo that change."""
     if _definition(before) != _definition(target):
         what = "the options or indexes of the target of $out changed during processing; repeat the command"
         raise DocumentError(what, Code.CommandFailed)
@@ -151,7 +153,10 @@ def _drop(state: StoreState, namespace: Namespace) -> Steps[None]:
 
 
 def _unique_pattern(paths: Sequence[str], collation: Collation | None, collection: Collection | None) -> Document:
-    """The key of the unique index on these paths. Values that are unique in a collation are also unique as bytes."""
+    """Find the key pattern of a unique index on exactly these paths, which `$merge` needs. Raises DocumentError.
+
+    Without a `collation`, any such index serves: values that are unique in a collation are also unique as bytes.
+    """
     indexes = collection.ready_indexes if collection is not None else []
     indexes = [index for index in indexes if collation in (None, index.declared_collation)]
     for index in indexes:
@@ -174,7 +179,10 @@ def _values_at(result: Document, paths: Iterable[str]) -> Document:
 
 
 class _MergedResult(NamedTuple):
-    """The update that merges a result into the stored document. `pattern`: the key of the index that has found it."""
+    """The `Updating` that merges one result into the stored document.
+
+    `pattern` is the key of the unique index on the fields `on`, for the error of a duplicate.
+    """
 
     output: Output
     result: Document
@@ -182,13 +190,13 @@ class _MergedResult(NamedTuple):
 
     @property
     def is_replacement(self) -> bool:
-        """See Updating."""
+        """Whether the result replaces the whole matching document."""
         return self.output.when_matched == "replace"
 
     def apply(
         self, document: Document, environment: Environment, *, position: int | None = None, is_insert: bool = False
     ) -> Document:
-        """What to store."""
+        """Return the document to store, as the options `whenMatched` and `whenNotMatched` decide."""
         try:
             merged = self.output.result_for(None if is_insert else document, self.result, environment)
         except DocumentError as error:
@@ -204,7 +212,7 @@ class _MergedResult(NamedTuple):
         return merged
 
     def targets(self, document: Document, position: int | None) -> Targets | None:
-        """See Updating. The mode `merge` counts as a `$set` of each field."""
+        """The written paths for the change event. Only the mode `merge` has any: it is a `$set` of each field."""
         if self.output.when_matched != "merge":
             return None
         return Targets(dict.fromkeys(ordered(self.result, order_of_fields), Modifier(lambda value, *_: value)))

@@ -1,7 +1,8 @@
-"""The end of a restore of the table `documents`: its catalogue, after all other rows.
+"""Finishes a restore of the whole table `documents`: writes its catalogue after all other rows.
 
-So a restored collection appears with all its documents and index entries. Clients can have created a collection of the
-same name meanwhile. That one is dropped: if only its name were overwritten, they would go on writing to it.
+So a restored collection appears with all its documents and index entries. Clients can have created a collection with
+the same name meanwhile. That collection is dropped, because they would go on writing to it if only its name were
+overwritten.
 """
 
 from collections.abc import Callable, Iterable
@@ -45,17 +46,23 @@ class SavedRow(NamedTuple):
 
 
 def is_restored_last(table: str, key: bytes) -> bool:
-    """Whether the row is for `restore_catalogue`."""
+    """Whether a restore must hold this row back and pass it to `restore_catalogue`."""
     return table == TABLE and (key.startswith(_CATALOGUE) or _kind(key) in (COPIES, HAS_ROOT, NOTES))
 
 
 def follows_pieces(table: str, key: bytes, value: bytes) -> bool:
-    """Whether this is the row of a large document. A change stream that reads it needs its pieces to be there."""
+    """Whether this is the row of a large document, which a restore must write after its pieces.
+
+    A change stream that reads the row needs the pieces to be there.
+    """
     return table == TABLE and is_header(value) and _kind(key) == DOCUMENT
 
 
 def restore_catalogue(rows: Iterable[SavedRow], environment: Callable[[], Environment]) -> Steps[None]:
-    """Write these rows, the names of the collections last."""
+    """Write the rows that a restore has held back, with the names of the collections last.
+
+    Rows that concern only the changefeed of the old cluster are left out.
+    """
     catalogue = Catalogue(environment, ALL_RIGHTS)
     for key, value, ttl_ms in sorted(rows, key=lambda row: row.key.startswith(CATALOGUE_NAMES)):
         if key.startswith(CATALOGUE_NAMES):

@@ -1,4 +1,8 @@
-"""Reads of a view. Each begins as that of a collection, and becomes a pipeline if the catalogue finds a view."""
+"""Runs queries and pipelines on MongoDB views.
+
+Each read first treats its name as that of a collection. If the catalogue raises IsView, the read becomes a pipeline
+that begins with the view's stages.
+"""
 
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple, TypeVar
@@ -29,7 +33,7 @@ T = TypeVar("T")
 
 
 def or_view(namespace: Namespace, steps: Steps[T], of_view: Callable[[View], Steps[T]]) -> Steps[T]:
-    """Do the steps, or others if the namespace is that of a view."""
+    """Run `steps`. If they find that `namespace` is a view, run `of_view` with that view instead."""
     try:
         return (yield from steps)
     except IsView as found:
@@ -40,7 +44,7 @@ def or_view(namespace: Namespace, steps: Steps[T], of_view: Callable[[View], Ste
 
 
 class CursorOrView:
-    """See Cursor. A cursor opens its collection with the first batch. If that is a view, another cursor takes over."""
+    """Wraps a `Cursor` that opens its collection with the first batch. If it finds a view, `of_view` replaces it."""
 
     __slots__ = ("_cursor", "_namespace", "_of_view")
 
@@ -51,11 +55,11 @@ class CursorOrView:
 
     @property
     def is_exhausted(self) -> bool:
-        """See Cursor."""
+        """Whether the cursor has returned all of its results."""
         return self._cursor.is_exhausted
 
     def next_batch(self, count: int, byte_limit: int = BATCH_BYTES_MAX) -> Steps[list[bytes]]:
-        """See Cursor."""
+        """Return the next results. If the name turns out to be a view, first switch to a cursor on that view."""
 
         def of_view(view: View) -> Steps[list[bytes]]:
             self._cursor = yield from self._of_view(view)
@@ -74,12 +78,12 @@ class Aggregation(NamedTuple):
     verbosity: Verbosity | None = None
 
     def on(self, namespace: Namespace) -> Steps[Cursor]:
-        """Run it on whatever has this name."""
+        """Run the pipeline on the collection or view that has this name."""
         cursor = yield from or_view(namespace, self._on_collection(namespace), self.on_view)
         return CursorOrView(namespace, cursor, self.on_view)
 
     def on_view(self, view: View) -> Steps[Cursor]:
-        """Run it after the stages of the view. Only those have the view's rights."""
+        """Run the pipeline after the stages of the view. The user needs rights on all that the pipeline names."""
         if isinstance(self.hint, Bounds):
             raise DocumentError("min and max are not supported on a view", Code.OptionNotSupportedOnView)
         pipeline = compile_pipeline(self.stages, self.let, variables_of(self.state.environment()))
@@ -99,7 +103,7 @@ class Aggregation(NamedTuple):
 
 
 def query_on(state: StoreState, query: Query, let: Mapping[str, Any] | None, *later: Any) -> Aggregation:
-    """A query as a pipeline, with further stages."""
+    """Translate a query into a pipeline, and append the stages `later`."""
     return Aggregation(
         state, [*query_stages(query.filter, query.sort, query.skip, query.limit), *later], let, query.hint
     )
@@ -116,7 +120,7 @@ def distinct(state: StoreState, query: Query, path: str, view: View) -> Steps[li
 
 
 def only_result(found: Steps[Cursor]) -> Steps[Document]:
-    """The document of a cursor that has one."""
+    """Open a cursor that has exactly one result, and return that document."""
     cursor = yield from found
     return decode((yield from cursor.next_batch(1))[0])
 
@@ -139,7 +143,7 @@ def _distinct_stages(path: str) -> list[Any]:
 
 
 def _values(found: Steps[Cursor], field: str) -> Steps[list[Any]]:
-    """A field of all results."""
+    """Open a cursor, and collect the value of `field` from all of its results."""
     cursor = yield from found
     values: list[Any] = []
     memory = Memory("distinct too big")

@@ -1,6 +1,6 @@
-"""Chooses how a query reads its documents.
+"""Chooses how a query reads its documents: by `_id`, through an index, or by a scan.
 
-Begin with `plans`, which lists the candidates, each a `plan`. If there are several, `contest` measures them with
-`probes`. `index_ranges` says which entries of an ordinary index a filter needs, and `kinds` asks the same of text,
-geospatial and wildcard indexes.
+Begin with `plans`, which lists the candidates, each a `plan.Plan`. There are no statistics. If there are several
+candidates, `contest` measures them with `probes` while the query runs. `index_ranges` says which entries of an ordinary
+index a filter needs, and `special_indexes` asks the same of text, geospatial and wildcard indexes.
 """

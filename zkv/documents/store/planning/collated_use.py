@@ -1,4 +1,4 @@
-"""What an index can answer of a query, given the collations of both."""
+"""Decides what an index can answer of a query, given the collation of each."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -19,7 +19,10 @@ def collated_use(
     without_arrays: Ranges | None = None,
     **options: bool,
 ) -> IndexUse | None:
-    """See `use_index`. In another collation, the strings of the index are of no use."""
+    """Find how the index serves the query, as `use_index` does, but with strings compared in `collation`.
+
+    If the index has another collation, it serves only the conditions without strings, and no sort.
+    """
     if index.collation != collation:
         found = use_index(index, without_strings(spec), {}, None, **options)
         return found._replace(is_exact=False) if found is not None else None
@@ -37,7 +40,7 @@ def collated_use(
 
 
 def collated_bounds(index: Index, collation: Collation, bounds: Bounds) -> Bounds:
-    """`min` and `max` as the entries of an index in this collation have them. Raises DocumentError."""
+    """Convert the strings in `min` and `max` to the collation keys that the index has. Raises DocumentError."""
     low, high = dict(bounds.low), dict(bounds.high)
     if collation.is_approximate and has_string([low, high]):
         what = f"min and max cannot have strings until the index {index.name} is rebuilt; validate says when that is"

@@ -1,11 +1,12 @@
-"""Finds the cheapest of several plans by measuring them.
+"""Finds the cheapest of several plans by measuring them while the query runs.
 
-One plan leads, and the query reads by it. As long as most of its documents are results, no other plan can be much
-cheaper, and nothing is measured. Each time that its wasted reads have grown by half, the contest probes all plans, with
-an effort in proportion to that waste. It reads entries first, because they are cheap and a range that ends has a known
-cost. For a query with a limit, it also tests documents of the plan that could reach the limit first.
+One plan is the leader, by which the query reads. As long as most of its documents are results, no other plan can be
+much cheaper, and nothing more is measured. Reads that give no result are its waste. Each time that the waste has grown
+by half, the contest probes all plans, with an effort in proportion to the waste. It reads index entries first, because
+they are cheap, and a range that ends has a known cost. For a query with a limit, it also tests documents of the plan
+that could reach the limit first.
 
-Probes only choose the plan. No result depends on them, so they need not show the moment of the query.
+Probes only choose the plan. No result depends on them, so they need not show the same moment as the query.
 """
 
 from collections.abc import Callable, Hashable, Mapping, Sequence
@@ -27,7 +28,7 @@ from zkv.documents.store.sources.sources import IdSource
 
 
 class Goal(NamedTuple):
-    """What the query wants: so many `results`, with the skipped ones, among the documents that `matches` accepts."""
+    """What the query wants: a number of `results`, including the skipped ones, among the documents that `matches`."""
 
     filter: Mapping[str, Any]
     sort: Mapping[str, Any]
@@ -36,7 +37,12 @@ class Goal(NamedTuple):
 
 
 class Contest:
-    """The plans of one query, of which the first is the best by its form. `documents`: those that probes have read."""
+    """Chooses among the plans of one query, and revises the choice as the query runs.
+
+    The first leader is the cached winner for this shape of query, or else the first plan, which looks best. The query
+    calls `open`, reports each page to `add_page`, and calls `review` when that `is_due`. `documents` counts the
+    documents that probes have read.
+    """
 
     def __init__(self, state: StoreState, collection: Collection, plans: Sequence[Plan], goal: Goal) -> None:
         self.documents = 0
@@ -47,7 +53,9 @@ class Contest:
         self._probes: list[Probe] = []
         self._verdicts: dict[bytes, bool] = {}
         self._next_waste: float = limits.TRIAL_ROWS // 2
-        self._read = self._entries = self._found = 0  # by the leader
+        self._read = 0
+        self._entries = 0
+        self._found = 0  # by the leader
         query = _shape(goal.filter), tuple(goal.sort), goal.results == inf
         self._shape = collection.id, query, tuple([one.number for plan in plans for one in plan.indexes])
         known = state.plans.find(self._shape)
@@ -71,23 +79,26 @@ class Contest:
 
     @property
     def page_rows(self) -> int:
-        """The documents that the leader may read before the contest looks at it again."""
+        """How many documents the leader may read in its next page, before the contest looks at it again."""
         until_due = min(self._next_waste - self._waste, limits.PAGE_ROWS)
         return int(max(until_due, self._found, self._spent // 4, 0 if self._spent else limits.TRIAL_ROWS, 1))
 
     def open(self) -> Steps[None]:
-        """Choose the first leader. A transaction always probes, and further: all that its leader reads can conflict."""
+        """Choose the first leader. Without a cached winner, this probes all plans.
+
+        A transaction always probes, and further ahead, because all that its leader reads can cause a conflict.
+        """
         if self._state.is_in_transaction:
             yield from self._decide(max(limits.PAGE_ROWS, limits.TRIAL_ROWS), limits.TRIAL_ROWS)
         elif self._known is None:
             yield from self._decide(limits.TRIAL_ROWS, limits.TRIAL_ROWS)
 
     def begin_again(self) -> None:
-        """The leader begins at its start."""
+        """Reset the leader's counts, because it reads from its start again."""
         self._read = self._entries = self._found = 0
 
     def add_page(self, documents: int, entries: int, found: int) -> None:
-        """The leader has read so many documents and entries, and `found` so many matches among them."""
+        """Record that the leader has read these numbers of documents and entries, and `found` that many matches."""
         self._read, self._entries, self._found = self._read + documents, self._entries + entries, self._found + found
         if self._probes:
             self._state.plans.learn(self._shape, Winner(self._leader, self._waste))
@@ -102,7 +113,10 @@ class Contest:
         return self._leader != before
 
     def is_cheapest_count(self, covered: Plan) -> Steps[bool]:
-        """Whether to count the entries of `covered`. If most of them fail their test, another plan can cost less."""
+        """Whether counting the entries of the plan `covered` is the cheapest way to count the matches.
+
+        If most of its entries fail their test, another plan can cost less, although it reads documents.
+        """
         own = self._begin()[self._plans.index(covered)]
         rivals = [probe for probe in self._probes if probe.is_by_entries and probe is not own]
         depth = limits.TRIAL_ROWS
@@ -131,7 +145,10 @@ class Contest:
         return self._probes
 
     def _decide(self, depth: int, stake: int) -> Steps[None]:
-        """Probe `depth` steps ahead. A plan that surely costs no more than `stake` beats a leader that may."""
+        """Probe all plans `depth` steps ahead, and change the leader if another plan is cheaper.
+
+        A rival also wins if it surely costs no more than `stake`, and the leader may cost more than the rival.
+        """
         self._begin()
         try:
             yield from self._read_entries(depth)
@@ -150,7 +167,10 @@ class Contest:
             self._next_waste = inf
 
     def _costs(self) -> list[Cost]:
-        """The leader goes on where it is. Each other plan would begin at its start, and a replaced one is out."""
+        """Estimate the remaining cost of each plan.
+
+        The leader continues where it is, and a rival would start over. A plan that a union replaces costs infinity.
+        """
         results, costs = self._goal.results, []
         for place, probe in enumerate(self._probes):
             others = enumerate(self._probes)
@@ -163,7 +183,7 @@ class Contest:
         return costs
 
     def _read_entries(self, depth: float) -> Steps[None]:
-        """Read all plans side by side, but none beyond the cost of one that has ended."""
+        """Probe the entries of all plans side by side, but none further than the cost of a plan that has ended."""
         starts = [self._spent if place == self._leader else 0 for place in range(len(self._probes))]
         while True:
             ahead = [(probe, len(probe.steps) - start) for probe, start in zip(self._probes, starts, strict=True)]
@@ -180,7 +200,7 @@ class Contest:
             yield from self._state.run_all(reads)
 
     def _read_documents(self, budget: int) -> Steps[None]:
-        """Test about `budget` documents, always of the rival that can be the cheapest."""
+        """Test about `budget` documents against the filter, always from the rival that could be the cheapest."""
         count = max(1, min(budget // 2, limits.PAGE_ROWS))
         for _ in range(budget // count):
             costs = self._costs()
@@ -213,7 +233,7 @@ class Contest:
         return page
 
     def _matches(self, stored: Stored) -> bool:
-        """A probe reports no error, and reads no pieces of a large document. Both count as a match."""
+        """Whether a probed document matches. One that raises an error, or is stored in pieces, counts as a match."""
         try:
             return not stored.is_complete or self._goal.matches(stored)
         except DocumentError:

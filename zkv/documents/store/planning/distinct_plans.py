@@ -19,7 +19,7 @@ from zkv.documents.store.sources.sources import KeyRange, Scan, Source
 
 
 class _OneOfEach(NamedTuple):
-    """See Reader and DistinctSource."""
+    """A `Reader` of one document for each value of the index field at `place`: see DistinctSource."""
 
     scan: Scan
     place: int
@@ -42,9 +42,10 @@ class _OneOfEach(NamedTuple):
 def distinct_plan(
     collection: Collection, path: str, spec: Spec, collation: Collation | None, plans: Sequence[Plan]
 ) -> Plan | None:
-    """The plan for the values at the path; None: no index has them. `plans`: those for the filter `spec`.
+    """Plan `distinct` on an index that has the values at `path`, or return None if no index serves.
 
-    With a filter, the ranges must have just the matches, and no arrays: their other elements would be left out.
+    `plans` are the ordinary plans for the filter `spec`. With a filter, the index ranges must hold exactly the matches.
+    The index must then have no arrays, whose other elements would be outside the ranges.
     """
     if spec:
         exact = [plan.scans[0] for plan in plans if plan.is_covered and len(plan.scans) == 1]

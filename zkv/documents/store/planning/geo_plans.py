@@ -30,7 +30,10 @@ _PREFIXES_MAX: Final = 64
 
 
 def offer_region(index: Index, spec: Spec, collation: Collation | None) -> IndexUse | None:
-    """The cells around the region of `$geoWithin` or `$geoIntersects`; None: the index cannot serve the filter."""
+    """Find the index ranges of the cells around the region of `$geoWithin` or `$geoIntersects`.
+
+    Returns None if the index cannot serve the filter.
+    """
     paths = location_paths(index)
     usable = ((path, one) for path, one in _regions(spec, paths) if not one.is_flat or index.kind == FLAT.name)
     path, region = next(usable, ("", None))
@@ -45,7 +48,7 @@ def offer_region(index: Index, spec: Spec, collation: Collation | None) -> Index
 
 
 def near_plan(collection: Collection, spec: Spec, sort: Spec, hint: Hint, collation: Collation | None) -> Plan | None:
-    """See `kinds.OwnPlan`: the documents of `$near` by their distance."""
+    """Plan a query with `$near`, which returns documents by their distance. Returns None for any other query."""
     _, found = with_near(spec)
     if found is None:
         return None
@@ -78,7 +81,7 @@ def location_key(collection: Collection) -> str:
 
 
 def _narrowness(reader: NearReader) -> int:
-    """The values before the cell narrow the read. If they are unknown, all entries are read."""
+    """Rate a reader by the length of the known values before its location. Unknown values need a full index scan."""
     return -1 if reader.prefixes is None else max(map(len, reader.prefixes), default=VALUES_BYTES_MAX)
 
 
@@ -93,7 +96,7 @@ def _measures(index: Index, path: str, near: Near) -> bool:
 
 
 def _has_all(index: Index, spec: Spec, collation: Collation | None) -> bool:
-    """Each document with a location has entries, so `sparse` makes no difference."""
+    """Whether the index has all documents that can match. Each with a location has entries, even if it is sparse."""
     dense = index._replace(options={**index.options, "sparse": False})
     return has_all(dense, _comparable(index, spec, collation))
 
@@ -113,7 +116,10 @@ def _regions(spec: Spec, paths: Sequence[str]) -> Iterator[tuple[str, Region]]:
 
 
 def _prefixes(index: Index, path: str, spec: Spec, collation: Collation | None) -> list[bytes] | None:
-    """The encoded values of the columns before that of the path, in order; None: they are not few single values."""
+    """List the encoded values that the filter allows in the index fields before `path`, in order.
+
+    Returns None unless the filter limits these fields to a few single values.
+    """
     before = index.fields[: [one for one, _ in index.fields].index(path)]
     ranges = intervals(_comparable(index, spec, collation), has_arrays=index.is_multikey) if before else {}
     columns: list[list[bytes]] = []
@@ -129,7 +135,11 @@ def _prefixes(index: Index, path: str, spec: Spec, collation: Collation | None) 
 
 
 def _cell_ranges(grid: Grid, region: Region, *, has_shapes: bool) -> list[KeyRange]:
-    """The cells within those around the region. A shape can also have a cell that contains one of them."""
+    """The ranges of cell names in which a location in the region can have an entry.
+
+    These are the cells that cover the region, and all cells within them. A shape can also be under a larger cell that
+    contains one of them.
+    """
     found = [range_of(cell) for cell in _cover(grid, POINTS, region, _CELLS_ACROSS)]
     larger: set[Cell] = set()
     for cell in _cover(grid, SHAPES, region, 2) if has_shapes else ():

@@ -1,4 +1,4 @@
-"""Which keys of an index a filter needs, and whether the index has the order of a query."""
+"""Decides which key ranges of an ordinary index a filter needs, and whether the index has the order of the sort."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
@@ -29,19 +29,25 @@ _LOST_TYPES = ("undefined", 6, "dbPointer", 12, "symbol", 14)
 
 
 class Merge(NamedTuple):
-    """Scans that each have the order of the query after their `skipped` bytes. `order`: see IndexUse."""
+    """Scans that can be merged into the order of the query: each has that order after its `skipped` bytes.
+
+    `order` is 1 if they are read forwards, and -1 if backwards.
+    """
 
     scans: tuple[Scan, ...]
     order: int
 
 
 class IndexUse(NamedTuple):
-    """How an index serves a query.
+    """How the index `by` can serve a query: which `ranges` to read, and how good that is.
 
-    `points`: its first fields that have single values; `is_limited`: the next field has a range. `order` 1 or -1: the
-    entries are in the order of the query, forwards or backwards; 0: they are not. `is_exact`: each entry matches.
-    `merge`: the same entries in parts that can be merged into the order of the query. `is_wide`: only a range on
-    the first field limits the entries, and it can have most of them. `test`: for later fields.
+    - `points`: the number of leading fields that the filter limits to single values.
+    - `is_limited`: the field after these is limited to a range.
+    - `order`: 1 or -1 if the entries have the order of the query, forwards or backwards, and otherwise 0.
+    - `is_exact`: each entry in the ranges belongs to a match.
+    - `merge`: the same entries, as scans that can be merged into the order of the query.
+    - `is_wide`: only a range on the first field limits the entries, and it may hold most of them.
+    - `test`: a test of the entries for the conditions on later fields.
     """
 
     by: Index
@@ -63,9 +69,10 @@ def use_index(
     *,
     is_hinted: bool = False,
 ) -> IndexUse | None:
-    """How the index serves the query; None if it lacks documents that can match. `is_hinted`: the client wants that.
+    """Find how the index serves the query, or return None if it lacks documents that can match.
 
-    `without_arrays`: the intervals of the filter without arrays, if the caller has them.
+    With `is_hinted`, the client has asked for this index, so it is used even then. `without_arrays` is the result of
+    `intervals(spec, has_arrays=False)`, if the caller already has it.
     """
     ranges = _ranges_in(index, spec, intervals(spec, has_arrays=False) if without_arrays is None else without_arrays)
     if not is_hinted and not _has_all(index, spec, ranges):
@@ -104,7 +111,7 @@ def has_all(index: Index, spec: Mapping[str, Any]) -> bool:
 
 
 def joined(ranges: Iterable[KeyRange]) -> tuple[KeyRange, ...]:
-    """The same keys in ascending ranges without overlaps."""
+    """Sort ranges of keys, and merge those that overlap."""
     found: list[KeyRange] = []
     for one in sorted(KeyRange(low, high or _AFTER) for low, high in ranges):
         if found and one.low < found[-1].high:
@@ -115,7 +122,7 @@ def joined(ranges: Iterable[KeyRange]) -> tuple[KeyRange, ...]:
 
 
 def conjuncts(spec: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
-    """The paths or operators of a filter with their conditions, also those within `$and`."""
+    """Yield the conditions that must all hold in a filter, as (path or operator, condition), with `$and` flattened."""
     for name, value in each(spec.items()):
         if name == "$and":
             yield from chain.from_iterable(map(conjuncts, value))
@@ -124,7 +131,10 @@ def conjuncts(spec: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
 
 
 def order_of(index: Index, sort: Mapping[str, Any], single: set[str]) -> int:
-    """1 or -1 if the entries are in this order, forwards or backwards, else 0. `single`: fields with one value."""
+    """Return 1 or -1 if the index has the order `sort`, forwards or backwards, and otherwise 0.
+
+    `single` has the fields that the filter limits to one value, which do not affect the order.
+    """
     wanted = [(path, direction) for path, direction in sort.items() if path not in single]
     fields = [(path, -1 if is_descending else 1) for path, is_descending in index.fields if path not in single]
     if not index.is_unique and index.collation is None:
@@ -157,7 +167,7 @@ def _requires(spec: Mapping[str, Any], path: str) -> bool:
 
 
 def _entry_test(index: Index, ranges: Ranges, bounded: int) -> EntryTest | None:
-    """The test of the fields after the first `bounded`, as far as all entries of a document have the same value."""
+    """Build the test of entries for the fields after the first `bounded`, or None. Fields with arrays are left out."""
     fields = []
     for place, (path, descending) in enumerate(index.fields[bounded:], bounded):
         if path in ranges and not index.has_array(place):
@@ -167,9 +177,9 @@ def _entry_test(index: Index, ranges: Ranges, bounded: int) -> EntryTest | None:
 
 
 def _shares_array(index: Index, place: int, before: int) -> bool:
-    """Whether the field can be in the same array as one of the first `before`.
+    """Whether the index field at `place` can lie in the same array as one of the first `before` fields.
 
-    If two elements match, no entry has both.
+    Two conditions can then match different elements, and no single entry has both values.
     """
     if not index.has_array(place):
         return False
@@ -193,7 +203,10 @@ def _merge(
     last: Sequence[Interval] | None,
     test: EntryTest | None,
 ) -> Merge | None:
-    """A scan for each combination of the single values before the fields of the sort."""
+    """Split the ranges into one scan for each combination of the single values before the sort's fields.
+
+    Each such scan has the order of the sort. Returns None if that is not possible, or needs too many scans.
+    """
     paths = [path for path, _ in index.fields]
     first = next(iter(sort))
     count = paths.index(first) if first in paths else len(paths)
@@ -225,7 +238,7 @@ def _has_all(index: Index, spec: Mapping[str, Any], ranges: Ranges) -> bool:
 
 
 def _single_conditions(spec: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
-    """As `conjuncts`, with each comparison by itself: in an array, each can hold for another element."""
+    """Yield the `conjuncts` with each comparison on its own. In an array, each can hold for a different element."""
     for path, condition in conjuncts(spec):
         if isinstance(condition, Mapping) and len(condition) > 1 and _COMPARISONS.issuperset(condition):
             yield from ((path, {name: operand}) for name, operand in condition.items())
@@ -280,7 +293,7 @@ def _is_exact(index: Index, spec: Mapping[str, Any], used: Sequence[str]) -> boo
 
 
 def _is_exact_otherwise(index: Index, path: str, condition: Any) -> bool:
-    """Whether the entries tell all about a condition with negations, with `$exists`, or with `$all` of one value."""
+    """Whether the entries alone decide a condition with negations, with `$exists`, or with `$all` of one value."""
     if not isinstance(condition, Mapping) or not condition:
         return False
     if list(condition) == ["$all"]:
@@ -302,7 +315,7 @@ def _is_exact_otherwise(index: Index, path: str, condition: Any) -> bool:
 
 
 def _is_comparison(condition: Any) -> bool:
-    """Whether the condition compares with plain values of which null is none."""
+    """Whether the condition only compares with values that an entry stores whole. Null is not such a value."""
     if not isinstance(condition, Mapping):
         return _is_stored_whole(condition)
     if not _COMPARISONS.issuperset(condition):
@@ -312,7 +325,7 @@ def _is_comparison(condition: Any) -> bool:
 
 
 def _is_stored_whole(value: Any) -> bool:
-    """Whether an entry has the whole value, and equal entries are equal values."""
+    """Whether an entry holds this value completely, so that equal entries mean equal values."""
     if is_string(value) or isinstance(value, bytes):
         return len(value) < _WHOLE_LENGTH_MAX
     return isinstance(value, int | float | ObjectId | datetime)
@@ -332,9 +345,10 @@ def _count(points: Sequence[Sequence[Interval]]) -> int:
 def _key_ranges(
     index: Index, points: Sequence[Sequence[Interval]], last: Sequence[Interval] | None
 ) -> tuple[tuple[KeyRange, ...], bool]:
-    """The ranges of keys in ascending order, without overlaps. Also whether no end had to be shortened.
+    """Build the sorted ranges of keys for the single values `points` and the intervals `last` of the next field.
 
-    A shortened end lets in other entries, also if its range is then joined with the next one.
+    Also returns whether no end of a range had to be shortened. A shortened end lets in entries that do not match, even
+    if its range is then merged with the next one.
     """
     descending = [is_descending for _, is_descending in index.fields]
     parts = [
@@ -350,7 +364,7 @@ def _key_ranges(
 
 
 def _shortened(low: bytes, high: bytes) -> KeyRange:
-    """Long entries end with a hash, so only their beginning can be searched."""
+    """Widen a range whose ends are too long. Long entries end with a hash, so only their beginning is in order."""
     if len(low) <= KEPT_BYTES and len(high) <= KEPT_BYTES:
         return KeyRange(low, high)
     return KeyRange(low[:KEPT_BYTES], high[:KEPT_BYTES] + _AFTER * (HASH_BYTES + 1))

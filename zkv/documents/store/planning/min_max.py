@@ -1,4 +1,4 @@
-"""The options `min` and `max` of a query: which entries of an index it reads."""
+"""Translates the options `min` and `max` of a query into the range of index entries that it reads."""
 
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
@@ -16,7 +16,10 @@ _NATURAL: Final = 291
 
 
 class Bounds(NamedTuple):
-    """A hint for a part of an index: the entries from the values `low` to below `high`. An empty one is no bound."""
+    """A hint together with `min` and `max`: read the index from the values `low` to below `high`.
+
+    An empty `low` or `high` leaves that end open.
+    """
 
     hint: str | Mapping[str, Any] | None
     low: Mapping[str, Any]

@@ -1,8 +1,9 @@
-"""`$natural`: as near to the order of insertion as the rows show it.
+"""Implements `$natural` order for a collection that is not capped, as near to the order of insertion as possible.
 
-Documents are stored by `_id`. Numbers, dates and ObjectIds usually rise with each insert, so they give the order. A
-string, object or binary `_id` says nothing about it: these documents are in the order of their last writes.
-The shards of a cut collection have no common order of writes, so it refuses to order these documents.
+Documents are stored by `_id`. Numbers, dates and ObjectIds usually rise with each insert, so their order is used. A
+string, object or binary `_id` says nothing about insertion, so these documents come in the order of their last writes.
+The shards of a cut collection have no common order of writes, so there a query that must order such documents is
+refused.
 """
 
 from collections.abc import Mapping, Sequence
@@ -41,17 +42,17 @@ def natural_direction(sort: Mapping[str, Any], hint: Hint) -> int:
 
 
 class NaturalOrder(NamedTuple):
-    """A Reader of all documents."""
+    """A `Reader` of all documents in `$natural` order, or in its reverse."""
 
     reverse: bool
 
     @property
     def indexes(self) -> Sequence[Index]:
-        """See Reader."""
+        """No index is read, so the result is empty."""
         return ()
 
     def source(self, opened: OpenCollection, run_all: RunAll) -> Source:
-        """See Reader."""
+        """Chain three sources: the `_id`s below strings, those ordered by last write, and those from ObjectIds on."""
         by_id = compile_sort({"_id": -1 if self.reverse else 1})
         below, above = (
             Plan(of_ids=ids, reverse=self.reverse, is_sorted=True).source(opened, by_id, run_all, None)
@@ -61,12 +62,15 @@ class NaturalOrder(NamedTuple):
         return ChainedSource(sources[::-1] if self.reverse else sources, overlap=False)
 
     def stage(self) -> Document:
-        """See Reader."""
+        """Describe the read as a `COLLSCAN` stage for `explain`."""
         return {"stage": "COLLSCAN", "direction": "backward" if self.reverse else "forward"}
 
 
 class _ByWrites:
-    """The documents of _BY_WRITES in the order of their versions. The first page reads all of them for that."""
+    """A `Source` of the documents with a string, object or binary `_id`, in the order of their last writes.
+
+    Its first page scans all of them, to sort them by their versions.
+    """
 
     def __init__(self, opened: OpenCollection, *, reverse: bool) -> None:
         self._opened = opened
@@ -76,11 +80,11 @@ class _ByWrites:
 
     @property
     def is_finished(self) -> bool:
-        """See Source."""
+        """Whether the source has returned all of its documents."""
         return self._documents is not None and self._documents.is_finished
 
     def next_page(self, limit: int) -> Steps[list[Stored]]:
-        """See Source."""
+        """Return the next documents. The first call scans the range and sorts its `_id`s by version."""
         if self._documents is None:
             self._documents = IdSource(self._opened, (yield from self._ids()))
         return (yield from self._documents.next_page(limit))
@@ -98,7 +102,10 @@ class _ByWrites:
         return [encoded for _, encoded in each(ordered(found, reverse=self._reverse))]
 
     def _require_order(self, documents: int) -> None:
-        """With 16 buckets, the order holds within each, as it does within each shard of MongoDB."""
+        """Raise DocumentError if several documents of a cut collection would have to be ordered by their versions.
+
+        A sharded collection is exempt. As in MongoDB, it promises no order across its parts.
+        """
         collection = self._opened.collection
         if documents > 1 and collection.has_roots and not collection.is_sharded:
             what = f"string, object and binary _ids have no $natural order in the cut collection {collection.namespace}"

@@ -1,4 +1,4 @@
-"""How a query reads its documents. `plans` lists the ways, and `contest` chooses one."""
+"""Defines a plan, which is one way to read the documents of a query, and builds its sources."""
 
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -28,29 +28,36 @@ from zkv.documents.store.sources.sources import (
 
 
 class Reader(Protocol):
-    """A way to read documents that ranges of keys cannot express. It keeps no state: a read can begin again."""
+    """A way to read documents that ranges of keys cannot express, such as by distance or at random.
+
+    A reader keeps no state, so a read can begin again.
+    """
 
     @property
     def indexes(self) -> Sequence[Index]:
-        """The indexes that it reads."""
+        """The indexes that the reader uses. The read fails if one of them is dropped."""
         ...
 
     def source(self, opened: OpenCollection, run_all: RunAll) -> Source:
-        """Begin to read complete documents, each once, from all buckets."""
+        """Create a source that returns complete documents from all buckets, each once."""
         ...
 
     def stage(self) -> Document:
-        """What `explain` shows."""
+        """Describe the reader as a stage for `explain`."""
         ...
 
 
 class Plan(NamedTuple):
-    """How to read the documents that can match.
+    """One way to read the documents that can match a query.
 
-    By the first that is given: `reader`; the union of `parts`; the entries in `scans`; `ids`; the range `of_ids`.
-    `is_sorted`: they come in the order of the query; their entries can be merged or sorted for that. `is_exact`: each
-    matched when its entry was read. `needs_filter`: some may not match. `is_bounded`: the query has `min` or `max`.
-    `raw_test`: the documents of `of_ids` that fail it need no decoding.
+    The first of these fields that is set decides the access path: a special `reader`, the union of the plans in
+    `parts`, the index ranges in `scans`, the encoded `_id`s in `ids`, or else a scan of the `_id` range `of_ids`.
+
+    - `is_sorted`: the documents come in the order of the query. Their entries may be merged or sorted for that.
+    - `is_exact`: each document matched when its entry was read.
+    - `needs_filter`: the caller must apply the filter, because some documents may not match.
+    - `is_bounded`: the query has `min` or `max`.
+    - `raw_test`: a prefilter for the scan of `of_ids`. Documents that fail it are not decoded.
     """
 
     reader: Reader | None = None
@@ -80,7 +87,7 @@ class Plan(NamedTuple):
 
     @property
     def tests_entries(self) -> bool:
-        """Whether the plan can read many entries for each document."""
+        """Whether the plan filters entries by a test, so that it can read many entries for each document."""
         return any(scan.test is not None for scan in self.scans)
 
     @property
@@ -91,7 +98,7 @@ class Plan(NamedTuple):
     def source(
         self, opened: OpenCollection, sort_key: SortKey | None, run_all: RunAll, recent: RecentEntries | None
     ) -> Source:
-        """Begin to read. `recent`: any one document that matches is wanted."""
+        """Create the source of this plan's documents. Pass `recent` only if any one matching document suffices."""
         if self.reader is not None:
             return self.reader.source(opened, run_all)
         if self.parts:
@@ -114,7 +121,7 @@ class Plan(NamedTuple):
         return CombinedSource(sources, order, run_all, is_one_by_one=opened.is_in_key_order and order is None)
 
     def entries(self, opened: OpenCollection, run_all: RunAll) -> list[IndexSource]:
-        """Begin to read the `scans` in each bucket. Each document comes from one of them."""
+        """Create a source of the `scans` for each bucket. Each document comes from only one of them."""
         is_ordered = self.is_sorted or self.is_bounded
         if is_ordered and (len(self.scans) > 1 or self.scans[0].skipped):
             begin: Callable[..., IndexSource] = MergedEntries

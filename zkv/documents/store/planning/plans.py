@@ -1,4 +1,4 @@
-"""Lists the plans that can serve a query, and ranks them by their form. `contest` measures them."""
+"""Lists the plans that can serve a query, and ranks them without reading anything. `contest` then measures them."""
 
 from collections.abc import Container, Iterator, Mapping, Sequence
 from itertools import islice, product
@@ -32,7 +32,10 @@ _ALTERNATIVES_MAX: Final = 4  # of the `$or`s of one filter, only the first are 
 
 
 class _Value(NamedTuple):
-    """How good a plan looks, by the first field that differs. `is_unique`: each range has one document at most."""
+    """The rank of a plan before any measurement. Tuples compare field by field, and the greater one is better.
+
+    `is_unique` says that each range has at most one document. For the other fields, see IndexUse.
+    """
 
     is_unique: bool
     points: int
@@ -41,7 +44,7 @@ class _Value(NamedTuple):
 
 
 class _Choice(NamedTuple):
-    """A plan with one index or none. `merge`, `is_wide`: see IndexUse."""
+    """A candidate plan with its rank. `merge` and `is_wide` come from the IndexUse of its index, if it has one."""
 
     value: _Value
     plan: Plan
@@ -61,7 +64,7 @@ _ALL_IDS: Final = KeyRange()
 def make_plans(
     collection: Collection, spec: Spec, sort: Spec, hint: Hint, collation: Collation | None, *, has_limit: bool
 ) -> list[Plan]:
-    """The plans that can be the cheapest, the best by its form first. Raises DocumentError for an unknown hint."""
+    """List the plans that could be the cheapest, the best ranked first. Raises DocumentError for an unknown hint."""
     for own_plan in OWN_PLANS:
         if (own := own_plan(collection, spec, sort, hint, collation)) is not None:
             return [own]
@@ -81,7 +84,7 @@ def make_plans(
 
 
 def _with_sorted_entries(plan: Plan, sort: Spec, collation: Collation | None) -> Plan:
-    """If later fields of the index have the order, sort the entries in place of the documents."""
+    """If later fields of the plan's index have the order of `sort`, sort the entries instead of the documents."""
     [scan] = plan.scans
     paths = [path for path, _ in scan.by.fields]
     count = paths.index(first) if (first := next(iter(sort))) in paths else len(paths)
@@ -94,7 +97,10 @@ def _with_sorted_entries(plan: Plan, sort: Spec, collation: Collation | None) ->
 
 
 def _in_insertion_order(plan: Plan, sort: Spec, hint: Hint) -> Plan:
-    """A capped collection knows its natural order. A query that reads all documents and has no sort gets it."""
+    """Make a plan on a capped collection read in the order of insertion, where the query calls for that.
+
+    That is so for `$natural`, and for a query without a sort or a hint that scans all documents.
+    """
     direction = natural_direction(sort, hint)
     reads_all = not (plan.reader or plan.parts or plan.scans) and plan.ids is None and plan.of_ids == KeyRange()
     if (sort and NATURAL not in sort) or not (direction or (reads_all and not hint)):
@@ -155,7 +161,10 @@ def is_id_hint(hint: Hint) -> bool:
 def _choices(
     indexes: Sequence[Index], spec: Spec, sort: Spec, collation: Collation | None, preferred: Container[str] = ()
 ) -> list[_Choice]:
-    """The plans with one index or none, the best first. Among equals, one that begins with a `preferred` path is."""
+    """List the plans with at most one index, the best ranked first.
+
+    Among equals, an index whose first field is in `preferred` comes first.
+    """
     by_bytes = spec if collation is None else without_strings(spec)
     if (encoded := single_id(by_bytes)) is not None:
         is_alone = len(spec) == 1
@@ -185,7 +194,11 @@ def _choices(
 def _unions(
     indexes: Sequence[Index], spec: Spec, sort: Spec, collation: Collation | None, known: Sequence[Plan]
 ) -> Iterator[_Choice]:
-    """Plans that read each branch of an `$or` by an index of its own. `known`: the plans for the whole filter."""
+    """Yield plans that read each branch of an `$or` by an index of its own.
+
+    `known` has the plans for the whole filter. A union is not built from a branch's plan that reads as much as one of
+    these.
+    """
     for branches in _alternatives(spec):
         found = [_choices(indexes, branch, sort, collation, own) for branch, own in branches]
         useful = [
@@ -207,7 +220,7 @@ def _is_known(plan: Plan, known: Sequence[Plan]) -> bool:
 
 
 def _alternatives(spec: Spec) -> Iterator[list[tuple[Spec, Spec]]]:
-    """For each `$or` that must hold, its branches: each with the other conditions, and by itself."""
+    """Yield the branches of each `$or` that must hold, as pairs: the branch with the other conditions, and alone."""
     conditions = list(conjuncts(spec))
     for place in [place for place, (name, _) in enumerate(conditions) if name == "$or"][:_ALTERNATIVES_MAX]:
         branches = list(_branches(conditions[place][1]))
@@ -222,7 +235,7 @@ def _branches(given: Sequence[Spec]) -> Iterator[Spec]:
 
 
 def _union(choices: Sequence[_Choice]) -> Plan | None:
-    """The documents of any of the plans; None: that needs too many ranges."""
+    """Combine plans into one that reads the documents of all, or return None if that needs too many ranges."""
     choices = [choice for choice in choices if choice.plan.ids != ()]
     plans = [choice.plan for choice in choices]
     if sum(len(scan.ranges) for plan in plans for scan in plan.scans) > limits.RANGES_MAX:
@@ -251,7 +264,10 @@ def _union(choices: Sequence[_Choice]) -> Plan | None:
 
 
 def _hinted_plan(indexes: Sequence[Index], spec: Spec, sort: Spec, collation: Collation | None) -> Plan:
-    """Read by one of these or by `_id`. As in MongoDB, a single sparse or partial one gives only its documents."""
+    """Plan a query whose hint matches these indexes. Without any, it reads by `_id`.
+
+    As in MongoDB, a hint for a single sparse or partial index returns only the documents in that index.
+    """
     if len(indexes) != 1:
         return _choices(indexes, spec, sort, collation)[0].plan
     [index] = indexes
@@ -270,7 +286,7 @@ def _uses(
     *,
     is_hinted: bool = False,
 ) -> Sequence[IndexUse]:
-    """The ways in which the index serves the query, the best by its form first. `without_arrays`: see `use_index`."""
+    """List the ways in which the index serves the query, the best ranked first. See `use_index` for the arguments."""
     if not is_readable(index):
         return ()
     if index.kind:
@@ -283,7 +299,10 @@ def _uses(
 
 
 def _by_each_element(index: Index, spec: Spec) -> list[Spec]:
-    """Of several conditions on an array, only the first of the best form limits an index. So put each one first."""
+    """Make variants of the filter, each with another of its conditions on an array first.
+
+    Only one condition on an array can limit the ranges of an index, and among equals the first one does.
+    """
     arrays = [path for place, (path, _) in enumerate(index.fields) if index.has_array(place)]
     conditions = [
         {path: one}
@@ -316,7 +335,7 @@ def _within_bounds(collection: Collection, spec: Spec, sort: Spec, bounds: Bound
 
 
 def single_id(spec: Mapping[str, Any]) -> bytes | None:
-    """The encoded `_id` if the filter has a single one."""
+    """The encoded `_id` if the filter requires one exact value of `_id`, and otherwise None."""
     value = spec.get("_id")
     if len(spec) > 1 and search_of(spec) is not None:
         return None  # it needs the plan of its text index
@@ -331,7 +350,7 @@ def single_id(spec: Mapping[str, Any]) -> bytes | None:
 
 
 def _by_index(found: IndexUse, ids: KeyRange = _ALL_IDS) -> Plan:
-    """`ids`: the range in which each match has its `_id`."""
+    """Build the plan for this use of an index. Entries whose `_id` is outside the range `ids` are skipped."""
     if not found.ranges:
         return Plan(ids=(), is_sorted=True)  # no value satisfies the filter
     if not found.order and found.merge is not None:
@@ -346,7 +365,7 @@ def _by_index(found: IndexUse, ids: KeyRange = _ALL_IDS) -> Plan:
 
 
 def _by_id(found: Sequence[Interval] | None, sort: Spec, *, has_filter: bool) -> Plan:
-    """Read the documents whose `_id` is in these intervals; None: all."""
+    """Build the plan that reads the documents whose `_id` is in the intervals `found`, or all if that is None."""
     is_sorted = next(iter(sort), None) == "_id"
     reverse = is_sorted and sort["_id"] == -1
     if found is None or (found and type(found[0].low) is MinKey and type(found[-1].high) is MaxKey):
@@ -359,9 +378,10 @@ def _by_id(found: Sequence[Interval] | None, sort: Spec, *, has_filter: bool) ->
 
 
 def _hinted(collection: Collection, hint: str | Spec | Index) -> list[Index]:
-    """The indexes of a hint; none: read by `_id`. Raises DocumentError.
+    """Find the indexes that a hint names. An empty list means a read by `_id`. Raises DocumentError.
 
-    As in release 0.2.0, an index can be hidden, the fields can have another order, and any that begin with `_id` do.
+    As in release 0.2.0, a hint may name a hidden index, or list the fields in another order. Any key pattern that
+    begins with `_id` is accepted.
     """
     indexes = collection.ready_indexes
     if isinstance(hint, Index):

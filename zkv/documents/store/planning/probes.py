@@ -18,14 +18,14 @@ Verdict = Callable[[bytes], bool | None]  # whether the document with an encoded
 
 
 class Cost(NamedTuple):
-    """What a plan must still read: at least `low`, and probably no more than `high`."""
+    """The remaining cost of a plan: at least `low`, and probably no more than `high`."""
 
     low: float
     high: float
 
 
 def cost_of(documents: int, entries: int) -> int:
-    """The cost of documents, and of the entries that were read for them."""
+    """The cost of reading these numbers of documents and entries. One entry for each document is free."""
     return documents + max(0, entries - documents) // limits.ENTRIES_PER_DOCUMENT
 
 
@@ -34,11 +34,13 @@ def _are_apart(ranges: Sequence[KeyRange]) -> bool:
 
 
 class Probe:
-    """The beginning of what a plan would read. `streams`: a query with this plan can end before the plan does.
+    """Reads the beginning of what one plan would read, to estimate the plan's cost.
 
-    `steps` has one item for each unit of cost: an encoded `_id`, or b"" for work that gives no document.
-    `is_by_entries`: the steps are known without documents. That is not so for a range of `_id`.
-    `indexed`: for a union with such ranges, the probe of its other parts.
+    - `streams`: the plan needs no sort afterwards, so a query with a limit can end before the plan does.
+    - `steps`: one item for each unit of cost so far: an encoded `_id`, or b"" for work that gives no document.
+    - `is_by_entries`: the steps are known without reading documents. That is not so for a range of `_id`.
+    - `is_complete`: the probe has reached the end of the plan.
+    - `indexed`: for a union that has ranges of `_id`, the probe of its other parts.
     """
 
     def __init__(self, plan: Plan, opened: OpenCollection, run_all: RunAll, *, streams: bool) -> None:
@@ -67,7 +69,7 @@ class Probe:
 
     @property
     def documents(self) -> int:
-        """The steps that have a document."""
+        """The number of different documents that the probe has found so far."""
         return len(self._ids)
 
     def excludes(self, encoded_id: bytes) -> bool:
@@ -75,9 +77,10 @@ class Probe:
         return self.is_complete and encoded_id not in self._ids
 
     def replaces(self, other: "Probe", *, has_limit: bool, wins_tie: bool) -> bool:
-        """Whether this union cannot cost much more than the other plan, however long its ranges of `_id` are.
+        """Whether this probe's union makes the `other` plan needless, however long its ranges of `_id` are.
 
-        That is so if the other plan reads those ranges too: as a union with more entries, or as a scan of all.
+        That is so if the other plan reads these ranges too: as a union with more entries, or as a scan of the whole
+        collection.
         """
         if self.indexed is None or not self.indexed.is_complete or (has_limit and other.streams and not self.streams):
             return False
@@ -87,7 +90,7 @@ class Probe:
         return _are_apart(self._id_ranges) and entries * limits.UNION_FACTOR <= other._size < inf
 
     def read_entries(self, count: int) -> Steps[None]:
-        """Add about `count` steps, in one round trip. The buckets take turns, as they do in a query."""
+        """Add about `count` steps from the index, in one round trip. The buckets alternate, as they do in a query."""
         rows, before = min(count // len(self._entries) + 1, limits.PAGE_ROWS), self.opened.keys_examined
         pages = yield from self._run_all([source.next_ids(rows) for source in self._entries])
         ids = [one for one in chain.from_iterable(zip_longest(*pages)) if one is not None]
@@ -99,7 +102,7 @@ class Probe:
         self.steps += [b""] * (max(cost, least) - len(ids)) + ids
 
     def read_documents(self, count: int) -> Steps[Sequence[Stored]]:
-        """Add about `count` steps of a plan that is not by entries, and return their documents."""
+        """Add about `count` steps by reading documents, and return these. This is for a plan with a range of `_id`."""
         if self._documents is None:
             plan = self.plan._replace(raw_test=None)
             self._documents = plan.source(self.opened, None, self._run_all, None)
@@ -119,9 +122,9 @@ class Probe:
         self._size = yield from self.opened.documents()
 
     def cost(self, start: int, found: int, wanted: float, verdict: Verdict) -> Cost:
-        """The cost of `wanted` further results, after `start` steps that have `found` some.
+        """Estimate the cost of `wanted` further results, after `start` steps that have given `found` results.
 
-        Many results cost as much each as the first.
+        For many results, the estimate assumes that each costs as much as the first TRIAL_RESULTS did on average.
         """
         known = max(0, len(self.steps) - start)
         whole = Cost(known, known if self.is_complete else inf)
@@ -148,5 +151,5 @@ class Probe:
         return Cost(low, min(max(low, high), whole.high))
 
     def unknown(self, count: int, verdict: Verdict) -> list[bytes]:
-        """The first `count` documents that may match and were not tested."""
+        """The encoded `_id`s of the first `count` documents of which it is not known yet whether they match."""
         return list(islice((one for one in each(self.steps) if one and verdict(one) is None), count))

@@ -1,4 +1,7 @@
-"""How the kinds of indexes beside the ordinary one take part in plans: see `Index.kind`."""
+"""Lists how the planner uses text, geospatial and wildcard indexes.
+
+Such an index either offers ranges, which compete with other plans, or has a plan of its own for its operator.
+"""
 
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final

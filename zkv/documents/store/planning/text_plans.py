@@ -27,7 +27,10 @@ _SCORE_PREFIX: Final = b"\x01%b\0" % SCORE_FIELD.encode()  # of BSON: the type d
 
 
 def text_plan(collection: Collection, spec: Spec, sort: Spec, hint: Hint, collation: Collation | None) -> Plan | None:
-    """See OwnPlan. It tells the search which fields the index has."""
+    """Plan a query with `$text`, or return None for any other query. Raises DocumentError without a text index.
+
+    It also tells the search which fields and weights the index has.
+    """
     search = search_of(spec)
     if search is None:
         return None
@@ -61,7 +64,7 @@ def _require_prefix(index: Index, spec: Spec) -> None:
 
 
 def with_scores(page: Sequence[Stored], search: TextSearch) -> list[Stored]:
-    """The documents with SCORE_FIELD at their end."""
+    """Return copies of the documents with their text score appended as the field SCORE_FIELD."""
     found = []
     for stored in page:
         fields = stored.row.value[4:-1] + _SCORE_PREFIX + struct.pack("<d", search.score(stored.document))

@@ -17,7 +17,10 @@ from zkv.documents.values.order import NULL, OBJECT
 
 
 def wildcard_offers(index: Index, spec: Mapping[str, Any], collation: Collation | None) -> Sequence[IndexUse]:
-    """See Offer. For one path, the index is like an ordinary one that lacks objects and missing fields."""
+    """List the ways in which a wildcard index serves the filter: one for each usable path, the best first.
+
+    For one path, it works like an ordinary index that has no entries for objects and missing fields.
+    """
     paths = [path for path, found in each(intervals(spec).items()) if _has_values(found) and has_path(index, path)]
     uses = [use for path in paths if path != PATH and (use := _of_path(index, spec, path, collation)) is not None]
     uses.sort(key=lambda use: (use.points, use.is_limited, not use.is_wide), reverse=True)

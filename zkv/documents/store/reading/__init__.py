@@ -1,5 +1,6 @@
-"""Runs a planned query, and returns its results in batches.
+"""Runs a query, and returns its results in batches.
 
-Begin with `matches`, which filters and sorts what a source reads, and `cursors`, which forms the batches. `moments`
-makes the requests of one read show the same moment. `id_cursor` is the shortcut for a query by `_id`.
+Begin with `matches`, which chooses a plan and then filters, sorts and limits what the plan's source reads. `cursors`
+and `pipeline_cursor` form the batches of a reply. `read_consistency` makes the requests of one read show the same
+moment, if necessary on a snapshot (`snapshot_rows`). `id_cursor` is the shortcut for a query by `_id`.
 """

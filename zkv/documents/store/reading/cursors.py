@@ -18,7 +18,7 @@ Projection = Callable[[Mapping[str, Any]], Document]
 
 
 class Cursor(Protocol):
-    """The results of a query that have not been returned yet."""
+    """The results of a query that the caller has not fetched yet. It fetches them batch by batch."""
 
     @property
     def is_exhausted(self) -> bool:
@@ -26,7 +26,7 @@ class Cursor(Protocol):
         ...
 
     def next_batch(self, count: int, byte_limit: int = BATCH_BYTES_MAX) -> Steps[list[bytes]]:
-        """At most `count` further results. Only a single one can have more than `byte_limit` bytes."""
+        """Return at most `count` further results as BSON. Only a batch of one result can exceed `byte_limit`."""
         ...
 
 
@@ -40,11 +40,11 @@ class FindCursor:
 
     @property
     def is_exhausted(self) -> bool:
-        """See Cursor."""
+        """Whether the cursor has returned all of its results."""
         return self._matches.is_finished and not self._read
 
     def next_batch(self, count: int, byte_limit: int = BATCH_BYTES_MAX) -> Steps[list[bytes]]:
-        """See Cursor. The first batch shows one moment."""
+        """Return the next results. Only the first batch is checked to show one moment."""
         if count and not self._matches.is_begun:
             return self._matches.at_one_moment(partial(self._first_batch, count, byte_limit))
         return self._batch(count, byte_limit)
@@ -84,11 +84,11 @@ class ResultCursor:
         self._next: bytes | None = None
 
     def next_batch(self, count: int, byte_limit: int = BATCH_BYTES_MAX) -> Steps[list[bytes]]:
-        """See Cursor."""
+        """Return at most `count` further results as BSON, within `byte_limit` unless there is only one."""
         return at_once(partial(self._take, count, byte_limit))
 
     def _take(self, count: int, byte_limit: int) -> list[bytes]:
-        """The next results. One more is computed, to know whether there are further ones."""
+        """Compute the next batch, and one result more, to know whether the cursor is exhausted."""
         batch: list[bytes] = []
         size = 0
         while len(batch) < count and not self.is_exhausted:

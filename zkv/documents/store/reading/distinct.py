@@ -1,4 +1,4 @@
-"""The different values of a field."""
+"""Collects the different values of a field, for the command `distinct`."""
 
 from functools import partial
 from typing import Any
@@ -16,7 +16,7 @@ from zkv.documents.values.order import SortKey
 
 
 def distinct(matches: Matches, path: str) -> Steps[list[Any]]:
-    """The values at the path in all documents that match, each once, in their order."""
+    """Return the sorted values at the path in all matching documents, each value once."""
     return matches.at_one_moment(partial(_values, matches, path))
 
 

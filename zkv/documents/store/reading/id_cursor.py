@@ -1,4 +1,4 @@
-"""Finds the document with an `_id`. That is the most frequent query, so it has as few steps as possible."""
+"""The shortcut for a query by `_id`. That is the most frequent query, so it usually takes one read and no plan."""
 
 from collections.abc import Mapping
 from functools import partial
@@ -19,7 +19,11 @@ from zkv.documents.store.sources.open_collection import OpenCollection, read_che
 
 
 class IdCursor:
-    """See Cursor. It returns one document at most, unless the index of `_id` is approximate."""
+    """The `Cursor` of a query by `_id`.
+
+    It returns at most one document. The exception is a collection with an approximate index of `_id`, in which several
+    `_id`s can be equal in the default collation.
+    """
 
     def __init__(self, state: StoreState, namespace: Namespace, encoded_id: bytes, query: Query) -> None:
         self._query = query
@@ -30,7 +34,7 @@ class IdCursor:
         self._rest: FindCursor | None = None  # of the documents that match, if there can be several
 
     def next_batch(self, count: int, byte_limit: int = BATCH_BYTES_MAX) -> Steps[list[bytes]]:
-        """See Cursor."""
+        """Return the document with the `_id` as a batch, which is empty if there is no such document."""
         if not count or self.is_exhausted:
             return []
         if self._rest is not None:
@@ -42,7 +46,10 @@ class IdCursor:
         return found
 
     def only_read(self) -> "IdRead | None":
-        """The one read that usually suffices, in place of `next_batch`. None: the collection is not cached."""
+        """Return the single read that usually answers the query, for a caller that wants to skip `next_batch`.
+
+        Returns None if the collection is not cached, or if its default collation affects this `_id`.
+        """
         collection = self._state.catalogue.known(self._namespace)
         return (
             None
@@ -71,7 +78,7 @@ class IdCursor:
 
 
 class IdRead:
-    """`request` reads the row of a document, and the index row of its bucket."""
+    """The one `request` of a query by `_id`: it reads the document's row and the index row of its bucket."""
 
     def __init__(self, state: StoreState, collection: Collection, encoded_id: bytes) -> None:
         self._state = state
@@ -81,13 +88,16 @@ class IdRead:
         self.request = requests.read_rows([self.index_key, self.key])
 
     def checked_batch(self, rows: Mapping[bytes, Row | None]) -> list[bytes] | None:
-        """As `whole_batch`, but also None if the collection may have changed."""
+        """Turn the reply to `request` into the batch, or return None if the caller needs `IdCursor.next_batch`.
+
+        That is so if the cached collection may be out of date, or if the document is stored in pieces.
+        """
         if self._collection.has_roots and rows[self.key] is None:
             return None
         return self.whole_batch(rows) if is_current(self._collection, self.bucket, rows[self.index_key]) else None
 
     def whole_batch(self, rows: Mapping[bytes, Row | None]) -> list[bytes] | None:
-        """The document, if there is one. None: it is a large one."""
+        """Return the document as a batch, which is empty if there is none. Returns None if it is stored in pieces."""
         row = rows[self.key]
         if row is None:
             return []

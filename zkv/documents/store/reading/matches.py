@@ -1,7 +1,7 @@
-"""The documents that a query finds, in the wanted order, page by page.
+"""Runs a query: chooses its plan, and filters, sorts, skips and limits the documents, page by page.
 
-Between two pages, no shard keeps anything for the cursor. What is read within `Matches.at_one_moment` shows one moment.
-Later pages may have documents that were written meanwhile, as in MongoDB.
+Between two pages, no shard keeps any state for the query. The pages that are read within `Matches.at_one_moment` show
+one moment. Later pages may have documents that were written meanwhile, as in MongoDB.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -50,11 +50,13 @@ SortKey = Callable[[Mapping[str, Any]], Any]
 
 
 class Query(NamedTuple):
-    """What `find` asks for. `limit` 0: all. `variables`: those that `$expr` can use.
+    """The parameters of a query, as `find` has them.
 
-    `collation` None: that of the command, or else that of the collection.
-    `sample`: so many random documents suffice; only without a filter, a sort and a hint.
-    `distinct`: a path; documents suffice that together have each of its values.
+    - `limit`: 0 means no limit.
+    - `variables`: the variables that `$expr` can use.
+    - `collation`: None means the collation of the command, or else the default of the collection.
+    - `sample`: if not 0, that many random documents suffice. Such a query has no filter, sort or hint.
+    - `distinct`: if it is a path, any documents suffice that together have each value at the path.
     """
 
     filter: Mapping[str, Any] = {}
@@ -81,7 +83,7 @@ class Query(NamedTuple):
         return filter_in(self.collation, partial(compile_filter, spec, self.variables))
 
     def compile_sort(self) -> SortKey | None:
-        """Compile the order; None: any. Raises DocumentError."""
+        """Compile the sort to a key function, or return None if there is no sort. Raises DocumentError."""
         if not self.sort:
             return None
         key = scored_sort(self.sort, self.filter, compile_sort) if uses_score(self.sort) else compile_sort(self.sort)
@@ -89,9 +91,18 @@ class Query(NamedTuple):
 
 
 class Matches:
-    """The documents that match a query. `plan`: the one of `plans` by which they are read.
+    """One run of a query. `next_page` returns its documents, in order, until `is_finished`.
 
-    The class has the defaults of the attributes that most queries never change.
+    Invariants:
+
+    - No page is returned before an index row has confirmed the cached collection: see `OpenCollection`.
+    - Within `at_one_moment`, the run can start over. `_begin` resets everything that an attempt has counted.
+    - After a change of the plan, no document is returned twice, and a sorted query stays sorted: see `Progress`.
+
+    `plans` has the candidate plans, and `plan` is the one in use. `_contest` measures them if there are several.
+    `_source` reads the documents of `plan`, and `_sorted` holds them if the plan does not have their order. `_skip` and
+    `_left` are what remains of the skip and the limit. Attributes that most queries never change have their defaults in
+    the class.
     """
 
     plans: Sequence[Plan] = ()
@@ -128,14 +139,14 @@ class Matches:
 
     @property
     def filter(self) -> Filter:
-        """The compiled filter. An index alone can answer a plain one, so that is compiled when it is needed."""
+        """The compiled filter. A simple filter is compiled only on first use, because an index alone may answer it."""
         if self._filter is None:
             self._filter = self._query.compile_filter()
         return self._filter
 
     @property
     def collation(self) -> Collation | None:
-        """How strings compare. The default of the collection counts once there is a plan."""
+        """The collation of the query. It includes the default of the collection only after `plans_for` has run."""
         return self._query.collation
 
     def compile_projection(self, spec: Mapping[str, Any]) -> Project:
@@ -161,7 +172,10 @@ class Matches:
         )
 
     def plans_for(self, collection: Collection) -> Sequence[Plan]:
-        """The ways to read the documents. They need a valid filter, as the constructor checks. Raises DocumentError."""
+        """List the candidate plans for this collection, and adopt its default collation. Raises DocumentError.
+
+        The planner needs a valid filter, which the constructor has checked.
+        """
         collation = effective(self._given_collation, collection.collation)
         if collation != self._query.collation:
             self._query = self._query._replace(collation=collation)
@@ -177,18 +191,21 @@ class Matches:
         return plans
 
     def choose(self, collection: Collection) -> Steps[None]:
-        """Set `plans`, and `plan` to the one with which a read would begin. Raises DocumentError."""
+        """Set `plans`, and set `plan` to the plan with which a read would begin. Raises DocumentError."""
         if self._list_plans(collection):
             yield from self._open_contest(collection)
 
     def covered_plan(self, collection: Collection) -> Steps[Plan | None]:
-        """Choose a plan that counts the matches by entries alone; None: there is none, or it costs more."""
+        """Choose a plan that can count the matches from index entries alone, without reading documents.
+
+        Returns None if there is no such plan, or if another plan costs less.
+        """
         plans = self.plans_for(collection)
         covered = [plan for plan in plans if plan.is_covered]
         if not covered:
             return None
         plan = covered[0]
-        if len(plans) > 1 and (plan := min(covered, key=lambda one: one.tests_entries)).tests_entries:
+        if len(plans) > 1 and (plan := min(covered, key=lambda candidate: candidate.tests_entries)).tests_entries:
             contest = Contest(self._state, collection, plans, self._goal())
             if not (yield from self._probing(contest.is_cheapest_count(plan))):
                 return None
@@ -197,7 +214,7 @@ class Matches:
         return plan
 
     def _list_plans(self, collection: Collection) -> bool:
-        """Returns whether the plans need a contest."""
+        """Set `plans`, and return whether there are several. A single plan is adopted at once."""
         plans = self.plans = self.plans_for(collection)
         if len(plans) > 1:
             return True
@@ -213,10 +230,10 @@ class Matches:
     def _goal(self) -> Goal:
         query = self._query
         results = query.skip + query.limit if query.limit else inf
-        return Goal(query.filter, query.sort, results, lambda one: self.filter.matches(one.seen_by(self.filter)))
+        return Goal(query.filter, query.sort, results, lambda stored: self.filter.matches(stored.seen_by(self.filter)))
 
     def _probing(self, steps: Steps[T]) -> Steps[T]:
-        """Do steps of the contest, so that neither a transaction nor the check of a moment sees their requests."""
+        """Run steps of the contest, with their requests marked so that no consistency check includes them."""
         state = self._state
         is_checked = state.is_in_transaction or (self._is_repeatable and not state.is_on_snapshot)
         probed = self._contest.documents if self._contest is not None else 0
@@ -234,9 +251,10 @@ class Matches:
             reads.add_query(collection, plan.indexes, is_by_id=plan.is_by_id)
 
     def require_source(self, collection: Collection) -> Steps[None]:
-        """For a writer of the documents: raise unless `collection` is the one that they were read from.
+        """Check that a writer of these documents has the same collection as the one that they were read from.
 
-        The error is ChangedCollection if only `collection` is old, else DocumentError.
+        Raises ChangedCollection if only the writer's `collection` is out of date, and DocumentError if the collection
+        that was read is gone.
         """
         assert self._opened is not None
         if not collection.continues(self._opened.collection):
@@ -244,19 +262,19 @@ class Matches:
             raise ChangedCollection
 
     def source_gone(self) -> DocumentError:
-        """The error for a writer of the documents that finds no collection."""
+        """Build the error for a writer of these documents that finds that their collection no longer exists."""
         assert self._opened is not None
         return self._opened.gone()
 
     @property
     def keys_examined(self) -> int:
-        """The index entries that were read, also by probes."""
+        """The number of index entries that were read, including those of the planner's probes."""
         own = self._opened.keys_examined if self._opened is not None else self.keys_counted
         return own + (self._contest.entries if self._contest is not None else 0)
 
     @property
     def documents_examined(self) -> int:
-        """The documents that were read, also by probes."""
+        """The number of documents that were read, including those of the planner's probes."""
         return self._examined + (self._contest.documents if self._contest is not None else 0)
 
     @property
@@ -265,13 +283,14 @@ class Matches:
         return self.is_finished or self._opened is not None
 
     def at_one_moment(self, consume: Callable[[], Steps[T]]) -> Steps[T]:
-        """Let `consume` take pages from the beginning. It is called again until they show one moment."""
+        """Run `consume`, which takes pages from the start of the query. Repeat it until these pages show one moment."""
         return self._from_beginning(consume, (DOCUMENT, PIECE))
 
     def next_page(self, wanted: int | None = None) -> Steps[Sequence[Stored]]:
-        """Further documents, about `wanted`; none if there are none yet, or no more. None: the caller reads all.
+        """Return about `wanted` further documents. A `wanted` of None means that the caller will read all.
 
-        Outside of `at_one_moment`, the first page shows one moment if it is small and rarely written.
+        The page can be empty before the end, so check `is_finished`. Outside of `at_one_moment`, the first page shows
+        one moment only if it is small and its rows are rarely written.
         """
         if self.is_finished:
             return []
@@ -378,7 +397,7 @@ class Matches:
         return self._query.limit == 1 and not self._query.skip
 
     def _needs_moment(self, _: object) -> bool:
-        """Whether the requests must be of one moment. A single document that matches is right by itself."""
+        """Whether the read needs a consistency check. If one document was wanted and was found, it needs none."""
         assert self._opened is not None
         return self._opened.needs_moment and not (self._found and self._wants_one and self._sorted is None)
 
@@ -438,7 +457,7 @@ class Matches:
         return with_scores(found, self._search) if self._search is not None and self._search.adds_score else found
 
     def _sort(self, sort_key: Callable[[Mapping[str, Any]], Any]) -> Steps[SortedDocuments | None]:
-        """Read all matching documents and sort them. None: another plan has taken over."""
+        """Read all matching documents and sort them. Returns None if the contest has switched to another plan."""
         found = SortedDocuments(sort_key, self._left + self._skip if self._left is not None else None, self._state.disk)
         while not self.is_finished:
             found.add((yield from self._filtered_page(limits.PAGE_ROWS)), sort_paths(self._query.sort))

@@ -1,4 +1,4 @@
-"""The results of a pipeline over the documents of a query, which is read page by page."""
+"""Feeds the documents of a query through an aggregation pipeline, and returns the results in batches."""
 
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
@@ -24,10 +24,13 @@ Keep = Callable[[bytes], bool]  # takes a result, and returns whether there are 
 
 
 class PipelineRun:
-    """One run. `start` gives the results for the documents of `matches`; None: the pipeline reads no collection.
+    """One run of a pipeline, which computes results only as far as `advance` asks for them.
 
-    What the first call of `advance` reads of `matches` shows one moment. Reads of other collections are no part of it.
-    `paths`: those of the documents that `start` uses.
+    `start` turns the documents of `matches` into results, and reads only their `paths`. `matches` is None if the
+    pipeline reads no collection.
+
+    The documents that the first call of `advance` reads from `matches` show one moment. Reads of other collections, as
+    by `$lookup`, are not part of that moment.
     """
 
     def __init__(
@@ -41,7 +44,11 @@ class PipelineRun:
         self._has_failed = False
 
     def advance(self, keep: Keep, forget: Callable[[], None]) -> Steps[None]:
-        """Compute results until there are enough or no more. `forget` precedes each attempt of the first call."""
+        """Pass results to `keep` until it returns True or the pipeline ends.
+
+        The first call can start over to get one moment. It calls `forget` before each attempt, so that the caller drops
+        the results so far.
+        """
         if self._has_failed:  # the generators of the stages have ended
             raise failed_before()
         self._has_failed = True
@@ -85,7 +92,7 @@ def _documents(matches: Matches, paths: Paths) -> Iterator[Item]:
 
 
 class PipelineCursor:
-    """See Cursor. It has in memory what the stages keep, and one result more than it has returned."""
+    """The `Cursor` of a pipeline. It computes one result ahead, to know whether the pipeline has ended."""
 
     def __init__(self, run: PipelineRun) -> None:
         self._run = run
@@ -94,11 +101,11 @@ class PipelineCursor:
 
     @property
     def is_exhausted(self) -> bool:
-        """See Cursor."""
+        """Whether the cursor has returned all of its results."""
         return self._run.is_finished and not self._ready
 
     def next_batch(self, count: int, byte_limit: int = BATCH_BYTES_MAX) -> Steps[list[bytes]]:
-        """See Cursor."""
+        """Return at most `count` further results as BSON, within `byte_limit` unless there is only one."""
 
         def is_enough() -> bool:
             return len(self._ready) > count or (len(self._ready) > 1 and self._hold.size > byte_limit)

@@ -1,4 +1,4 @@
-"""A plan as the stages that `explain` shows."""
+"""Describes a plan as the tree of stages that `explain` shows."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -10,7 +10,7 @@ from zkv.documents.store.sources.sources import KeyRange, Scan
 
 
 def stages(plan: Plan, query: Query, projection: Mapping[str, Any]) -> Document:
-    """The stages from the last to the first, as MongoDB nests them."""
+    """Describe the plan of a query. As in MongoDB, the last stage is outermost, and has the others as its input."""
     stage = _reading(plan)
     if plan.needs_filter:
         stage["filter"] = dict(query.filter)

@@ -1,4 +1,4 @@
-"""How far a query with several plans has come, so that another plan can continue it."""
+"""Lets a query switch to another plan midway, without repeating a document or breaking its order."""
 
 from collections.abc import Sequence
 
@@ -9,7 +9,10 @@ from zkv.documents.store.sources.combined_source import SortKey
 
 
 class Progress:
-    """The matches that a query has passed on. `sort_key`: their order."""
+    """Remembers the matches that a query has already passed on, so that a new plan can skip them.
+
+    `sort_key` is the order of the query, or None.
+    """
 
     def __init__(self, sort_key: SortKey | None) -> None:
         self._sort_key = sort_key
@@ -19,15 +22,15 @@ class Progress:
 
     @property
     def can_resume(self) -> bool:
-        """Whether all passed matches are known."""
+        """Whether the plan can still be switched. After CONTEST_ROWS_MAX matches, further ones are not remembered."""
         return len(self._passed) <= limits.CONTEST_ROWS_MAX
 
     def resume(self) -> None:
-        """Another plan begins at its start."""
+        """Record that another plan takes over, and reads from its own start."""
         self._resumed_at = self._last
 
     def new(self, page: Sequence[Stored]) -> Sequence[Stored]:
-        """The matches that no earlier plan has passed on. In a sorted query, none may come before those."""
+        """Remove the matches that an earlier plan has passed on, and in a sorted query all that sort before them."""
         if self._resumed_at is None:
             return page
         page = [stored for stored in page if stored.encoded_id not in self._passed]

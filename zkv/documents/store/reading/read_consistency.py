@@ -1,9 +1,13 @@
-"""Makes the requests of a read show one moment. There are three ways, the cheapest first:
+"""Makes the several requests of one read show the same moment, without locks.
 
-- A large read takes the markers of its buckets when it has become large, and again at its end. If they are equal,
-  nothing was written in between. If the last read with the same first request was large, it takes them before that.
-- The other requests are sent again. If each has the same answer, all answers held at once, after the first round and
-  before the second. A row that comes and goes in between is not noticed. A small read is repeated with the new answers.
+The read first runs on the live table, and is checked afterwards. There are three ways, the cheapest first:
+
+- A large read reads the markers of its buckets (see `layout.keys`) once it has become large, and again at its end. If
+  they are equal, nothing was written in between. If the last read with the same first request was large, it reads the
+  markers before its first request.
+- Requests that no markers cover are sent a second time. If each gets the same answer, all answers held at once, between
+  the two rounds. A row that comes and goes in between is not noticed. If an answer differs, a small read is repeated
+  with the new answers.
 - If the answers still differ, the read is repeated on a snapshot.
 """
 
@@ -52,10 +56,14 @@ def at_one_moment(
     kinds: Sequence[bytes] | None,
     needs_check: Callable[[T], bool] = lambda _: True,
 ) -> Steps[T]:
-    """Do a read of one collection that can be repeated, with the requests `requests.read_rows` and `scan_page`.
+    """Run `read`, and repeat it until all its requests show one moment. Returns its result.
 
-    `kinds`: of the rows that it reads beside index rows and the entries of `opened.indexes`; None: only a small read
-    is checked, and none takes a snapshot. Then, and above a snapshot's limits, the result can be of several moments.
+    `read` must be repeatable, and must read one collection by `requests.read_rows` and `scan_page`. `kinds` names the
+    kinds of rows that it reads beside index rows and the entries of `opened.indexes`; a snapshot keeps only these rows.
+    `needs_check` can accept a result without a check.
+
+    The result can mix several moments in two cases. One is a read that exceeds the limits of a snapshot. The other is a
+    `kinds` of None, with which only a small read is checked, and no snapshot is taken.
     """
     if state.is_at_one_moment:
         return (yield from read())
@@ -77,7 +85,7 @@ def at_one_moment(
 
 
 def _run(steps: Steps[T], answerer: Answerer) -> Steps[T]:
-    """Do the steps with these answers to their requests."""
+    """Run the steps, and let `answerer` answer their reads and scans. Other requests are sent as they are."""
     answer: Any = None
     while True:
         try:
@@ -127,7 +135,7 @@ def _answer_from(state: StoreState, rows: SnapshotRows, batch: Sequence[Request[
 
 
 def _kept_piece(request: Request[T]) -> Steps[T]:
-    """Nodes keep the pieces of large values while a snapshot is open."""
+    """Read a piece of a large value from the live table. Nodes keep such pieces while a snapshot is open."""
     try:
         return (yield from result_of(request))
     except ValueReplaced as error:
@@ -140,10 +148,16 @@ def _close(snapshot: OpenSnapshot) -> Steps[None]:
 
 
 class _Record:
-    """The answers that one attempt has used. `known`: earlier answers, each of which replaces one request.
+    """Records the answers that one attempt of a read has used, and checks afterwards that they held at once.
 
-    `new_answers`: those of the second round, while the read is small. `may_look_ahead`: a read that will probably be
-    large takes the markers first, so that no request needs a second round.
+    While the read is small, `_answers` keeps each whole answer, for a comparison with a second round of the same
+    requests. Once it is large, `_markers` has the versions of the markers, and `_later` keeps only the versions in
+    further answers. These are compared only if the markers have changed.
+
+    - `known`: answers from the second round of the previous attempt. Each saves one request.
+    - `new_answers`: the answers of this attempt's second round, for the next attempt.
+    - `may_look_ahead`: a read that will probably be large may take the markers first, so that no request needs a second
+      round.
     """
 
     def __init__(
@@ -161,7 +175,9 @@ class _Record:
         self._known = known
         self._is_first = not known
         self._alone: list[Wanted | None] = []  # for each round trip, its request if it had only one
-        self._scanned = self._read = self._bytes = 0
+        self._scanned = 0
+        self._read = 0
+        self._bytes = 0
 
     @property
     def is_large(self) -> bool:
@@ -170,11 +186,11 @@ class _Record:
 
     @property
     def cost(self) -> int:
-        """See `cost_of`."""
+        """The cost of the rows that the attempt has read so far, in the unit of `cost_of`."""
         return cost_of(self._scanned + self._read, self._bytes)
 
     def answer(self, batch: Sequence[Request[Any]]) -> Steps[list[Any]]:
-        """Get the answers to requests, and keep what their check needs."""
+        """Send the requests, record their answers for the later check, and return the answers."""
         wanted = [_wanted(request) for request in batch]
         is_full = max(self._scanned, self._read) > limits.MOMENT_ROWS or self._bytes > limits.MOMENT_BYTES
         if is_full and not self.is_large and any(wanted):
@@ -185,18 +201,18 @@ class _Record:
             self._first = wanted[0] if isinstance(wanted[0], ScanWindow) else None
             if self._first in self._state.large_reads:
                 self._first_markers = yield from self._read_markers()
-        answers = [self._known.pop(one, None) if one is not None else None for one in wanted]
+        answers = [self._known.pop(asked, None) if asked is not None else None for asked in wanted]
         unknown = [place for place, answer in enumerate(answers) if answer is None]
         if len(unknown) == 1:
             answers[unknown[0]] = yield batch[unknown[0]]
         elif unknown:
-            for place, answer in zip(unknown, (yield Together([batch[one] for one in unknown])), strict=True):
+            for place, answer in zip(unknown, (yield Together([batch[missing] for missing in unknown])), strict=True):
                 answers[place] = answer
         if any(wanted):
             self._alone.append(wanted[0] if len(batch) == 1 and unknown and wanted[0] not in self._answers else None)
-        for one, answer in zip(wanted, answers, strict=True):
-            if one is not None and not isinstance(answer, ZkvError):
-                self._add(one, answer)
+        for asked, answer in zip(wanted, answers, strict=True):
+            if asked is not None and not isinstance(answer, ZkvError):
+                self._add(asked, answer)
         return answers
 
     def remember_size(self) -> None:
@@ -212,7 +228,7 @@ class _Record:
             self._markers, self._answers = self._first_markers, {}
 
     def is_one_moment(self) -> Steps[bool]:
-        """Whether all answers held at once."""
+        """Read again what is needed, and return whether there was a moment at which all recorded answers held."""
         unsure = self._unsure()
         if unsure:
             answers = yield from self._state.run_all([_ask(wanted) for wanted in unsure])
@@ -256,7 +272,11 @@ class _Record:
             self._bytes += sum([len(row.value) for row in answer.values() if row is not None])
 
     def _is_as_of_first(self) -> bool:
-        """Whether a page came first, and then only rows of its bucket that are older than one of the page's."""
+        """Whether all answers provably held at the moment of the first request, so that no second round is needed.
+
+        That is so if the first request was a scan, and all later ones read rows of the same bucket that are no newer
+        than the newest row of its page. Versions compare only within one shard, so the bucket must have no root.
+        """
         first, *others = self._answers
         if self._opened.collection.has_roots:
             return False
@@ -264,22 +284,22 @@ class _Record:
             return False
         rows: Sequence[ScanRow] = self._answers[first].rows
         newest, prefix = max([row[1] for row in rows], default=0), key_group_of(first.start) + SLASH
-        return not any(isinstance(one, ScanWindow) for one in others) and all(
+        return not any(isinstance(asked, ScanWindow) for asked in others) and all(
             key == prefix + INDEXES or (key.startswith(prefix) and row is not None and row.version <= newest)
-            for one in others
-            for key, row in self._answers[one].items()
+            for asked in others
+            for key, row in self._answers[asked].items()
         )
 
 
 def _versions_in(answer: Any) -> object:
-    """What differs after each change of the rows in an answer."""
+    """Reduce an answer to a small value that changes whenever one of its rows changes."""
     if isinstance(answer, ScanPage):
         return answer.position, len(answer.rows), max([row[1] for row in answer.rows], default=0)
     return {key: row.version for key, row in answer.items() if row is not None}
 
 
 def _wanted(request: Request[Any]) -> Wanted | None:
-    """What the request reads; None: it needs no check."""
+    """The keys or the scan window that a request reads, or None if its answer needs no check."""
     assert isinstance(request, KeyRequest)
     if request.kind == SCAN:
         window = cast(ScanWindow, request.items[0])
@@ -291,7 +311,11 @@ def _wanted(request: Request[Any]) -> Wanted | None:
 
 
 def _is_of_one_shard(wanted: Wanted) -> bool:
-    """Whether one shard answers, apart from an index row in a root. A bucket with its own index row is not cut."""
+    """Whether one shard answers the request, so that the answer shows one moment.
+
+    An index row in a bucket root does not count. If the index row is in the same key group as the other keys, the
+    bucket has no root, and so it is not cut.
+    """
     return isinstance(wanted, ScanWindow) or len(wanted) <= 2 or len(set(map(key_group_of, wanted))) == 1
 
 

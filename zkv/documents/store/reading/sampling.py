@@ -1,9 +1,12 @@
 """Draws random documents for `$sample`.
 
 Keys do not tell how many documents lie between them. So the first sample of a collection reads all rows, without
-decoding them, and keeps a map of segments. A draw chooses a segment and a place in it, and is repeated if no document
-is there. That is uniform while no segment is overfull: in an unchanged collection, after deletions, and after inserts
-with the greatest `_id`s. Other new documents are less likely until a draw splits their segment, or the map is replaced.
+decoding them, and divides the keys into segments of a few documents each. A draw chooses a segment and a position in
+it, and is repeated if no document is there.
+
+The draws are uniform as long as no segment has grown beyond its size. That holds in an unchanged collection, after
+deletions, and after inserts with the greatest `_id`s. Other new documents are less likely to be drawn, until a draw
+splits their segment or the map of segments is replaced.
 """
 
 from collections.abc import Sequence
@@ -31,22 +34,25 @@ _DRAWS_MAX: Final = 20  # for each wanted document; with more, the collection ha
 
 
 class Sampler(NamedTuple):
-    """A Reader of `size` different random documents, or of all if the collection is small. `$sample` follows it."""
+    """A `Reader` of `size` different random documents.
+
+    In a small collection it reads all documents. The stage `$sample` follows it in either case.
+    """
 
     state: StoreState
     size: int
 
     @property
     def indexes(self) -> Sequence[Index]:
-        """See Reader."""
+        """No index is read, so the result is empty."""
         return ()
 
     def source(self, opened: OpenCollection, run_all: RunAll) -> Source:
-        """See Reader."""
+        """Create the source that returns this reader's documents."""
         return CompleteSource(opened, _Draws(self.state, opened, self.size))
 
     def stage(self) -> Document:
-        """See Reader."""
+        """Describe this reader as a stage for `explain`."""
         return {"stage": "SAMPLE", "size": self.size}
 
 
@@ -66,11 +72,11 @@ class _Draws:
 
     @property
     def is_finished(self) -> bool:
-        """See Source."""
+        """Whether the source has returned all of its documents."""
         return self._all.is_finished if self._all is not None else len(self._seen) >= self._size
 
     def next_page(self, limit: int) -> Steps[list[Stored]]:
-        """See Source."""
+        """Draw further random documents. If draws are too costly or keep missing, scan the collection instead."""
         if self._all is None and self._segments is None:
             self._segments = yield from self._map()
         if self._all is None and (self._segments is None or self._draws_left <= 0):
@@ -81,7 +87,10 @@ class _Draws:
         return (yield from self._draw(self._segments, min(self._size - len(self._seen), limits.RANGES_AT_ONCE)))
 
     def _map(self) -> Steps[Segments | None]:
-        """A map with its last segments as they are at present; None: to read all documents is cheaper."""
+        """Return the cached or a new map of segments, or None if reading all documents is cheaper.
+
+        If the counts have changed, the last segment of each bucket is read again, because new `_id`s usually go there.
+        """
         collection, run_all = self._opened.collection, self._state.run_all
         counts = yield requests.read_rows([root + COUNT for root in collection.roots])
         documents = collection.earlier_count + sum(int(row.value) for row in counts.values() if row is not None)

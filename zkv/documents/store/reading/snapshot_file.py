@@ -1,7 +1,7 @@
-"""All rows of a snapshot that were read so far, for any number of reads.
+"""Keeps the rows of a snapshot in a temporary file, so that any number of reads can use them in any order.
 
-A snapshot gives the rows of a shard only once, from its beginning and in order. So they are kept in a temporary file,
-in blocks. Only the last key of each block stays in memory.
+A snapshot gives the rows of a shard only once, from its beginning and in key order. This module fetches them as far as
+a read needs, and writes them to the file in blocks. Only the last key of each block stays in memory.
 """
 
 from bisect import bisect_left, bisect_right
@@ -37,9 +37,10 @@ class _Shard:
 
 
 class KeptRows:
-    """The rows of the table `documents`. The methods run one after the other, and also work after an error.
+    """Answers reads and scans of the table `documents` from one snapshot.
 
-    They raise TooCostly if they need further rows after `cost_max`: see `cost_of`.
+    Calls must not overlap, but the object stays usable after an error. A call raises TooCostly if it needs further rows
+    after the fetched ones have cost `cost_max`: see `cost_of`.
     """
 
     def __init__(self, snapshot: OpenSnapshot, disk: Disk, cost_max: float = inf) -> None:
@@ -52,7 +53,7 @@ class KeptRows:
         self._recent: dict[Place, list[ScanRow]] = {}  # the least recently used first
 
     def read(self, keys: Sequence[bytes]) -> Steps[dict[bytes, Row | None]]:
-        """See `requests.read_rows`."""
+        """Return the rows with these keys from the snapshot, as `requests.read_rows` would."""
         found: dict[bytes, Row | None] = dict.fromkeys(keys)
         for key in sorted(keys):
             shard = self._shards[bisect_right(self._starts, key) - 1]
@@ -64,7 +65,7 @@ class KeptRows:
         return found
 
     def scan(self, window: ScanWindow) -> Steps[ScanPage]:
-        """See `requests.scan_page`."""
+        """Return one page of a scan from the snapshot, as `requests.scan_page` would."""
         low, high = bounds(window, Partitioner.RANGE)
         shard = self._shards[shard_of(window, self._starts)]
         number = yield from self._block_from(shard, high if window.reverse else low)
@@ -93,7 +94,10 @@ class KeptRows:
         self._file.close()
 
     def _block_from(self, shard: _Shard, key: bytes) -> Steps[int]:
-        """The number of the first block that has this key or a later one; without one, the number of blocks."""
+        """Fetch rows up to this key, and return the number of the first block that has this key or a later one.
+
+        If there is no such block, the result is the number of blocks.
+        """
         while not (shard.last_keys and shard.last_keys[-1] >= key) and (request := shard.reader.next_request()):
             if self._cost_left <= 0:
                 raise TooCostly

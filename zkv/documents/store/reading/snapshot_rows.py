@@ -1,7 +1,7 @@
-"""Answers the requests of a read from a snapshot.
+"""Answers the requests of one read of one collection from a snapshot, in memory.
 
-A snapshot gives the rows of a shard only from its beginning, in order. So this keeps those of the collection in memory,
-as far as the requests need them, and forgets the documents that a forward scan has passed.
+A snapshot gives the rows of a shard only from its beginning, in key order. So this module fetches as far as the
+requests need, and keeps the rows of the collection. It forgets the documents that a forward scan has passed.
 """
 
 from bisect import bisect_left, bisect_right
@@ -30,12 +30,12 @@ class TooCostly(Exception):
 
 
 def cost_of(rows: int, size: int) -> int:
-    """The cost of reading rows with so many bytes: each KiB counts as a further row."""
+    """The cost of reading `rows` rows with `size` bytes in total. Each row counts as 1, and so does each KiB."""
     return rows + size // _BYTES_PER_ROW
 
 
 def shard_of(window: ScanWindow, starts: Sequence[bytes]) -> int:
-    """The place of the shard that has the page of a scan. `starts`: the first keys of all shards."""
+    """The position in `starts`, the first keys of all shards, of the shard that has the next page of this scan."""
     low, high = bounds(window, Partitioner.RANGE)
     return (bisect_left(starts, high) if window.reverse else bisect_right(starts, low)) - 1
 
@@ -46,14 +46,14 @@ def position_after(window: ScanWindow, key: bytes) -> bytes:
 
 
 def border_after(window: ScanWindow, starts: Sequence[bytes]) -> bytes | None:
-    """Where a scan continues after its last row in a shard. None: the window ends in that shard."""
+    """The key at which a scan continues in the next shard, or None if its range ends in the present shard."""
     low, high = bounds(window, Partitioner.RANGE)
     place = shard_of(window, starts) + (not window.reverse)
     return starts[place] if place < len(starts) and low < starts[place] < high else None
 
 
 class _Shard:
-    """The rows that were kept of one shard. `last`: the last key that it has sent."""
+    """The rows of one shard that are kept in memory. `last` is the last key that the snapshot has sent for it."""
 
     def __init__(self, reader: TableReader) -> None:
         self.reader = reader
@@ -66,14 +66,15 @@ class _Shard:
         return self.last >= key or self.reader.next_request() is None
 
     def places(self, low: bytes, high: bytes) -> range:
-        """The places in `keys` from `low` to below `high`."""
+        """The positions in `keys` of the keys with low <= key < high."""
         return range(bisect_left(self.keys, low), bisect_left(self.keys, high))
 
 
 class SnapshotRows:
-    """The rows of a collection that have one of `kinds` after their bucket. `cost_max`: see `cost_of`.
+    """The index rows of one collection in a snapshot, and its rows of the given `kinds`.
 
-    The methods raise TooCostly, and ChangedCollection if the snapshot has other index rows than `collection`.
+    The methods raise TooCostly if they need more than `cost_max` (see `cost_of`) or too much memory. They raise
+    ChangedCollection if the snapshot has other index rows than `collection`.
     """
 
     def __init__(self, snapshot: OpenSnapshot, collection: Collection, kinds: Sequence[bytes], cost_max: int) -> None:
@@ -88,7 +89,7 @@ class SnapshotRows:
         self._bytes = 0
 
     def read(self, keys: Sequence[bytes]) -> Steps[dict[bytes, Row | None]]:
-        """See `requests.read_rows`."""
+        """Return the rows with these keys from the snapshot, as `requests.read_rows` would."""
         found: dict[bytes, Row | None] = {}
         for key in keys:
             shard = self._shards[bisect_right(self._starts, key) - 1]
@@ -100,7 +101,7 @@ class SnapshotRows:
         return found
 
     def scan(self, window: ScanWindow) -> Steps[ScanPage]:
-        """See `requests.scan_page`."""
+        """Return one page of a scan from the snapshot, as `requests.scan_page` would."""
         low, high = bounds(window, Partitioner.RANGE)
         shard = self._shards[shard_of(window, self._starts)]
         if window.position is not None and not window.reverse and kind_of(window.start) == DOCUMENT:

@@ -1,4 +1,4 @@
-"""Sorts the documents of a query, page by page: no step takes long, so other operations of the process go on."""
+"""Sorts the documents of a query page by page, so that no step blocks the other operations of the process."""
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import islice
@@ -16,7 +16,7 @@ from zkv.documents.store.layout.stored_documents import Stored
 
 
 class SortedDocuments:
-    """Documents in the order of `sort_key`. `most`: only the first so many are needed; None: all."""
+    """Collects documents, and returns them in the order of `sort_key`. If `most` is given, it keeps only that many."""
 
     def __init__(self, sort_key: Callable[[Mapping[str, Any]], Any], most: int | None, disk: Disk | None) -> None:
         self.left = 0  # documents that `take` has not returned
@@ -26,7 +26,10 @@ class SortedDocuments:
         self._sorted: Iterator[Stored] | None = None
 
     def add(self, page: Sequence[Stored], paths: Paths) -> None:
-        """Add documents. `paths`: of the sort key. Raises DocumentError if they need too much memory or disk space."""
+        """Add a page of documents. `paths` are the fields that the sort key reads.
+
+        Raises DocumentError if the documents need too much memory or disk space.
+        """
         sorter = self._sorter
         for place, key in enumerate(map(self._sort_key, decoded_page(page, paths))):
             if sorter.bound is None or key < sorter.bound:
@@ -52,7 +55,7 @@ class SortedDocuments:
 
 
 def failed_before() -> DocumentError:
-    """The error for a cursor whose computation has ended with an error."""
+    """Build the error for a request to a cursor whose earlier batch has failed."""
     return DocumentError("an earlier batch of this cursor failed; repeat the query", Code.QueryPlanKilled)
 
 

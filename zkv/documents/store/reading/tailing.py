@@ -60,9 +60,11 @@ def open_tail(
 
 
 class TailCursor:
-    """See Cursor. It keeps only the number of the last document that it has examined, and fails once that is gone.
+    """A `Cursor` that follows a capped collection in the order of insertion.
 
-    `content`: the result for a document; None: it does not match. `awaits`: `next_batch` may wait.
+    Its position is the number of the last document that it has examined. It fails if that document is gone, because it
+    could have missed others. `content` turns a document into its result, or into None if it does not match. `awaits`
+    says that `next_batch` may wait.
     """
 
     def __init__(
@@ -84,7 +86,7 @@ class TailCursor:
         self._passed = 0
 
     def next_batch(self, count: int, byte_limit: int = BATCH_BYTES_MAX, *, wait_ms: int = 0) -> Steps[list[bytes]]:
-        """See Cursor. If there are no documents, wait for one."""
+        """Return the next documents. If there are none, wait up to `wait_ms` for an insert."""
         self.is_exhausted = self._left == 0
         count = count if self._left is None else min(count, self._left)
         batch = (yield from read_on(self._opened, self._awaited(count, byte_limit, wait_ms))) if count else []
@@ -92,7 +94,11 @@ class TailCursor:
         return batch
 
     def _awaited(self, count: int, byte_limit: int, wait_ms: int) -> Steps[list[bytes]]:
-        """The changefeed of the totals only ends the wait. It begins before a read, so no insert goes unnoticed."""
+        """Read batches until one has documents, or until `wait_ms` has passed.
+
+        A changefeed on the collection's totals wakes the cursor. The feed starts before a read, so no insert goes
+        unnoticed.
+        """
         until_ms = self._state.environment().now_ms + wait_ms
         feed: Changefeed | None = None
         while not (batch := (yield from self._batch(count, byte_limit))):
@@ -109,7 +115,7 @@ class TailCursor:
         return batch
 
     def _batch(self, count: int, byte_limit: int) -> Steps[list[bytes]]:
-        """The position moves only with a complete batch."""
+        """Read the next batch. The position moves only at the end, so an error midway loses no document."""
         batch: list[bytes] = []
         size, passed, skip, is_last = 0, self._passed, self._skip, False
         while not is_last and len(batch) < count:

@@ -1,7 +1,8 @@
-"""Scans of documents with a filter in a transaction. Their results depend only on the documents that match.
+"""Keeps a filtered scan in a transaction from conflicting with writes of documents that it does not match.
 
-So a write of another document in the scanned range is no conflict: the range is scanned again, and if the same versions
-match, the transaction continues with the new state of the range as its condition.
+The commit requires that each scanned range is unchanged. If a range has changed, it is scanned again. If the filter
+still matches the same documents with the same versions, the transaction continues with the new state of the range as
+its condition.
 """
 
 from collections.abc import Sequence
@@ -25,7 +26,7 @@ T = TypeVar("T")
 
 
 class Searching(Request[Any]):
-    """A request whose caller ignores the scanned documents that do not match. Only a transaction answers it."""
+    """Wraps a request whose caller ignores the documents that do not match `filter`. Only a transaction answers it."""
 
     __slots__ = ("filter", "request")
 
@@ -36,14 +37,18 @@ class Searching(Request[Any]):
 
 
 class Search(NamedTuple):
-    """A filter, and the sum of hashes of the keys and versions that it has found in a range."""
+    """A filter, and a fingerprint of its matches in one range: the sum of the hashes of their keys and versions."""
 
     filter: Filter
     found: int
 
 
 def searching(steps: Steps[T], spec: object, filter: Filter) -> Steps[T]:
-    """Do steps that read documents for this filter. A random one can match others each time, so it is not named."""
+    """Run steps that read documents for this filter, and wrap their requests in `Searching`.
+
+    A filter with `$rand` or `$sampleRate` can match other documents each time. Its requests stay unwrapped, so all rows
+    count.
+    """
     if _is_random(spec):
         return (yield from steps)
     answer: Any = None
@@ -61,15 +66,16 @@ def searching(steps: Steps[T], spec: object, filter: Filter) -> Steps[T]:
 
 
 def search_of(filter: Filter, rows: Sequence[ScanRow]) -> Search:
-    """What the filter finds among the rows."""
+    """Apply the filter to the rows of a page, and return it with the fingerprint of its matches."""
     found = [b"%d %b" % (row[1], row[0]) for row in each(rows) if _can_match(filter, row)]
     return Search(filter, sum(int.from_bytes(blake2b(one, digest_size=16).digest(), "big") for one in found))
 
 
 def scan_again(check: CheckRange, searches: Sequence[Search]) -> Steps[dict[CheckRange, tuple[Search, ...]]]:
-    """The conditions for the present state of a range. Raises Conflict if a search finds something else now.
+    """Scan a changed range again, and return conditions for its present state.
 
-    Each page has its own condition: the count and highest version of several pages could hide a write between them.
+    Raises Conflict if one of the searches now has other matches. Each page gets its own condition, because one count
+    and one highest version for several pages could hide a write between them.
     """
     pages: dict[CheckRange, tuple[Search, ...]] = {}
     position: bytes | None = None
@@ -94,7 +100,7 @@ def range_check(window: ScanWindow, page: ScanPage) -> CheckRange:
 
 
 def _can_match(filter: Filter, row: ScanRow) -> bool:
-    """Other rows than documents count, and so do documents in pieces."""
+    """Whether a row counts as a match. Rows that are no documents count, as do documents that cannot be tested."""
     key, version, value = row
     if kind_of(key) != DOCUMENT:
         return True

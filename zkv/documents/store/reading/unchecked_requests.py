@@ -1,4 +1,7 @@
-"""Requests that are no part of a read: neither its moment nor its transaction checks their answers."""
+"""Marks requests whose answers need no consistency check, and intercepts the requests of an operation.
+
+The probes of the planner only choose a plan. So neither `at_one_moment` nor a transaction has to check their answers.
+"""
 
 from collections.abc import Callable
 from typing import Any, TypeVar, cast
@@ -12,7 +15,7 @@ T = TypeVar("T")
 
 
 class Probing(Request[Any]):
-    """A request whose answer only chooses a plan. A transaction or `without_probing` sends it."""
+    """Wraps a request whose answer only chooses a plan. A transaction or `without_probing` unwraps and sends it."""
 
     __slots__ = ("request",)
 
@@ -22,17 +25,20 @@ class Probing(Request[Any]):
 
 
 def without_probing(steps: Steps[T]) -> Steps[T]:
-    """Do steps that can yield Probing."""
+    """Run the steps, and send each `Probing` that they yield as the ordinary request inside it."""
     return with_requests(steps, lambda request: request.request if type(request) is Probing else request)
 
 
 def with_requests(steps: Steps[T], change: Callable[[Any], Any]) -> Steps[T]:
-    """Do the steps with other requests in place of theirs."""
+    """Run the steps, and send `change(request)` in place of each request that they yield."""
     return with_answers(steps, lambda request: result_of(change(request)))
 
 
 def with_answers(steps: Steps[T], answer_to: Callable[[Any], Steps[Any]]) -> Steps[T]:
-    """Do the steps, and answer each of their requests by further steps. They get a ZkvError of those as their own."""
+    """Run the steps, and answer each of their requests by running `answer_to(request)`.
+
+    A ZkvError of `answer_to` is thrown into the steps, as if their own request had failed.
+    """
     answer: Any = None
     while True:
         try:

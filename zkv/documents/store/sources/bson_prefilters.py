@@ -1,8 +1,10 @@
-"""Tests of a document's BSON that cost much less than decoding it. Each passes all documents that match a filter.
+"""Discards documents by a search in their BSON bytes, which costs much less than decoding them.
 
-If a filter limits the values at a path, and a missing field is not among them, then a matching document has a field
-with the last name of the path, at some depth, that is an array or has such a value. Bytes that only look like such a
-field make a test pass, which is harmless: the whole filter follows.
+A test passes every document that matches the filter, and some that do not. The whole filter follows it.
+
+Suppose that a filter limits the values at a path, and that a missing field does not match. Then a matching document has
+a field with the last name of the path, at some depth, that is an array or has such a value. The test searches the bytes
+for that field.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -28,7 +30,7 @@ _TYPES: Final = (*range(1, 20), 0x7F, 0xFF)  # of BSON
 
 
 def _text(content: bytes, at: int) -> tuple[bytes]:
-    """The beginning of a string. UTF-8 has the order of the characters."""
+    """Read the beginning of the BSON string at this offset. UTF-8 bytes sort in the order of their characters."""
     return (content[at + 4 : at + 4 + min(max(_INT(content, at)[0] - 1, 0), _TEXT_BYTES)],)
 
 
@@ -41,7 +43,7 @@ _READERS: Final[Mapping[int, Mapping[int, Callable[[bytes, int], tuple[Any, ...]
 
 
 def raw_test(spec: Mapping[str, Any]) -> RawTest | None:
-    """The test for a valid filter that compares strings by their bytes; None: there is no cheap one."""
+    """Build a prefilter for a valid filter that compares strings by bytes, or return None if there is no cheap one."""
     found = [_of_path(path, ranges) for path, ranges in each(intervals(spec).items())]
     tests = [test for test in found if test is not None][:_TESTS_MAX]
     if len(tests) > 1:
@@ -75,7 +77,7 @@ def _of_path(path: str, ranges: Sequence[Interval]) -> RawTest | None:
 
 
 def _ends(rank: int, low: order.SortKey, high: order.SortKey) -> tuple[Any, Any]:
-    """The least and the greatest value of this rank between two keys."""
+    """The least and the greatest value of the type with this `rank` that lie between the sort keys `low` and `high`."""
     if rank == order.STRING:
         least, greatest = _utf8(low[1]) if low[0] == rank else b"", _utf8(high[1]) if high[0] == rank else b"\xff"
         return least[:_TEXT_BYTES], greatest[:_TEXT_BYTES]
@@ -98,7 +100,7 @@ def _containing(parts: Sequence[bytes]) -> RawTest:
 
 
 def _with_field(name: bytes, checks: Mapping[int, _Check | None]) -> RawTest:
-    """Whether a field with this name has a type of `checks`, and a value within its ends."""
+    """Build a test for a field with this name whose type is in `checks`, and whose value is within that check."""
     size = len(name)
 
     def test(content: bytes) -> bool:

@@ -17,9 +17,12 @@ from zkv.documents.store.sources.sources import IdSource, Source
 
 
 class OrderedPage(NamedTuple):
-    """Documents with their numbers. `last`: the number up to which the page reaches. `evicted`: see Totals.
+    """One page of a capped collection in the order of insertion: the documents with their numbers.
 
-    `is_last`: no document followed it. `has_start`: the document with the number before the page still exists.
+    - `last`: the number up to which the page reaches.
+    - `is_last`: no document followed the page.
+    - `has_start`: the document after which the page was to begin still exists.
+    - `evicted`: the number of the last evicted document.
     """
 
     documents: list[tuple[int, Stored]]
@@ -30,9 +33,10 @@ class OrderedPage(NamedTuple):
 
 
 def read_in_order(opened: OpenCollection, passed: int, limit: int, *, reverse: bool = False) -> Steps[OrderedPage]:
-    """The documents after the number `passed`; 0: from the beginning. Raises ChangedCollection.
+    """Read the documents after the number `passed`, or from the beginning if it is 0. Raises ChangedCollection.
 
-    The places are read again after their documents. No number is given twice, so each document belongs to its place.
+    The rows of the order are read again after the documents. No number is given twice, so a row that still exists
+    proves that the document was not deleted and inserted again.
     """
     collection = opened.collection
     totals = yield from read_totals(collection)
@@ -58,7 +62,7 @@ def read_in_order(opened: OpenCollection, passed: int, limit: int, *, reverse: b
 
 
 def position_lost(opened: OpenCollection) -> DocumentError:
-    """The error for a cursor that cannot go on without a gap."""
+    """Build the error for a cursor that would miss documents, because they were evicted before it read them."""
     what = f"CollectionScan died due to position in capped collection {opened.collection.namespace} being deleted"
     return DocumentError(f"{what}; read faster, or enlarge the collection", Code.CappedPositionLost)
 
@@ -73,26 +77,26 @@ def _first_bytes(places: list[Place]) -> list[Place]:
 
 
 class InsertionOrder(NamedTuple):
-    """A Reader of all documents of a capped collection."""
+    """A `Reader` of all documents of a capped collection, in the order of insertion or its reverse."""
 
     reverse: bool
 
     @property
     def indexes(self) -> Sequence[Index]:
-        """See Reader."""
+        """No index is read, so the result is empty."""
         return ()
 
     def source(self, opened: OpenCollection, run_all: RunAll) -> Source:
-        """See Reader."""
+        """Create the source that returns this reader's documents."""
         return _InOrder(opened, reverse=self.reverse)
 
     def stage(self) -> Document:
-        """See Reader."""
+        """Describe the read as a `COLLSCAN` stage for `explain`."""
         return {"stage": "COLLSCAN", "direction": "backward" if self.reverse else "forward"}
 
 
 class _InOrder:
-    """See Source. It fails if inserts have removed documents between those that it has returned and the next ones."""
+    """The `Source` of InsertionOrder. It fails if documents after those that it has returned were evicted."""
 
     def __init__(self, opened: OpenCollection, *, reverse: bool) -> None:
         self.is_finished = False
@@ -102,7 +106,7 @@ class _InOrder:
         self._has_returned = False
 
     def next_page(self, limit: int) -> Steps[list[Stored]]:
-        """See Source."""
+        """Return the next documents in the order of insertion. Raises DocumentError if some were missed."""
         page = yield from read_in_order(self._opened, self._passed, limit, reverse=self._reverse)
         if self._has_returned and not self._reverse and page.evicted > self._passed:
             raise position_lost(self._opened)

@@ -8,7 +8,10 @@ from zkv.documents.store.sources.sources import Source
 
 
 class ChainedSource:
-    """The documents of the sources in their order. `overlap`: several can have a document, which comes only once."""
+    """A `Source` that reads several sources one after the other.
+
+    If they can `overlap`, it returns each document only the first time.
+    """
 
     def __init__(self, sources: Sequence[Source], *, overlap: bool) -> None:
         self._sources = list(sources)
@@ -16,11 +19,11 @@ class ChainedSource:
 
     @property
     def is_finished(self) -> bool:
-        """See Source."""
+        """Whether the source has returned all of its documents."""
         return not self._sources
 
     def next_page(self, limit: int) -> Steps[Sequence[Stored]]:
-        """See Source."""
+        """Return the next page of the first source that is not finished."""
         page = yield from self._sources[0].next_page(limit)
         if self._sources[0].is_finished:
             del self._sources[0]

@@ -1,4 +1,4 @@
-"""Reads all buckets of a sharded collection."""
+"""Combines the sources of all buckets of a sharded collection into one source."""
 
 from collections.abc import Callable, Sequence
 from typing import Any
@@ -14,9 +14,10 @@ SortKey = Callable[[Document], Any]
 
 
 class CombinedSource:
-    """The documents of several sources. With `sort_key`, all of them have this order, and the result has it, too.
+    """A `Source` that reads several sources side by side.
 
-    `is_one_by_one`: a source is read only when those before it are finished.
+    With `sort_key`, each source must have that order, and their documents are merged into it. With `is_one_by_one`, a
+    source is read only after the sources before it are finished.
     """
 
     def __init__(
@@ -30,14 +31,14 @@ class CombinedSource:
         self._pages: list[Sequence[Stored]] = [[] for _ in sources]
 
     def next_page(self, limit: int) -> Steps[Sequence[Stored]]:
-        """See Source."""
+        """Read a page from each source that needs one, and return the documents that are ready."""
         yield from self._read(limit if self._sort_key is not None else limit // self._at_once + 1)
         found = self._merged(self._sort_key) if self._sort_key is not None else self._all()
         self.is_finished = all(source.is_finished for source in self._sources) and not any(self._pages)
         return found
 
     def _read(self, limit: int) -> Steps[None]:
-        """Read a page of each source that has no documents left here. To merge, each unfinished one needs some."""
+        """Read a page of each source whose documents are used up. A merge repeats that until each has some, or ends."""
         while True:
             empty = [
                 place for place, source in enumerate(self._sources) if not self._pages[place] and not source.is_finished
@@ -56,7 +57,11 @@ class CombinedSource:
         return found
 
     def _merged(self, sort_key: SortKey) -> list[Stored]:
-        """The documents up to the end of the first page that ends: its source may have the next document."""
+        """Take and sort the documents that are safe to return.
+
+        These reach up to the earliest last document among the pages of unfinished sources, whose next page could follow
+        it.
+        """
         open_ends = [
             sort_key(page[-1].document)
             for page, source in zip(self._pages, self._sources, strict=True)

@@ -18,7 +18,7 @@ _AFTER: Final = b"\xff"  # more than any byte that follows an encoded value in a
 
 
 class _Entry(NamedTuple):
-    """`end`: the key below which its document stands for all further entries."""
+    """The first index entry with a value. The entries from it up to the key `end` have the same value."""
 
     key: bytes
     version: int
@@ -28,10 +28,11 @@ class _Entry(NamedTuple):
 
 
 class DistinctSource:
-    """Documents of one bucket that together have each value of the field at `place`. The index is not unique.
+    """A `Source` of one document for each value of the field at `place` of a non-unique index, in one bucket.
 
-    Only numbers, short strings and the like are skipped. Other equal entries can stand for different values, as that of
-    null also does for a missing field. A document with several entries can come several times.
+    It skips further entries only for numbers, short strings and similar values. Other equal entries can stand for
+    different values: the entry of null also stands for a missing field. A document with several entries can come
+    several times.
     """
 
     def __init__(self, opened: OpenCollection, bucket: int, scan: Scan, place: int) -> None:
@@ -47,11 +48,11 @@ class DistinctSource:
 
     @property
     def is_finished(self) -> bool:
-        """See Source."""
+        """Whether the source has returned all of its documents."""
         return not self._ranges
 
     def next_page(self, limit: int) -> Steps[list[Stored]]:
-        """See Source."""
+        """Scan a page of index entries, and return the first document for each value in it."""
         low, high = self._ranges[0]
         page: ScanPage = yield requests.scan_page(max(low, self._position), high, limit=self._rows)
         self._opened.keys_examined += len(page.rows)
@@ -80,7 +81,7 @@ class DistinctSource:
         return firsts
 
     def _after_value(self, values: bytes) -> bytes | None:
-        """The key after the entries that are equal up to the field; None: they can stand for different values."""
+        """The key after all entries that equal these values up to the field, or None if they cannot be skipped."""
         if len(values) >= KEPT_BYTES:
             return None
         size = rank = 0
@@ -98,7 +99,11 @@ class DistinctSource:
         return found
 
     def _has(self, stored: Stored | None, entry: _Entry) -> bool:
-        """Whether the document still has the entry. It is written before its entries, so an older one does."""
+        """Whether the document still has the entry.
+
+        A document is written before its entries. So within one shard, a document that is no newer than the entry is
+        unchanged.
+        """
         if stored is None:
             return False
         if stored.row.version <= entry.version and not self._opened.collection.has_roots:

@@ -1,4 +1,4 @@
-"""Tests the entries of an index by what its ranges cannot express, so that fewer documents are read."""
+"""Tests index entries for conditions that ranges of keys cannot express, so that fewer documents are read."""
 
 from bisect import bisect_right
 from typing import NamedTuple
@@ -7,16 +7,17 @@ from zkv.documents.values.keys import ENCODED_BYTES_MAX, encoded_size
 
 
 class FieldTest(NamedTuple):
-    """The field at `place` must be in a range. `ends`: the start and the end of each range, ascending."""
+    """Requires the index field at `place` to be in one of some ranges. `ends` has their starts and ends, ascending."""
 
     place: int
     ends: tuple[bytes, ...]
 
 
 class EntryTest(NamedTuple):
-    """Conditions on later fields of an index and on the encoded `_id`. `high_id` b"": it has no upper end.
+    """Conditions on the later fields of an index entry, and on its encoded `_id`.
 
-    `descending`: the direction of each field. `has_long`: entries can be shortened, and those pass.
+    The `_id` must be from `low_id` to below `high_id`; an empty `high_id` is no bound. `descending` has the direction
+    of each field of the index. With `has_long`, entries can be shortened, and such entries pass the tests of `fields`.
     """
 
     descending: tuple[bool, ...] = ()

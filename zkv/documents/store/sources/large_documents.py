@@ -16,7 +16,10 @@ from zkv.errors import TooLarge
 
 
 def complete_some(opened: OpenCollection, page: Sequence[Stored]) -> Steps[tuple[Sequence[Stored], Sequence[Stored]]]:
-    """Read the pieces of the first documents. Returns those with limits.PAGE_BYTES, or one larger, and the others."""
+    """Fetch the pieces of large documents from the start of a page, up to PAGE_BYTES but for at least one.
+
+    Returns the complete documents, and the rest of the page.
+    """
     if not has_header(as_page(page).contents):
         return page, ()
     found: list[Stored] = []
@@ -31,7 +34,7 @@ def complete_some(opened: OpenCollection, page: Sequence[Stored]) -> Steps[tuple
 
 
 class CompleteSource:
-    """The documents of another source, with the pieces of large ones."""
+    """Wraps a `Source`, and replaces the headers of large documents by their content."""
 
     def __init__(self, opened: OpenCollection, source: Source) -> None:
         self._opened = opened
@@ -40,18 +43,18 @@ class CompleteSource:
 
     @property
     def is_finished(self) -> bool:
-        """See Source."""
+        """Whether the source has returned all of its documents."""
         return self._source.is_finished and not self._unread
 
     def next_page(self, limit: int) -> Steps[Sequence[Stored]]:
-        """See Source."""
+        """Return the next documents with their full content. Those beyond PAGE_BYTES wait for the next page."""
         page = self._unread or (yield from self._source.next_page(limit))
         found, self._unread = yield from complete_some(self._opened, page)
         return found
 
 
 def read_documents(collection: Collection, wanted: Sequence[tuple[int, bytes]]) -> Steps[list[Stored]]:
-    """The documents with these buckets and encoded `_id`s, in this order, without those that do not exist."""
+    """Read complete documents by their (bucket, encoded `_id`), in this order. Absent ones are left out."""
     opened = OpenCollection(collection)
     found = yield from read_stored(opened, wanted)
     if len(found) > 1 and sum(size_of(stored.row.value) for stored in found) > 4 * limits.PAGE_BYTES:
@@ -64,7 +67,10 @@ def read_documents(collection: Collection, wanted: Sequence[tuple[int, bytes]]) 
 
 
 def complete_content(key: bytes, value: bytes | None) -> Steps[bytes | None]:
-    """The content of a document with this row. If its pieces were replaced meanwhile, the present content or None."""
+    """Return the document in a row's value, and fetch its pieces if the value is a header.
+
+    If the pieces were replaced meanwhile, this returns the present document, or None if it was deleted.
+    """
     while value is not None and is_header(value):
         content = yield from read_pieces(key, value)
         if content is not None:
@@ -75,7 +81,7 @@ def complete_content(key: bytes, value: bytes | None) -> Steps[bytes | None]:
 
 
 def _complete(opened: OpenCollection, stored: Stored) -> Steps[Stored | None]:
-    """The document with its content; None: it was deleted meanwhile. Raises ChangedCollection."""
+    """Fetch the pieces of a large document, or return None if it was deleted meanwhile. Raises ChangedCollection."""
     bucket, encoded = stored.bucket, stored.encoded_id
     while not stored.is_complete:
         content = yield from read_pieces(document_key(opened.collection, bucket, encoded), stored.header)

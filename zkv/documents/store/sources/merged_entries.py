@@ -16,7 +16,7 @@ _FLIPPED = bytes(range(255, -1, -1))
 
 
 class _Stream:
-    """One scan. `entries`: those that were read and not merged, as (order, encoded `_id`, values, version)."""
+    """One of the merged scans. `entries` has its unmerged entries as (order, encoded `_id`, values, version)."""
 
     def __init__(self, source: IndexSource, skipped: int) -> None:
         self.source = source
@@ -25,7 +25,7 @@ class _Stream:
         self._rows = 0
 
     def fill(self, least: int, most: int) -> Steps[None]:
-        """Read a page. Each has twice the rows of the one before, from `least` up to `most`."""
+        """Read the next page. Pages double in size, from `least` up to `most` rows."""
         self._rows = min(max(2 * self._rows, least), most)
         for encoded in (yield from self.source.next_ids(self._rows)):
             values, version = self.source.take_entry(encoded)
@@ -35,7 +35,7 @@ class _Stream:
 
 
 class MergedEntries(IndexSource):
-    """An IndexSource whose entries are in the order of their values after the `skipped` bytes of each scan."""
+    """An IndexSource that merges its scans into one order, by their values after the `skipped` bytes of each scan."""
 
     def __init__(
         self, opened: OpenCollection, bucket: int, scans: Sequence[Scan], run_all: RunAll, *, reverse: bool
@@ -48,11 +48,11 @@ class MergedEntries(IndexSource):
 
     @property
     def is_finished(self) -> bool:
-        """See Source."""
+        """Whether the source has returned all of its documents."""
         return not self._streams and not self._unread
 
     def next_ids(self, limit: int) -> Steps[list[bytes]]:
-        """See IndexSource."""
+        """Return the encoded `_id`s of up to `limit` further entries in the merged order, each once."""
         ids: list[bytes] = []
         is_stalled = False  # all entries of a page have failed their test; the caller may prefer another plan
         while self._streams and len(ids) < limit and not is_stalled:
@@ -67,7 +67,7 @@ class MergedEntries(IndexSource):
         return ids
 
     def _merge_into(self, ids: list[bytes], limit: int) -> None:
-        """Take entries until an unfinished scan has none left: it may have the next one."""
+        """Move entries to `ids` in order. Stop when an unfinished scan runs empty, since its next entry may be next."""
         assert self._entries is not None
         tick()
         heads: list[tuple[bytes, int, Any]] = [(one.entries[0][0], at, one) for at, one in enumerate(self._streams)]

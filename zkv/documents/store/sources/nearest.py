@@ -38,12 +38,15 @@ _CELLS_AT_ONCE: Final = 4
 
 
 def range_of(cell: Cell) -> KeyRange:
-    """The encoded names of the cell and of those within it."""
+    """The range of encoded names that covers this cell and all cells within it."""
     return KeyRange(encode_key(cell.name), encode_key(cell.last_name))
 
 
 class NearReader(NamedTuple):
-    """See Reader. `prefixes`: the encoded values before the column of `path`; None: any."""
+    """The `Reader` for `$near`: it returns documents by the distance of their location at `path`.
+
+    `prefixes` has the possible encoded values of the index fields before that location, or is None if they can be any.
+    """
 
     by: Index
     path: str
@@ -52,23 +55,23 @@ class NearReader(NamedTuple):
 
     @property
     def indexes(self) -> Sequence[Index]:
-        """See Reader."""
+        """The indexes that this reader uses."""
         return (self.by,)
 
     def source(self, opened: OpenCollection, run_all: RunAll) -> Source:
-        """See Reader."""
+        """Create the source that returns this reader's documents."""
         return _NearSource(self, opened, _NearEntries(self, opened, run_all))
 
     def stage(self) -> Document:
-        """See Reader."""
+        """Describe this reader as a stage for `explain`."""
         name = f"GEO_NEAR_{self.by.kind.upper()}"
         return {"stage": name, "keyPattern": self.by.key_pattern, "indexName": self.by.name}
 
 
 class _Area(NamedTuple):
-    """Unread entries, from the key `start` to below `end`. All are within `cell`, whose name follows `prefix`.
+    """A range of unread index entries, from the key `start` to below `end`.
 
-    `cell` None: they can be anywhere.
+    All lie within `cell`, whose name follows `prefix` in their keys. If `cell` is None, they can lie anywhere.
     """
 
     prefix: bytes
@@ -78,7 +81,7 @@ class _Area(NamedTuple):
 
 
 class _NearEntries:
-    """The encoded `_id`s in the index, each once, by the least distance that their cells allow."""
+    """Returns each encoded `_id` of the index once, in the order of the least distance that its cell allows."""
 
     def __init__(self, reader: NearReader, opened: OpenCollection, run_all: RunAll) -> None:
         self._reader = reader
@@ -99,7 +102,7 @@ class _NearEntries:
 
     @property
     def horizon(self) -> float:
-        """No further document is nearer; inf: there is none."""
+        """A lower bound for the distance of all documents that were not taken yet, or inf if there are none."""
         return self._queue[0][0] if self._queue else inf
 
     def take(self, most: int) -> Steps[dict[bytes, float]]:
@@ -154,7 +157,7 @@ class _NearEntries:
             self._divide(distance, area, area.cell, _SKIPPED_LEVELS)
 
     def _divide(self, distance: float, area: _Area, cell: Cell, levels: int) -> None:
-        """Replace an area by the entries of its cell itself, which only shapes have, and by its quarters."""
+        """Queue the four quarters of a cell in place of its area, and the entries of shapes in the cell itself."""
         own_end = area.prefix + range_of(cell.quarters[0]).low
         if cell.tree == SHAPES and area.start < own_end:
             self._add(distance, area._replace(end=own_end))
@@ -162,7 +165,10 @@ class _NearEntries:
             self._add_cell(area.prefix, quarter, area.start, levels)
 
     def _add_cell(self, prefix: bytes, cell: Cell, start: bytes, levels: int) -> None:
-        """Add the entries from the key `start` on. The cell with the centre is divided for `levels` without a scan."""
+        """Queue the entries of a cell from the key `start` on.
+
+        A cell that contains the query's point is divided at once, up to `levels` times, without a scan.
+        """
         low, high = range_of(cell)
         area, distance = _Area(prefix, cell, max(prefix + low, start), prefix + high), self._bound(cell)
         if distance is None or area.start >= area.end:
@@ -176,13 +182,13 @@ class _NearEntries:
         return self._reader.near.bound(self._grid.box_of(cell))
 
     def _add(self, distance: float, item: _Area | bytes) -> None:
-        """Among equals, entries come before areas."""
+        """Queue an area or an encoded `_id`. At the same distance, an `_id` comes before an area."""
         number = next(self._numbers)
         heappush(self._queue, (distance, number if isinstance(item, _Area) else -number, item))
 
 
 class _NearSource:
-    """See Source. A document that moves nearer than one which was returned is left out."""
+    """The `Source` of a NearReader. A document that moves nearer than one already returned is left out."""
 
     def __init__(self, reader: NearReader, opened: OpenCollection, entries: _NearEntries) -> None:
         self.is_finished = False
@@ -197,7 +203,7 @@ class _NearSource:
         self._hold = Hold()
 
     def next_page(self, limit: int) -> Steps[list[Stored]]:
-        """See Source."""
+        """Read further documents, and return the waiting ones by distance, as far as no unread one can be nearer."""
         if self._documents is None or self._documents.is_finished:
             self._bounds = yield from self._entries.take(min(limit, self._most))
             self._most = min(2 * self._most, limits.PAGE_ROWS)

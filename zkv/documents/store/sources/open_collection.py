@@ -1,8 +1,9 @@
-"""The one place where reads check the cached collection that they began with.
+"""Checks that the cached collection with which a read began is still valid. All reads use this one place.
 
-A read shows the index row of each page to its OpenCollection, with the page or after it. The first row must have the
-cached version, or the read begins again. Later ones may differ, as long as the collection and the index that is read
-exist: their rows are deleted only after a drop. So pages that the caller gets at once need one check, at the end.
+A read passes the index row of each page's bucket to its OpenCollection. It reads that row with the page, or after it.
+The first such row must have the cached version, or the read begins again. Later ones may differ, as long as the
+collection and the indexes in use still exist, because their rows are deleted only after a drop. So several pages that
+the caller gets at once need only one check, at the end.
 """
 
 from collections.abc import Callable, Sequence
@@ -26,11 +27,18 @@ class ChangedCollection(Exception):
 
 
 class OpenCollection:
-    """A collection that is being read. `indexes`: those that the read needs. Without a `catalogue`, nothing may change.
+    """A collection during one read, with the checks that it is still the same.
 
-    `is_confirmed`: the collection was current at some moment of the read. `is_in_key_order`: the read is cheaper if it
-    takes one bucket after the other. `keys_examined`: the index entries that were read. `passed`: the documents that a
-    source has read and not returned. `needs_moment`: False if a source finds that its pages need not show one moment.
+    Invariant: a page is valid once `confirm` has accepted an index row that was read no earlier than the page. With a
+    `catalogue`, a confirmed read survives changes that leave its `indexes` in place. Without one, any change raises
+    ChangedCollection.
+
+    - `indexes`: the indexes that the read uses.
+    - `is_confirmed`: the collection was current at some moment of the read.
+    - `is_in_key_order`: the read is on a snapshot, where it is cheaper to take one bucket after the other.
+    - `keys_examined`: the number of index entries that were read.
+    - `passed`: the number of documents that a source has read but not returned.
+    - `needs_moment`: a source sets it to False if its pages need not show one moment.
     """
 
     __slots__ = (
@@ -48,7 +56,8 @@ class OpenCollection:
     def __init__(self, collection: Collection, catalogue: Catalogue | None = None) -> None:
         self.collection = collection
         self.indexes: Sequence[Index] = ()
-        self.keys_examined = self.passed = 0
+        self.keys_examined = 0
+        self.passed = 0
         self.is_confirmed = False
         self.needs_moment = True
         self.is_in_key_order = False
@@ -71,21 +80,25 @@ class OpenCollection:
         self.collection = found
 
     def check(self, buckets: Sequence[int] = (0,)) -> Steps[None]:
-        """Read index rows, and see `confirm`."""
+        """Read the index rows of these buckets, and pass each to `confirm`. Raises ChangedCollection."""
         keys = index_row_keys([self.collection.roots[bucket] for bucket in buckets])
         rows = yield requests.read_rows(keys)
         for bucket, key in zip(buckets, keys, strict=True):
             yield from self.confirm(bucket, rows[key])
 
     def check_page(self, bucket: int) -> Steps[None]:
-        """A page was read without its index row. See `check` and `checked_once`."""
+        """Check a page that was read without its index row: now, or at the end of `checked_once`."""
         if self._unchecked is None or not self.is_confirmed:
             yield from self.check([bucket])
         else:
             self._unchecked.add(bucket)
 
     def checked_once(self, steps: Steps[T]) -> Steps[T]:
-        """Do steps that only read, with one check of their pages at the end. Until then, pages can lack documents."""
+        """Run steps that only read, and check all of their pages once at the end.
+
+        Until that check, a page can lack documents because of a concurrent drop. So the steps must have no other
+        effect.
+        """
         unchecked = self._unchecked = set()
         try:
             result = yield from steps
@@ -100,7 +113,11 @@ class OpenCollection:
         return result
 
     def confirm_absence(self, buckets: Sequence[int]) -> Steps[None]:
-        """A document is missing. The shard of its root may have replied first, before a drop that has deleted it."""
+        """Make sure that a document is not missing because of a drop. Raises ChangedCollection.
+
+        With bucket roots, the index row can come from another shard, which may have replied before the drop. So it is
+        read again.
+        """
         if self.collection.has_roots:
             yield from self.check(buckets)
 
@@ -110,7 +127,7 @@ class OpenCollection:
         return self.collection.earlier_count + sum(int(row.value) for row in rows.values() if row is not None)
 
     def gone(self) -> DocumentError:
-        """The error for a read that cannot go on."""
+        """Build the error for a read whose collection or index was dropped after it had returned results."""
         names = " or ".join(index.name for index in self.indexes)
         index = f", or its index {names} was dropped" if names else ""
         what = f"the collection {self.collection.namespace} was dropped, renamed or replaced{index}"
@@ -120,9 +137,10 @@ class OpenCollection:
 def read_checked(
     catalogue: Catalogue, namespace: Namespace, read: Callable[[OpenCollection], Steps[T]], nothing: T
 ) -> Steps[T]:
-    """Begin a read. Its result or DocumentError counts only if the collection was current; else it is repeated.
+    """Run `read` on the cached collection, and repeat it if that turns out to be out of date.
 
-    Without a collection, the result is `nothing`.
+    Neither a result nor a DocumentError is passed on before the collection is confirmed. If there is no collection, the
+    result is `nothing`.
     """
     for _ in attempts():
         collection = yield from catalogue.find(namespace)

@@ -1,4 +1,4 @@
-"""Keeps documents in the order of an index, also those that change after their entry was read."""
+"""Keeps documents in the order of an index, even if they change between the reads of the entry and the document."""
 
 from collections.abc import Sequence
 from itertools import groupby
@@ -16,9 +16,10 @@ Place = bytes  # the encoded values, then the encoded `_id`
 
 
 class OrderedSource:
-    """The documents of `source`, which reads `entries`. A changed one comes at its new place, if that is ahead.
+    """Wraps a `source` that reads the index `entries`, and returns its documents in the index's order.
 
-    An entry has only the beginning of long values. Documents with the same beginning are sorted by `sort_key`.
+    A document that has changed comes at its new position if that is still ahead, and is left out otherwise. An entry
+    has only the beginning of a long value, so documents with the same beginning are sorted by `sort_key`.
     """
 
     def __init__(self, source: Source, entries: IndexSource, scans: Sequence[Scan], sort_key: SortKey | None) -> None:
@@ -33,11 +34,11 @@ class OrderedSource:
 
     @property
     def is_finished(self) -> bool:
-        """See Source."""
+        """Whether the source has returned all of its documents."""
         return self._source.is_finished
 
     def next_page(self, limit: int) -> Steps[list[Stored]]:
-        """See Source."""
+        """Read a page, and return the documents whose position in the index order the read has reached."""
         end = self._passed
         for stored in (yield from self._source.next_page(limit)):
             values, version = self._entries.take_entry(stored.encoded_id)
@@ -57,7 +58,7 @@ class OrderedSource:
         return self._sorted(ready)
 
     def _beginning(self, place: Place) -> bytes | None:
-        """The part of the values that has their order; None: all of them."""
+        """The beginning of a long place, which alone has the right order. Returns None if the place is not long."""
         return place[: self._kept] if len(place) > self._kept else None
 
     def _before_long(self, count: int, beginning: bytes | None) -> int:
@@ -84,7 +85,7 @@ class OrderedSource:
         return found
 
     def _place(self, stored: Stored, before: bytes) -> Place | None:
-        """The present place of the document; None: it is outside of the ranges."""
+        """The position that a changed document now has in the order, or None if it has left the scanned ranges."""
         indexes = {scan.by.number: scan.by for scan in self._scans}
         values = {number: entries_of(index, stored.document).values for number, index in indexes.items()}
         inside = [

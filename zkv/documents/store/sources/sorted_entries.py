@@ -11,7 +11,7 @@ from zkv.documents.store.sources.sources import IndexSource, Scan
 
 
 class SortedEntries(IndexSource):
-    """An IndexSource whose entries are in the order of `Scan.order_part`. It gives none until it has read all."""
+    """An IndexSource that reads all entries of its scan first, and then returns them sorted by `Scan.order_part`."""
 
     def __init__(
         self, opened: OpenCollection, bucket: int, scans: Sequence[Scan], run_all: RunAll, *, reverse: bool
@@ -22,11 +22,11 @@ class SortedEntries(IndexSource):
 
     @property
     def is_finished(self) -> bool:
-        """See Source."""
+        """Whether the source has returned all of its documents."""
         return not self._ranges and not self._waiting and not self._unread
 
     def next_ids(self, limit: int) -> Steps[list[bytes]]:
-        """See IndexSource."""
+        """Read a further page of entries and return nothing, or once all are read, return the next `_id`s in order."""
         assert self._entries is not None
         if self._ranges:
             for encoded in (yield from super().next_ids(limits.PAGE_ROWS)):

@@ -1,6 +1,6 @@
-"""Reads the documents of a collection page by page: by `_id`, in the order of `_id`, or by an index.
+"""The basic sources, which read documents page by page: by `_id`, in the order of `_id`, or through an index.
 
-Each page is confirmed by the index row, which is read with it or after it: see OpenCollection.
+Each page is confirmed by its bucket's index row, which is read with the page or after it: see OpenCollection.
 """
 
 from collections.abc import Sequence
@@ -29,17 +29,18 @@ _new_tuple: Final = tuple.__new__  # takes half the time of the constructor of a
 
 
 class KeyRange(NamedTuple):
-    """The encoded values from `low` to below `high`; `high` b"": no end."""
+    """A range of encoded values, from `low` to below `high`. An empty `high` means that there is no upper end."""
 
     low: bytes = b""
     high: bytes = b""
 
 
 class Scan(NamedTuple):
-    """Ranges of the values of an index, ascending and without overlaps.
+    """The ranges to read in the index `by`, ascending and without overlaps.
 
-    `skipped`: the first bytes of the values, which are equal in all entries and do not count in a merge.
-    `test`: entries that fail it are left out. `skipped_fields`: the first fields, which do not count in a sort.
+    - `skipped`: the number of leading bytes that are equal in all entries, which a merge ignores.
+    - `test`: entries that fail it are left out.
+    - `skipped_fields`: the number of leading fields that a sort of the entries ignores.
     """
 
     by: Index
@@ -56,7 +57,7 @@ class Scan(NamedTuple):
 
 
 class Source(Protocol):
-    """The documents of a collection that can match a query."""
+    """Returns, page by page, the documents that can match a query. The caller still applies the filter."""
 
     @property
     def is_finished(self) -> bool:
@@ -64,12 +65,12 @@ class Source(Protocol):
         ...
 
     def next_page(self, limit: int) -> Steps[Sequence[Stored]]:
-        """About `limit` further documents. Raises ChangedCollection."""
+        """Return about `limit` further documents, or none although more follow. Raises ChangedCollection."""
         ...
 
 
 class IdSource:
-    """The documents with these encoded `_id`s, in this order."""
+    """A `Source` of the documents with these encoded `_id`s, in this order."""
 
     def __init__(self, opened: OpenCollection, ids: Sequence[bytes]) -> None:
         self.is_finished = False
@@ -78,7 +79,7 @@ class IdSource:
         self._size = ReadSize()
 
     def next_page(self, limit: int) -> Steps[list[Stored]]:
-        """See Source."""
+        """Read the documents for up to `limit` further `_id`s, and leave out those that do not exist."""
         count = min(limit, self._size.count)
         wanted, self._ids = self._ids[:count], self._ids[count:]
         self.is_finished = not self._ids
@@ -91,7 +92,10 @@ class IdSource:
 
 
 class BucketSource:
-    """The documents of one bucket in the order of `_id`, within a range. `test`: leave out small ones that fail it."""
+    """A `Source` that scans one bucket in the order of `_id`, within the range `ids`.
+
+    Documents that fail the prefilter `test` are left out, unless they are stored in pieces.
+    """
 
     def __init__(
         self, opened: OpenCollection, bucket: int, ids: KeyRange, *, reverse: bool, test: RawTest | None = None
@@ -107,7 +111,7 @@ class BucketSource:
         self._position: bytes | None = None
 
     def next_page(self, limit: int) -> Steps[Sequence[Stored]]:
-        """See Source. The index row lies directly before the documents, so a scan of all reads it at no cost."""
+        """Scan the next page. The index row precedes the documents, so a full scan gets it with its first page."""
         has_index_row = self._position is None and not self._reverse and self._start == self._prefix + DOCUMENT
         has_index_row = has_index_row and not self._opened.collection.has_roots
         start = self._prefix + INDEXES if has_index_row else self._start
@@ -136,14 +140,15 @@ class BucketSource:
 
 
 def _stored(bucket: int, skipped: int, row: ScanRow) -> Stored:
-    """`skipped`: the bytes of the key before the encoded `_id`."""
+    """Convert a scanned row to a document. `skipped` is the length of the key before the encoded `_id`."""
     return Stored(bucket, row[0][skipped:], _new_tuple(Row, row[1:]))
 
 
 class IndexSource:
-    """The documents of one bucket that have entries in the scans, in the order of these, one scan after the other.
+    """A `Source` that reads the index entries of one bucket, scan by scan, and then their documents.
 
-    Each comes once, also if it has several entries or gets another one. `keeps_entries`: for `take_entry`.
+    Invariant: each document comes once, even if it has several entries or gets a new one during the read. `_seen` has
+    the `_id`s so far. With `keeps_entries`, the source remembers the entry of each document for `take_entry`.
     """
 
     def __init__(
@@ -171,22 +176,22 @@ class IndexSource:
 
     @property
     def is_finished(self) -> bool:
-        """See Source."""
+        """Whether the source has returned all of its documents."""
         return not self._ranges and not self._unread
 
     @property
     def lookup(self) -> tuple[bytes, bytes]:
-        """The first range of keys."""
+        """The first range of keys to read, which identifies this lookup in the cache `RecentEntries`."""
         scan, (low, high) = self._ranges[0]
         return self._prefix + scan.by.prefix + low, high
 
     def next_page(self, limit: int) -> Steps[list[Stored]]:
-        """See Source."""
+        """Read about `limit` further index entries, and return their documents."""
         unread = self._unread or (yield from self.next_ids(min(limit, self._size.count)))
         return (yield from self.page_of(unread, limit))
 
     def page_of(self, unread: Sequence[bytes], limit: int) -> Steps[list[Stored]]:
-        """The first documents of these results of `next_ids`. The others follow in the next pages."""
+        """Read the documents for the first `_id`s in `unread`, a result of `next_ids`. Later pages have the rest."""
         count = min(limit, self._size.count)
         ids, self._unread = unread[:count], unread[count:]
         if not ids:
@@ -202,11 +207,14 @@ class IndexSource:
         return found
 
     def share_documents(self, other: "IndexSource") -> None:
-        """Before the first page: a document comes from only one of both. It can have entries in several buckets."""
+        """Share the seen `_id`s with another source, so that only one of them returns each document.
+
+        Call this before the first page. It is needed because a document can have entries in several buckets.
+        """
         self._seen = other._seen
 
     def count(self, most: int | None = None) -> Steps[int]:
-        """The number of documents by their entries alone, at least up to `most`. The caller checks the index row."""
+        """Count documents by their entries alone, and stop after `most`. The caller must check the index row."""
         while self._ranges and (most is None or len(self._seen) < most):
             yield from self.next_ids(min(most or limits.PAGE_ROWS, limits.PAGE_ROWS))
         return len(self._seen)
@@ -232,7 +240,10 @@ class IndexSource:
         return ids
 
     def take_entry(self, encoded_id: bytes) -> tuple[bytes, int]:
-        """The encoded values and the version of the entry by which a document was found; 0: it does not compare."""
+        """Return and forget the encoded values and the version of the entry by which a document was found.
+
+        The version is 0 if the bucket has a root, because the entry and the document can then be in different shards.
+        """
         assert self._entries is not None
         values, version = self._entries.pop(encoded_id)
         return values, 0 if self._opened.collection.has_roots else version
@@ -265,9 +276,10 @@ class IndexSource:
 
 
 class LookupSource:
-    """The documents of an IndexSource with one range. Those that it had the last time are read with the index.
+    """Wraps an IndexSource with one range, and saves a round trip by guessing its documents from the last time.
 
-    They can be older than their entries, so this serves only queries for any one document.
+    The guessed documents are read together with the index, so they can be older than their entries. That is why this
+    serves only queries that want any one matching document.
     """
 
     def __init__(self, source: IndexSource, recent: RecentEntries) -> None:
@@ -277,11 +289,11 @@ class LookupSource:
 
     @property
     def is_finished(self) -> bool:
-        """See Source."""
+        """Whether the source has returned all of its documents."""
         return self._source.is_finished
 
     def next_page(self, limit: int) -> Steps[list[Stored]]:
-        """See Source."""
+        """Return the next documents. The first page reads the guessed ones together with the index."""
         if not self._is_first:
             return (yield from self._source.next_page(limit))
         self._is_first = False
@@ -300,9 +312,9 @@ class LookupSource:
 
 
 def read_stored(opened: OpenCollection, wanted: Sequence[tuple[int, bytes]]) -> Steps[list[Stored]]:
-    """The documents with these buckets and encoded `_id`s, in this order, without those that do not exist.
+    """Read documents by their (bucket, encoded `_id`), in this order, together with the index rows.
 
-    Large ones are not complete.
+    Absent documents are left out. A large document has only its header: see `large_documents`.
     """
     collection = opened.collection
     buckets = sorted({bucket for bucket, _ in wanted})
@@ -319,13 +331,13 @@ def read_stored(opened: OpenCollection, wanted: Sequence[tuple[int, bytes]]) -> 
 
 
 class ReadSize:
-    """How many documents to read at once, by the sizes of those before."""
+    """Adapts `count`, the number of documents to read in one request, to the sizes of the documents so far."""
 
     def __init__(self) -> None:
         self.count = limits.FIRST_PAGE_ROWS
 
     def learn(self, found: Sequence[Stored]) -> None:
-        """Aim at limits.READ_BYTES, and at most double the number."""
+        """Set `count` so that documents like these fill READ_BYTES. It grows by at most a factor of two."""
         if found:
             average = sum(len(one.row.value) for one in found) // len(found) + 1
             self.count = max(1, min(limits.READ_BYTES // average, 2 * self.count, limits.READ_ROWS - BUCKETS))

@@ -22,9 +22,9 @@ _SAMPLE_MIN: Final = 256  # keys, of a bucket that has more
 
 
 def cut_oversized(state: StoreState) -> Steps[None]:
-    """Order the first cut of each bucket that is too large for a shard. The coordinator plans all further ones.
+    """Order the first cut of each bucket that is too large for a shard. The coordinator plans all further cuts.
 
-    A restore can put a collection without roots where cuts exist already. It gets them here.
+    A restore can put a collection without bucket roots into a range that is already cut. This gives it its roots, too.
     """
     keys = [key for key in (yield from keys_to_cut_at(TABLE, SLASH)) if not is_in_root(key)]
     starts = [info.start for info in shards_of((yield admin.shard_map()), TABLE)]
@@ -37,12 +37,15 @@ def cut_oversized(state: StoreState) -> Steps[None]:
 
 
 def can_be_cut(collection: Collection) -> bool:
-    """Whether it can get roots. A capped collection needs the order of one shard."""
+    """Whether the collection may be cut. A capped collection may not, because it needs the order of one shard."""
     return not collection.options.get("capped")
 
 
 def spread_at_once(collection: Collection) -> Steps[None]:
-    """Give each node a shard of the collection, and make at least two. Without that, shards split as they grow."""
+    """Split the collection into one shard for each node now, at least 2 and at most 16.
+
+    An error is ignored, because shards also split by themselves as they grow.
+    """
     with suppress(ZkvError):  # a node is down, or the user may not split shards
         shard_map: MapSnapshot = yield admin.shard_map()
         wanted = min(max(2, sum(node.accepts_replicas for node in shard_map.nodes)), BUCKETS)
@@ -55,7 +58,7 @@ def spread_at_once(collection: Collection) -> Steps[None]:
 
 
 def cut_collection(catalogue: Catalogue, listed: Collection, keys: list[bytes]) -> Steps[None]:
-    """Give the collection its roots, and cut it at these keys of its buckets."""
+    """Give the collection its bucket roots if it has none, and then cut its buckets at these keys."""
     if not can_be_cut(listed) or not (listed.has_roots or (yield from is_upgraded())):
         return
     for _ in attempts() if not listed.has_roots else ():
@@ -69,7 +72,7 @@ def cut_collection(catalogue: Catalogue, listed: Collection, keys: list[bytes]) 
 
 
 def _sample(prefix: bytes) -> Steps[list[bytes]]:
-    """Keys with the prefix, at even distances."""
+    """Scan all keys with the prefix, and return a few hundred of them at even distances."""
     keys: list[bytes] = []
     passed, step = 0, 1
     position: bytes | None = None

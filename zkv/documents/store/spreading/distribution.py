@@ -18,7 +18,10 @@ Key = bytes  # a field of ShardPart has that name
 
 
 class ShardPart(NamedTuple):
-    """A shard with keys of a collection, and its documents. `leader`: a node, or "". `nodes`: those with a replica."""
+    """One shard that has keys of a collection, with the number and the size of its documents there.
+
+    `nodes` are the nodes with a voting replica. `leader` is one of them, or empty if no leader is known.
+    """
 
     shard: int
     leader: str
@@ -45,7 +48,7 @@ def distribution(state: StoreState, namespace: Namespace) -> Steps[list[ShardPar
 
 
 def _documents_in(collection: Collection, info: ShardDescriptor) -> Steps[tuple[int, int]]:
-    """Their number and bytes."""
+    """Count the documents of the collection in this shard, and their bytes."""
     documents = size = 0
     for prefix in collection.prefixes:
         position: bytes | None = max(prefix + DOCUMENT, info.start)

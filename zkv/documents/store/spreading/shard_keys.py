@@ -1,4 +1,4 @@
-"""`shardCollection`. The key is checked as MongoDB checks it, and recorded. It does not decide where documents lie."""
+"""Runs `shardCollection`. The shard key is checked as in MongoDB and recorded, but it does not place documents."""
 
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
@@ -19,7 +19,7 @@ _NOT_ON_VIEW: Final = 166
 
 
 class ShardKey(NamedTuple):
-    """What the command asks for. `collation`: None, or one that must be the simple one."""
+    """The key that `shardCollection` was given. If it has a `collation`, that must be the simple one."""
 
     pattern: Mapping[str, Any]
     is_unique: bool = False
@@ -52,7 +52,11 @@ def shard_collection(state: StoreState, namespace: Namespace, key: ShardKey) -> 
 
 
 def _shard(state: StoreState, collection: Collection, key: ShardKey) -> Steps[None]:
-    """One attempt. An empty collection gets 16 buckets. Documents do not move, so another one gets a root."""
+    """Try once to record the shard key.
+
+    An empty collection is replaced by one with 16 buckets. Documents never move between buckets, so any other
+    collection gets a bucket root instead, and can then be cut.
+    """
     _check_collection(collection, key)
     empty = yield from state.catalogue.empty_count(collection)
     if empty is None and not _has_index(collection, key):

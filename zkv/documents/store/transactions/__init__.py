@@ -1,5 +1,7 @@
-"""Runs several operations as one serializable transaction.
+"""Runs several operations on documents as one serializable transaction.
 
-Begin with `transaction`. `overlay` shows an operation the earlier writes of its transaction, and `reads` has what the
-commit must find unchanged. `repetitions` lets an attempt after a conflict succeed.
+Transactions are optimistic: they buffer their writes, and check at the commit that what they have read is unchanged.
+Begin with `transaction`, which intercepts the requests of each operation. `overlay` holds the buffered writes and shows
+them to later operations. `read_checks` verifies that all reads belong to one moment. `repetitions` helps an attempt
+after a conflict to succeed, and `outcomes` lets a driver repeat a commit safely.
 """

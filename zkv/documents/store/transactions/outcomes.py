@@ -1,7 +1,7 @@
-"""The stored outcome of a session's last transaction, for a repetition of its commit through any gateway.
+"""Stores whether a session's last transaction was committed, so that a driver can repeat the commit at any gateway.
 
-The row has the key and the value that release 0.2.0 reads. So a second row names its user. Other users with the same id
-of a session have rows of their own. All these rows are in one shard.
+The row has the key and the value that release 0.2.0 reads, with no room for a user. So a second row names the user that
+owns it. Other users with the same session id get rows of their own. All these rows are in one shard.
 """
 
 from typing import Final, NamedTuple
@@ -18,7 +18,11 @@ ABORTED: Final = b"aborted"
 
 
 class StoredOutcome(NamedTuple):
-    """The row of a user's session. `of_owner`: what keeps two attempts from choosing different rows."""
+    """The row with the outcome of a session's last transaction, as it was read for one user.
+
+    `of_owner` has the operations that each write of the row must include. They keep two attempts from choosing
+    different rows for the same user.
+    """
 
     retry: RetryId
     key: bytes
@@ -27,7 +31,7 @@ class StoredOutcome(NamedTuple):
 
     @property
     def number(self) -> int:
-        """The last transaction that has ended; -1: none."""
+        """The `txnNumber` of the last transaction that has ended, or -1 if there is none."""
         return int(self.row.value.partition(b" ")[0]) if self.row is not None else -1
 
     @property
@@ -41,11 +45,14 @@ class StoredOutcome(NamedTuple):
         return self.row is not None and self.row.value == self._value(COMMITTED)
 
     def operations(self, outcome: bytes) -> list[AtomicOperation]:
-        """Store the outcome, on condition that there is no later one."""
+        """Build the operations that store this outcome, on condition that the row has not changed since it was read."""
         return [PutWithTtl(self.key, self._value(outcome), OUTCOME_TTL_MS, _version(self.row)), *self.of_owner]
 
     def placeholder(self) -> list[AtomicOperation]:
-        """Store a row without an outcome, so that a commit can require a version: see `sessions`."""
+        """Build the operations that store a row without an outcome, so that a commit can require its version.
+
+        `layout.retryable_writes` explains why a commit cannot require an absent row.
+        """
         return [PutWithTtl(self.key, b"-1 " + ABORTED, PLACEHOLDER_TTL_MS, 0), *self.of_owner]
 
     def _value(self, outcome: bytes) -> bytes:

@@ -1,4 +1,4 @@
-"""The rows that a transaction has read, with its own writes over them."""
+"""Buffers the writes of a transaction, and lays them over the rows that it reads."""
 
 from bisect import bisect_left, insort
 from collections.abc import Iterable, Sequence
@@ -37,7 +37,7 @@ Rows = dict[bytes, Row | None]
 
 
 class _Step:
-    """The writes of one atomic batch, until all of its conditions hold."""
+    """The writes of one atomic batch, which are held back until all of its conditions have passed."""
 
     def __init__(self) -> None:
         self.rows: Rows = {}
@@ -47,9 +47,16 @@ class _Step:
 
 
 class Overlay:
-    """What a transaction sees and writes. `commit_operations` has the conditions and the writes.
+    """The rows as one transaction sees them: what it has read from the table, under what it has written.
 
-    `journal` gets the operations on documents from their writers, after each `write` that succeeds.
+    Invariants:
+
+    - Nothing reaches the table before the operations of `commit_operations` are committed.
+    - A row is read by its key only once. `_read` keeps it, and its version becomes a condition of the commit.
+    - Rows in `_written` have versions above _OWN_VERSIONS, so they never equal a stored version.
+
+    `_increments` has the pending changes of counts, which need no read and so cause no conflict. `journal` describes
+    the operations for change streams. The writers of documents add to it after each `write` that succeeds.
     """
 
     def __init__(self, journal: Journal) -> None:
@@ -59,10 +66,11 @@ class Overlay:
         self._increments: dict[bytes, int] = {}
         self._ttls: dict[bytes, int] = {}  # of the written rows that expire
         self._notes: dict[bytes, PutWithTtl] = {}  # each row has all notes of its collection
-        self._sorted: list[bytes] = []  # these two have the keys of `_written`
+        self._sorted: list[bytes] = []  # this list and the next one together have the keys of `_written`
         self._unsorted: list[bytes] = []
         self._version = _OWN_VERSIONS
-        self._read_bytes = self._written_bytes = 0
+        self._read_bytes = 0
+        self._written_bytes = 0
 
     @property
     def size(self) -> int:
@@ -79,7 +87,7 @@ class Overlay:
         return chain(self._increments, self._written)
 
     def content(self, key: bytes) -> bytes:
-        """The value of a row as it was read, or else as it was written; b"": neither."""
+        """The value of a row as it was read, or else as it was written. It is empty if neither has a value."""
         row = self._read.get(key) or self._written.get(key)
         return b"" if row is None else row.value
 
@@ -88,12 +96,12 @@ class Overlay:
         return [key for key in keys if key not in self._read]
 
     def add_rows(self, rows: Rows) -> None:
-        """Rows that were read by their keys."""
+        """Record rows that were read from the table by their keys."""
         self._read.update(rows)
         self._read_bytes += _size(rows)
 
     def unwritten(self, keys: Iterable[bytes]) -> Rows:
-        """Those of these known rows that the transaction has not replaced, as the store has them."""
+        """Return the rows with these keys as they were read, without those that the transaction has written since."""
         return {key: self._read[key] for key in keys if key not in self._written}
 
     def row(self, key: bytes) -> Row | None:
@@ -106,7 +114,7 @@ class Overlay:
         return Row(row.version if row is not None else _OWN_VERSIONS, b"%d" % total)
 
     def merge(self, page: ScanPage, covered: CheckRange, *, reverse: bool) -> ScanPage:
-        """A page of a scan with the transaction's writes."""
+        """Apply the transaction's writes to a page from the table, which covers the range `covered`."""
         low, high = covered.start, covered.end
         rows: dict[bytes, ScanRow] = {row[0]: row for row in page.rows}
         for key in each(self._written_keys(low, high)):
@@ -118,9 +126,10 @@ class Overlay:
         return page._replace(rows=tuple(merged))
 
     def write(self, operations: Sequence[AtomicOperation]) -> list[Result]:
-        """Apply operations to what the transaction sees: all or none. All rows with a condition are known.
+        """Apply an atomic batch to the buffer: all operations or none. Returns their results, as a shard would.
 
-        Writes that no commit can have are refused before they fill the memory.
+        The caller has already read each row that has a condition. A write that would make the commit too large is
+        refused at once, before it fills the memory.
         """
         step = _Step()
         results: list[Result] = []
@@ -140,20 +149,22 @@ class Overlay:
         self._ttls |= step.ttls
         for key, by in step.increments:
             self._increments[key] = self._increments.get(key, 0) + by
-        for one in step.records:
-            if isinstance(one, Put):
-                self._journal.add(key_group_of(one.key) + SLASH, b"", one.value, None)
+        for record in step.records:
+            if isinstance(record, Put):
+                self._journal.add(key_group_of(record.key) + SLASH, b"", record.value, None)
             else:
-                earlier = self._notes[one.key].value if one.key in self._notes else b""
-                self._notes[one.key] = PutWithTtl(one.key, earlier + one.value, one.ttl_ms)
+                earlier = self._notes[record.key].value if record.key in self._notes else b""
+                self._notes[record.key] = PutWithTtl(record.key, earlier + record.value, record.ttl_ms)
         return results
 
     def commit_operations(self, ranges: Iterable[CheckRange], shared: bytes) -> list[AtomicOperation]:
-        """The conditions on all that was read, and the writes. Without writes, the check of the reads was enough.
+        """Build the commit: the conditions on all that was read, and the writes. `shared` is from `commit_fields`.
 
-        A shard applies the parts of a large transaction in this order. The rows of the indexes come last, so that their
-        locks delay a rename until all are applied. So do the keys of documents that have only existed within the
-        transaction: no other write may come among their events. `shared`: see `commit_fields`.
+        Without writes the result is empty, because the reads were checked after each operation.
+
+        A shard applies the parts of a large transaction in the order of this list. The index rows come last, so that
+        their locks delay a rename until all parts are applied. So do the keys of documents that have existed only
+        within the transaction, because no other write of them may come between their events.
         """
         if not self._written:
             return []
@@ -180,7 +191,7 @@ class Overlay:
         operations: list[AtomicOperation] = [*self._notes.values()]
         operations += [Increment(key, by) for key, by in self._increments.items() if by]
         operations += self._journal.rows(writes, shared)
-        operations += [one for key, one in each(writes.items()) if key not in self._journal]
+        operations += [write for key, write in each(writes.items()) if key not in self._journal]
         return checks + operations + copy_rows(operations + last) + last
 
     def _written_keys(self, low: bytes, high: bytes) -> list[bytes]:

@@ -1,14 +1,16 @@
-"""What a transaction has shown to its operations, and the check that all of it was in the table at one moment.
+"""Checks that everything a transaction has read was in the table at one moment.
 
-A row gets each version only once. So rows that still have their versions all had them when the check began. That does
-not hold for gaps, which are absent rows and scanned ranges: a row can come and go. They need an atomic check, which is
-a log entry, unless their buckets have not changed. Three rows, the markers, show that: each write of documents changes
-the count or the description of its bucket, and each change of the collection its index row. They are in the root of a
-bucket that has one. The entries of a unique index lie in the first bucket, but the documents of all buckets change
-them. So only the markers of all buckets stand for these.
+A row gets each version only once. So if all rows that were read still have their versions, they all had them when the
+check began.
 
-The versions in a bucket only rise. So a row that is no newer than the markers of the last check was there at the moment
-of that check, and needs no further one.
+That argument fails for gaps, which are absent rows and scanned ranges, because a row can come and go. Gaps need an
+atomic check, which costs a log entry, unless their buckets have not changed at all. The markers of a bucket show that:
+each write of documents changes its count or its descriptions, and each change of the collection changes its index row.
+If the bucket has a root, the markers are there. The entries of a unique index lie in the first bucket, but the
+documents of all buckets change them. So a gap among these entries needs the markers of all buckets.
+
+The versions in an uncut bucket only rise. So a row that is no newer than the markers of the last check already existed
+at that check, and needs no further one.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -51,7 +53,16 @@ _SEARCHES_MAX: Final = 16  # of one range; with more, all of its rows count
 
 
 class Reads:
-    """The reads of one transaction. A check costs one round trip if nothing has changed in the buckets with gaps."""
+    """The versions of all that one transaction has read, and the means to check them.
+
+    Invariant: while `_is_checked` is true, there was one moment at which all recorded reads held. A check costs one
+    round trip if nothing has changed in the buckets with gaps.
+
+    - `ranges`: the condition for each scanned page, with the searches that have used it.
+    - `_rows`: the version of each row that was read by its key, or 0 if it was absent.
+    - `_markers`: the versions of the markers that cover reads. If they are unchanged, these reads still hold.
+    - `_loose`: the rows that no markers cover, which are checked one by one.
+    """
 
     def __init__(self, random: Callable[[], float]) -> None:
         self.ranges: dict[CheckRange, tuple[Search, ...]] = {}  # without searches, all rows of the range count
@@ -64,17 +75,20 @@ class Reads:
         self._is_checked = True
 
     def before_scan(self, start: bytes) -> Steps[None]:
-        """Read the markers of a range before its first scan. Known ones keep their versions: they cover other reads."""
+        """Read the markers that cover a scan from `start`, before the scan is sent.
+
+        Markers that are already known keep their old versions, because they also cover earlier reads.
+        """
         if not self._is_marked(start):
             self._markers = (yield from _with_roots((yield from _versions(_markers_of([start]))))) | self._markers
 
     def add_range(self, check: CheckRange, search: Search | None) -> None:
-        """A page of a scan. `search`: only what it has found counts."""
+        """Record a scanned page. With a `search`, only the documents that it has matched must stay unchanged."""
         self._is_checked = not self._rows and not self.ranges  # one page shows one moment
         self._add_range(check, () if search is None else (search,))
 
     def add_rows(self, rows: Mapping[bytes, Row | None], *, is_fresh: bool) -> None:
-        """Rows that were read by their keys. `is_fresh`: all of them by the last request."""
+        """Record rows that were read by their keys. `is_fresh` says that the last request has read all of them."""
         new = [key for key in rows if key not in self._rows]
         if not new:
             return
@@ -93,7 +107,7 @@ class Reads:
             return
         is_large = sum(self._loose.values()) > limits.RECHECKED_BYTES
         wanted = _markers_of(key for key in self._loose if is_large or not self._rows[key])
-        are_covered = not wanted and all(is_in_bucket(one.start) for one in self.ranges)
+        are_covered = not wanted and all(is_in_bucket(scanned.start) for scanned in self.ranges)
         loose = {key: self._rows[key] for key in self._loose} if are_covered else {}
         found = yield from _versions([*self._markers, *wanted, *loose])
         if not (are_covered and self._markers.items() <= found.items() and loose.items() <= found.items()):
@@ -107,10 +121,11 @@ class Reads:
         self._is_checked = True
 
     def commit(self, batches: Callable[[], Batches], before: BeforeCommit | None = None) -> Steps[None]:
-        """Commit batches that have `ranges` as conditions. Raises Conflict if something that was read has changed.
+        """Commit the batches, which have `ranges` among their conditions. Raises Conflict if a read no longer holds.
 
-        A lock is no conflict: transactions without a common document still share counts and descriptions.
-        `before` gets each request before it is sent.
+        If a range has changed but its searches still have the same matches, `batches` is called again for another
+        attempt. A lock also leads to another attempt, because transactions without a common document still share counts
+        and descriptions. `before` is called with each request before it is sent.
         """
         pause_s, has_searched = _PAUSE_S, False
         for _ in range(limits.COMMIT_ATTEMPTS):
@@ -126,7 +141,9 @@ class Reads:
             if not isinstance(failed, CheckRange) or not self.ranges.get(failed):
                 raise Changed(key_of(cast(AtomicOperation, failed)))
             # A commit names only one changed range, and others have often changed too.
-            for check in [failed] if has_searched else [one for one, searches in self.ranges.items() if searches]:
+            for check in (
+                [failed] if has_searched else [scanned for scanned, searches in self.ranges.items() if searches]
+            ):
                 yield from self._search_again(check)
             has_searched = True
         raise Conflict("other writes interfered with each attempt of the commit")
@@ -150,9 +167,10 @@ class Reads:
         return row is not None and row.version <= self._checked_up_to.get(key_group_of(key), 0)
 
     def _check_all(self, markers: Versions) -> Steps[None]:
-        """Check the gaps at one moment, and then that the rows have not changed since before it.
+        """Check all gaps atomically, and then check that the rows still have their versions. Raises Conflict.
 
-        Several batches show one moment only if the `markers` outlast them. Otherwise one large transaction follows.
+        Many gaps need several batches. These show one moment only if the `markers` are unchanged afterwards. Otherwise
+        one large transaction checks all gaps again.
         """
         # An absent name counts as a row: a lock in the catalogue would delay the creation of collections.
         rows = {key: version for key, version in self._rows.items() if version or not is_in_bucket(key)}
@@ -175,7 +193,7 @@ class Reads:
 
 
 def _first_failure(batches: Batches, before: BeforeCommit | None) -> Steps[AtomicOperation | int | None]:
-    """Commit one batch after the other. The result: the operation that has failed, LOCKED, or None."""
+    """Commit one batch after the other. Returns the first operation that has failed, or LOCKED, or None on success."""
     for operations in batches:
         size = sum(map(operation_bytes, each(operations)))
         require_size(len(operations), size)
@@ -206,7 +224,7 @@ def _markers_of(keys: Iterable[bytes]) -> list[bytes]:
 
 
 def _with_roots(markers: Versions) -> Steps[Versions]:
-    """The markers, and those in the roots of the buckets that have no index row."""
+    """Add the markers in the bucket root for each bucket whose own index row is absent, since it may have a root."""
     roots = [root_of(key) for key, version in markers.items() if not version and kind_of(key) == INDEXES]
     return markers | (yield from _versions([key for key in _markers_of(roots) if key not in markers]))
 

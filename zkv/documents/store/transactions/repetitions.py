@@ -1,8 +1,9 @@
-"""How a transaction that is repeated after a conflict avoids the next one.
+"""Helps a transaction that is repeated after a conflict to avoid the next conflict.
 
-It reserves each row and range just before it reads them, so it delays other writes no longer than it must. The rows
-that an earlier attempt has written are reserved for it alone, and their writers form a queue. If no attempt has
-written, it reads a snapshot instead, where that costs little. Neither way changes what the commit checks (rule 74).
+The attempt reserves each row and range just before it reads them, so it delays other writes no longer than it must.
+Rows that an earlier attempt has written are reserved exclusively, so their writers form a queue. If no attempt has
+written, the transaction reads a snapshot instead, where that costs little. Neither way changes what the commit checks:
+see rule 74 in docs/internals/invariants.md.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -30,10 +31,12 @@ from zkv.limits import BATCH_OPERATIONS_MAX, RESERVATION_MS
 
 
 class History(NamedTuple):
-    """What the failed attempts of a transaction have shown.
+    """What the failed attempts of a transaction tell the next attempt.
 
-    `written`: the first keys that they have written. `has_outlasted`: the last one took longer than its reservation.
-    `has_snapshot_failed`: the last one was on a snapshot.
+    - `written`: the keys that they have written, up to REMEMBERED_KEY_BYTES.
+    - `has_written`: an attempt has begun to write.
+    - `has_outlasted`: the last attempt took longer than a reservation lasts.
+    - `has_snapshot_failed`: the last attempt read a snapshot, and still failed.
     """
 
     written: tuple[bytes, ...] = ()
@@ -42,7 +45,7 @@ class History(NamedTuple):
     has_snapshot_failed: bool = False
 
     def with_writes(self, keys: Iterable[bytes]) -> "History":
-        """The same after an attempt that has begun to write, and has come to these keys."""
+        """Return the history after an attempt that has begun to write, and has written these keys so far."""
         new = list(islice(keys, BATCH_OPERATIONS_MAX))
         kept = list(dict.fromkeys([*filter(_is_reserved, new), *self.written]))
         count = sum(size <= limits.REMEMBERED_KEY_BYTES for size in accumulate(map(len, kept)))
@@ -50,7 +53,11 @@ class History(NamedTuple):
 
 
 class Repetition(NamedTuple):
-    """`reservation` returns a new one with the age of the transaction. `disk`: for a snapshot; default: the store's."""
+    """What a caller passes to begin a transaction that repeats a failed one.
+
+    `reservation` creates a new reservation, which has the age of the first attempt. `disk` takes the file of a
+    snapshot; None means the store's disk.
+    """
 
     history: History
     reservation: Callable[[], Reservation | None]
@@ -58,7 +65,11 @@ class Repetition(NamedTuple):
 
 
 class RepeatedAttempt:
-    """An attempt after the first. Its transaction calls `read` before each read, and `release` at its end."""
+    """Protects one repeated attempt of a transaction from conflicts, by a reservation or by a snapshot.
+
+    The transaction calls `read` before each read, and `before_commit` before a commit of writes. Its caller runs
+    `release` at the end.
+    """
 
     def __init__(
         self, state: StoreState, repetition: Repetition, snapshot_of: Callable[[float], DocumentSnapshot]
@@ -82,14 +93,15 @@ class RepeatedAttempt:
         return self._snapshot is not None
 
     def history(self) -> History:
-        """What this attempt adds to the earlier ones by its failure, apart from its writes."""
+        """The history for the next attempt, after this one has failed. The caller adds the written keys."""
         has_outlasted = self._has_read and not self.is_on_snapshot and self._now_ms() - self._began_ms >= RESERVATION_MS
         return self._history._replace(has_outlasted=has_outlasted, has_snapshot_failed=self.is_on_snapshot)
 
     def read(self, request: KeyRequest[Any], *, is_shown: bool = True) -> Steps[Any]:
-        """The answer from the snapshot, or None after the reservation. Raises Conflict if the snapshot fails midway.
+        """Answer a read from the snapshot, or else reserve its rows and return None, so that the caller sends it.
 
-        Rows that are not shown are only conditions of a write, so their reservation waits for the commit.
+        Raises Conflict if the snapshot fails after it has answered earlier reads. `is_shown` is False for rows that are
+        only conditions of a write. They are not reserved until the commit.
         """
         answer = None
         if self._snapshot is not None:
@@ -101,10 +113,11 @@ class RepeatedAttempt:
         return answer
 
     def before_commit(self, request: CommitRequest[Any]) -> Steps[None]:
-        """Let a commit of writes pass the reservation of this attempt.
+        """Reserve all rows of a commit, and attach the reservation to the request, so that the commit can pass it.
 
-        It first reserves all of its rows. Otherwise it would meet the locks of commits that are about to fail, on the
-        counts and descriptions that they share, and lose its turn. After a commit that has failed, it needs a new turn.
+        Without that, the commit would meet the locks of other commits that are about to fail, on the counts and
+        descriptions that they share, and would lose its place in the queue. After a failed commit, it needs a new
+        reservation. An attempt on a snapshot has no reservation, so its commit gives way to others.
         """
         if self._snapshot is not None:
             self._state.snapshot_permits.wasted(self._now_ms())
@@ -126,7 +139,7 @@ class RepeatedAttempt:
             yield from self._snapshot.close()
 
     def _from_snapshot(self, snapshot: DocumentSnapshot, request: KeyRequest[Any]) -> Steps[Any]:
-        """If the snapshot cannot answer the first read, the attempt goes on with a reservation."""
+        """Answer a read from the snapshot. If even the first read fails, give up the snapshot and return None."""
         try:
             return (yield from snapshot.within(result_of(request)))
         except (TooCostly, ZkvError) as error:
@@ -141,7 +154,10 @@ class RepeatedAttempt:
         return None
 
     def _claims_of(self, request: KeyRequest[Any]) -> list[AtomicOperation]:
-        """A read as the operations of a commit. Only their keys count, and whether they write."""
+        """Express a read as the operations that a reservation takes.
+
+        Only their keys and their types matter: a Delete claims a key for writing, and a check claims it for reading.
+        """
         if request.kind != SCAN:
             keys = cast(Sequence[bytes], request.items)
             return [Delete(key) if key in self._written else CheckVersion(key, 0) for key in keys]
@@ -149,7 +165,11 @@ class RepeatedAttempt:
         return [CheckRange(low, high, 0, 0), *[Delete(key) for key in self._history.written if low <= key < high]]
 
     def _reserve(self, operations: Sequence[AtomicOperation], requests: int = 1) -> Steps[None]:
-        """With several `requests`, it asks again after a long queue or a change of the leader."""
+        """Add the rows of these operations to the reservation, with at most `requests` tries.
+
+        A try can fail because of a long queue or a change of the leader. The attempt then goes on without a
+        reservation.
+        """
         for number in range(requests):
             if number:
                 yield from self._renew()
@@ -170,15 +190,19 @@ class RepeatedAttempt:
 
 
 def key_of(operation: AtomicOperation) -> bytes:
-    """The key of an operation of a commit, or the first one of its range."""
+    """The key of an operation of a commit. For a condition on a range, it is the start of the range."""
     return operation.start if isinstance(operation, CheckRange) else cast(PutIf, operation).key
 
 
 def _is_claim(operation: AtomicOperation) -> bool:
-    """A scan of documents can begin with the index row."""
+    """Whether to reserve the row or range of an operation. A range counts even if it begins with the index row."""
     return is_in_bucket(operation.start) if isinstance(operation, CheckRange) else _is_reserved(key_of(operation))
 
 
 def _is_reserved(key: bytes) -> bool:
-    """All transactions of a bucket read its index row. If that rested after a wait, none would get a reservation."""
+    """Whether a key is worth reserving: any key of a bucket except its index row.
+
+    All transactions of a bucket read the index row. After a write has waited for a key, the key cannot be reserved for
+    a while. For the index row, that would leave all of them without a reservation.
+    """
     return is_in_bucket(key) and kind_of(key) != INDEXES

@@ -1,8 +1,8 @@
-"""Transactions of several operations on documents.
+"""Runs a transaction of several operations on documents.
 
-The operations run as usual, but their writes stay in memory until the commit, which is one transaction of zkv. It
-requires that nothing that was read has changed. Before an operation returns a result or an error, the earlier reads are
-checked too. So a transaction never sees a part of another one.
+The operations run as usual, but their writes stay in memory until the commit, which is one transaction of zkv. The
+commit requires that nothing that was read has changed. The reads so far are also checked before each operation returns
+a result or an error. So a transaction never sees a part of another transaction, even if it fails later.
 """
 
 from collections.abc import Callable, Sequence
@@ -43,11 +43,17 @@ _REPLY: Final = ReplyInfo(0, "")
 
 
 class DocumentTransaction:
-    """One transaction. All of its operations come from `store`, and run within it, one after the other.
+    """One transaction. The caller gets operations from `store`, runs each through `within`, and then calls `commit`.
 
-    `count_memory` is told the bytes of the rows in memory after each request. It ends the operation by a DocumentError.
-    `conflict`: why the transaction must be repeated; all further operations raise WriteConflict with this text.
-    `repeated`: earlier attempts have failed. The caller then runs its `release` in any case.
+    Invariants:
+
+    - Operations run one after the other, and their writes reach only `_overlay`.
+    - An operation returns only after `_reads` has confirmed that all reads so far held at one moment.
+    - Once `conflict` is set, all further operations and the commit raise WriteConflict with that text.
+
+    `count_memory` is called after each request with the bytes of the rows in memory. It can end the operation by
+    raising DocumentError. `repeated` is set if earlier attempts have failed. The caller must then run its `release`,
+    however the transaction ends.
     """
 
     def __init__(
@@ -86,7 +92,10 @@ class DocumentTransaction:
         return self._overlay.has_writes
 
     def is_conflict(self, error: Exception) -> bool:
-        """Whether to repeat the transaction after this error. Callers can raise their own in place of WriteConflict."""
+        """Whether to repeat the transaction after this error.
+
+        After a conflict, any error counts, because the application may have caught WriteConflict and raised its own.
+        """
         return bool(self.conflict) or (isinstance(error, DocumentError) and error.code == Code.WriteConflict)
 
     def history(self) -> History:
@@ -99,10 +108,10 @@ class DocumentTransaction:
         )
 
     def commit(self, retry: RetryId | None = None) -> Steps[None]:
-        """Write everything. `retry`: the outcome is kept for a repetition: see `commit_again`.
+        """Write everything atomically. With `retry`, also store the outcome for `commit_again`.
 
-        Raises WriteConflict if something that was read has changed, or another transaction has reserved what this one
-        writes. Then nothing was written, and the caller repeats the transaction with all of its operations.
+        Raises WriteConflict if something that was read has changed, or if another transaction has reserved what this
+        one writes. Then nothing was written, and the caller repeats the transaction with all of its operations.
         """
         if self.conflict:
             raise WriteConflict(self.conflict)
@@ -120,7 +129,10 @@ class DocumentTransaction:
                 raise self._fail(error) from error
 
     def _fail(self, cause: ZkvError) -> WriteConflict:
-        """Without a changed row, the cause is mostly the reservation of a document that the transaction writes."""
+        """Mark the transaction as failed, and return a WriteConflict that names the likely document.
+
+        If `cause` names no changed row, another transaction has usually reserved a document that this one writes.
+        """
         if isinstance(cause, Changed):
             what = f"another write has changed {self._name_of(cause.key)} since the transaction has read it"
         elif key := next((key for key in self._overlay.written_keys() if kind_of(key) == DOCUMENT), b""):
@@ -138,7 +150,7 @@ class DocumentTransaction:
         return document_name(namespace, content) if content else f"the collection {namespace}"
 
     def _before_commit(self, request: CommitRequest[Any]) -> Steps[None]:
-        """A first attempt does not wait for a reservation: its repetition joins the queue."""
+        """Decide how the commit treats reservations. A first attempt fails at once; its repetition joins the queue."""
         if self.repeated is None:
             request.gives_way = True
         elif self.has_writes:
@@ -193,15 +205,18 @@ class DocumentTransaction:
             return error
 
     def _answer(self, request: Request[Any], filter: Filter | None) -> Steps[Any]:
-        """The result of a request as the transaction sees it. `filter`: see Searching."""
+        """Answer a request of an operation: a read sees the buffered writes, and a write is only buffered.
+
+        `filter` is that of the enclosing `Searching`, if there is one.
+        """
         if isinstance(request, Searching):
             return (yield from self._answer(request.request, request.filter))
         if isinstance(request, Probing):
             return (yield request.request)
         if isinstance(request, Together):
             answers = []
-            for one in request.requests:
-                answers.append((yield from self._answer_or_error(one, filter)))
+            for part in request.requests:
+                answers.append((yield from self._answer_or_error(part, filter)))
             return answers
         if isinstance(request, AdminRequest | ChangesRequest):
             return (yield request)
@@ -226,14 +241,14 @@ class DocumentTransaction:
         raise DocumentError("the operation is not supported in a transaction", Code.OperationNotSupportedInTransaction)
 
     def _piece(self, request: Request[T]) -> Steps[T]:
-        """If the pieces of a document are gone, it has changed since the transaction read its row."""
+        """Read a piece of a large document. If it is gone, the document has changed, which is a conflict."""
         try:
             return (yield from result_of(request))
         except ValueReplaced as error:
             raise self._fail(error) from error
 
     def _repeat(self, repeated: RepeatedAttempt, request: KeyRequest[Any], *, is_shown: bool = True) -> Steps[Any]:
-        """See `RepeatedAttempt.read`."""
+        """Pass a read to `RepeatedAttempt.read`, and fail the transaction if that raises Conflict."""
         try:
             return (yield from repeated.read(request, is_shown=is_shown))
         except Conflict as error:
@@ -261,8 +276,12 @@ class DocumentTransaction:
         return {key: self._overlay.row(key) for key in keys}
 
     def _write(self, operations: Sequence[Any], convert: Callable[[Any, ReplyInfo], T]) -> Steps[T]:
-        """Write to the overlay. A write that succeeds shows nothing of the rows, so only the commit checks them."""
-        keys = [one.key for one in each(operations) if not isinstance(one, Increment | Put)]
+        """Apply an atomic batch to the overlay, after reading the rows that its conditions need.
+
+        A successful write reveals nothing about these rows, so only the commit checks them. A failed write does reveal
+        something, such as a duplicate key, so its rows then count as reads.
+        """
+        keys = [operation.key for operation in each(operations) if not isinstance(operation, Increment | Put)]
         unknown = self._overlay.unknown(keys)
         for start in range(0, len(unknown), limits.READ_ROWS):
             self._overlay.add_rows((yield from self._load(unknown[start : start + limits.READ_ROWS], is_shown=False)))
@@ -273,7 +292,10 @@ class DocumentTransaction:
 
 
 def commit_again(retry: RetryId, *, aborts: bool = True) -> Steps[bool]:
-    """Whether the transaction was committed. `aborts`: if not, it cannot be from now on, through any gateway."""
+    """Answer a repeated commit from the stored outcome: return whether the transaction was committed.
+
+    If there is no outcome and `aborts` is true, this stores an abort. Then no gateway can commit the transaction later.
+    """
     try:
         for _ in attempts():
             stored = yield from read_outcome(retry)

@@ -1,1 +1,5 @@
-"""Defines views in the catalogue, and follows a view to its collection. `operations.view_reads` reads them."""
+"""Stores the definitions of MongoDB views, and resolves a view to a pipeline on a collection.
+
+Begin with `definitions`, which creates, changes and drops views. `resolution` follows a view through other views to its
+collection, and joins their pipelines. `operations.view_reads` then runs the query.
+"""

@@ -10,7 +10,8 @@ from zkv.core.shard.commands import Delete, PutIf
 from zkv.documents.aggregation.pipeline import compile_pipeline
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.catalogue.authority import ALL_RIGHTS
-from zkv.documents.store.catalogue.catalogue import Catalogue, check_name, check_new_name, random_bytes, read_rows
+from zkv.documents.store.catalogue.catalogue import Catalogue, random_bytes, read_rows
+from zkv.documents.store.catalogue.name_rules import check_name, check_new_name
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.catalogue.view import VIEW_ON, IsView, View
 from zkv.documents.store.changes import notes
@@ -43,7 +44,7 @@ def create_view(state: StoreState, namespace: Namespace, options: Mapping[str, A
 
 
 def modify_view(state: StoreState, namespace: Namespace, command: Mapping[str, Any]) -> Steps[bool]:
-    """Change `viewOn` or `pipeline`. The result: whether there is such a view."""
+    """Change the `viewOn` or the `pipeline` of a view. Returns False if no view has this name."""
     for _ in attempts():
         view = yield from find_view(state, namespace)
         if view is None:
@@ -70,10 +71,10 @@ def drop_name(catalogue: Catalogue, namespace: Namespace) -> Steps[Collection | 
 
 
 def _drop(catalogue: Catalogue, view: View) -> Steps[bool]:
-    """Drop the view as it was read. The result is False if it was changed meanwhile.
+    """Drop the view as it was read, or return False if it was changed meanwhile.
 
-    The row of the former collections gets a new version, which shows a transaction that the name has come and gone. No
-    other client writes that row while the view has the name.
+    This also rewrites the name's row of former collections. Its new version shows a transaction that the name was in
+    use in between. No other client writes that row while the view has the name.
     """
     catalogue.authority.require(Right.WRITE, view.namespace)
     key = former_key(*view.namespace)
@@ -84,7 +85,7 @@ def _drop(catalogue: Catalogue, view: View) -> Steps[bool]:
 
 
 def drop_views(catalogue: Catalogue, database: str) -> Steps[bool]:
-    """Drop the views of a database. The result: whether it had any."""
+    """Drop the views of a database, and return whether it had any."""
     views = yield from catalogue.all_views(database)
     for view in views:
         yield from _drop(catalogue, view)  # one that is defined again meanwhile stays
@@ -108,7 +109,10 @@ def _refuse_others(options: Mapping[str, Any], *known: str) -> None:
 
 
 def _store(state: StoreState, view: View) -> Steps[bool]:
-    """The row has the form of a collection's, so that each client can list it."""
+    """Write the view's row in the catalogue, or return False if the row has changed since `view.version`.
+
+    The row has the same form as that of a collection, so that every client can list it.
+    """
     state.catalogue.authority.require(Right.WRITE, view.namespace)
     uuid = random_bytes(state.environment(), 16)
     unused_id = uuid[:8].hex().encode()

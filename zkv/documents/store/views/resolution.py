@@ -1,6 +1,7 @@
-"""Follows a view to its collection.
+"""Resolves a view to its collection, and to the pipeline that computes the view from it.
 
-As in MongoDB, the right to read a view includes all that it reads. Its definition needed the rights to those.
+As in MongoDB, the right to read a view covers all that the view reads. The user that defined the view needed the rights
+to these collections.
 """
 
 from collections.abc import Mapping
@@ -17,9 +18,10 @@ from zkv.documents.store.layout.requests import Steps
 
 
 class Resolved(NamedTuple):
-    """The documents of a view are the results of `stages` on the collection `source`. `depth`: the views on the way.
+    """A resolved view: its documents are the results of `stages` on the collection `source`.
 
-    `state` has the collation of the view, and all rights: check those of any further stages before.
+    `depth` counts the views on the way. `state` has the collation of the view, and all rights. So the caller must check
+    the rights for any further stages before it runs them with this state.
     """
 
     state: StoreState
@@ -54,7 +56,7 @@ def find_view(state: StoreState, namespace: Namespace) -> Steps[View | None]:
 
 
 def collation_of(view: View) -> Collation | None:
-    """A view does not take the collation of its collection."""
+    """The view's own collation, or None. A view does not inherit the default collation of its collection."""
     return parse_collation(view.options.get("collation"))
 
 
@@ -73,6 +75,6 @@ def require_depth(depth: int) -> None:
 
 
 def query_stages(filter: Mapping[str, Any], sort: Mapping[str, Any], skip: int, limit: int) -> list[Any]:
-    """A query as stages."""
+    """Translate the parameters of a query into the stages of a pipeline."""
     parts = {"$match": filter, "$sort": sort, "$skip": skip, "$limit": limit}
     return [{name: spec} for name, spec in parts.items() if spec]

@@ -1,6 +1,6 @@
-"""Changes or deletes all documents that match a query. Each document changes on its own, as in MongoDB.
+"""Changes or deletes all documents that match a query. As in MongoDB, the command as a whole is not atomic.
 
-Documents of one page are written together. If another client has changed one of them, all of them are read again.
+The documents of one page are written together. If another client has changed one of them, all of them are read again.
 """
 
 from collections.abc import Sequence
@@ -43,11 +43,12 @@ class _Writer:
     """Changes the documents of a query, page by page."""
 
     def __init__(self, state: StoreState, matches: Matches, update: Updating | None) -> None:
-        self.matched = self.changed = 0
+        self.matched = 0
+        self.changed = 0
         self._state = state
         self._matches = matches
         self._update = update
-        self._pending: list[Stored] = []  # of the page
+        self._pending: list[Stored] = []  # the documents of the page that are not done yet
         self._most = 1  # documents for the next log entry
         self._is_repeated = False  # the attempt before has failed, so the documents of the page can be old
 
@@ -66,7 +67,7 @@ class _Writer:
                     raise matches.source_gone()
 
     def _attempt(self, collection: Collection) -> Steps[int]:
-        """Change as many pending documents as fit into one log entry. Returns how many are done. Raises Interfered."""
+        """Change as many pending documents as fit into one log entry, and return their number. Raises Interfered."""
         yield from self._matches.require_source(collection)
         bucket = self._pending[0].bucket
         some = list(takewhile(lambda stored: stored.bucket == bucket, islice(self._pending, self._most)))
@@ -102,7 +103,10 @@ class _Writer:
     def _changes(
         self, collection: Collection, some: Sequence[Stored]
     ) -> tuple[int, list[Change], DocumentError | None]:
-        """The number of documents before the first that is refused or does not fit, their changes, and its error."""
+        """Compute the changes of the documents, up to the first one that is refused or no longer fits.
+
+        Returns the number of documents before that one, their changes, and the error if it was refused.
+        """
         state, update = self._state, self._update
         changes: list[Change] = []
         size = 0
@@ -130,7 +134,7 @@ class _Writer:
         return len(some), changes, None
 
     def _read_again(self, collection: Collection, some: Sequence[Stored]) -> Steps[list[Stored]]:
-        """Those of the documents that still match, as they are at present."""
+        """Read the documents again, and return those that still match the filter."""
         wanted = [(collection.bucket(stored.encoded_id), stored.encoded_id) for stored in some]
         found = yield from read_documents(collection, wanted)
         return [stored for stored in found if self._matches.filter.matches(stored.seen_by(self._matches.filter))]

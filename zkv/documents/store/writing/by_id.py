@@ -1,8 +1,11 @@
-"""Modifications of documents with known `_id`s, several in one log entry.
+"""Updates and deletes documents whose `_id` is known, and puts several such changes into one log entry.
 
-These are the statements of one command, such as those of pymongo's `bulk_write`, or the changes of one document by
-several callers. The first job in the queue of a document also does those after it. The others look after each round
-trip. A job that computes for long leaves the queue, so that it delays no other caller and has its own limits.
+Each change is a `Job`. Jobs share a log entry in two cases:
+
+- They are consecutive statements of one command, as from pymongo's `bulk_write`: see `JobBatch`.
+- Several callers in this process change the same document. Their jobs form a queue, and the caller of the first job
+  also commits the jobs behind it. The other callers check after each round trip whether their job is done. A job that
+  computes for long leaves the queue, so that it delays no other caller and runs under its own limits.
 """
 
 from collections.abc import Callable, Sequence
@@ -38,15 +41,16 @@ from zkv.documents.store.writing.row_operations import Change, NewMultikey, chan
 from zkv.errors import NoSuchTable, TooLarge, Unavailable, ZkvError
 
 Documents = dict[bytes, Stored | None]  # by encoded `_id`; None: there is none
-_ROUND_TRIPS: Final = 30  # of a job that waits for others; then these probably wait for a reservation, so it pauses
+_ROUND_TRIPS: Final = 30  # after so many, a waiting job also pauses: the others probably wait for a reservation
 _PAUSE_S: Final = 0.01
-_NEEDS_QUERY: Final[Answer] = {}  # the collection has a default collation, which a job does not regard
+_NEEDS_QUERY: Final[Answer] = {}  # the outcome if the collection has a default collation, which jobs ignore
 
 
 class Job:
-    """A modification whose filter has a single `_id`, given as `encoded_id`.
+    """An update or delete whose filter names a single `_id`, which is given as `encoded_id`.
 
-    `outcome`: its answer or error, once it has ended. `is_taken`: an attempt is in progress that can write it.
+    `outcome` is None until the job has ended, and then its answer or its error. `is_taken` is true while an attempt is
+    in progress that can write the job, which may be the attempt of another caller.
     """
 
     __slots__ = ("_validates", "encoded_id", "is_taken", "modification", "outcome", "retry", "statement")
@@ -69,7 +73,7 @@ class Job:
         self.is_taken = False
 
     def answer(self) -> Answer | None:
-        """The answer to the job, which has ended. Raises its error. None: it was not done, and needs a query."""
+        """Return the answer of the ended job, or raise its error. None means that the caller must run it as a query."""
         if self.outcome is _NEEDS_QUERY:
             return None
         if isinstance(self.outcome, ZkvError):
@@ -87,7 +91,10 @@ class Job:
     def run(
         self, state: StoreState, collection: Collection, bucket: int, stored: Stored | None
     ) -> tuple[Answer, Change | None]:
-        """The answer, and the change of the document. Raises DocumentError or NewMultikey."""
+        """Apply the job to `stored` in memory, and return the answer and the change.
+
+        Raises DocumentError or NewMultikey.
+        """
         query = self.modification.query
         matches = EVERYTHING if len(query.filter) == 1 and is_plain(query.filter) else query.compile_filter()
         found = stored if stored is not None and matches.matches(stored.seen_by(matches)) else None
@@ -107,7 +114,7 @@ def modify_by_id(state: StoreState, namespace: Namespace, job: Job) -> Steps[Ans
     waits = 0
     try:
         while job.outcome is None:
-            if next(one for one in queue if one.outcome is None) is job:
+            if next(queued for queued in queue if queued.outcome is None) is job:
                 yield from _Runner(state, lambda: _next_jobs(queue), limits.QUEUE_JOBS, is_shared=True).run(
                     namespace, job
                 )
@@ -126,7 +133,7 @@ def modify_by_id(state: StoreState, namespace: Namespace, job: Job) -> Steps[Ans
 
 
 class JobBatch:
-    """Consecutive jobs of one command. If they are ordered, none is done after an error."""
+    """Consecutive jobs of one command, which share log entries. If they are ordered, no job runs after an error."""
 
     def __init__(self, state: StoreState, namespace: Namespace, jobs: list[Job], *, ordered: bool) -> None:
         self.left = jobs
@@ -134,7 +141,7 @@ class JobBatch:
         self._runner = _Runner(state, lambda: jobs, len(jobs), stops_at_error=ordered)
 
     def next_answer(self) -> Steps[Answer | None]:
-        """The answer to the next job, which may have been done with one before it. Raises its error."""
+        """Return the answer to the next job, or raise its error. An earlier commit may already have done the job."""
         job = self.left[0]
         try:
             if job.outcome is None:
@@ -145,9 +152,10 @@ class JobBatch:
 
 
 class _Runner:
-    """Does the first of the `waiting` jobs, and those after it that fit into the same log entry, at most `most`.
+    """Commits the first of the `waiting` jobs, together with following jobs that fit into the same log entry.
 
-    `is_shared`: the jobs are those of several callers. If the first one computes for long, `run` raises NotBrief.
+    A commit has at most `most` jobs. `is_shared` says that the jobs belong to several callers. In that case, `run`
+    raises NotBrief if the first job computes for long.
     """
 
     __slots__ = ("_is_shared", "_most", "_state", "_stops_at_error", "_waiting")
@@ -168,14 +176,17 @@ class _Runner:
         self._is_shared = is_shared
 
     def run(self, namespace: Namespace, first: Job) -> Steps[None]:
-        """End the first job, at least."""
+        """Repeat attempts until the first job has an outcome. Further jobs can end with it."""
         creates, missing = first.modification.is_upsert, partial(self._without_collection, namespace, first)
         yield from until_done(
             self._state, namespace, self._attempt, creates=creates, retry=first.retry, if_missing=missing
         )
 
     def _without_collection(self, namespace: Namespace, first: Job) -> Steps[None]:
-        """End the first job, and the statements of the same retryable write up to an upsert."""
+        """End the first job with "no match", because the collection does not exist.
+
+        The following statements of the same retryable write end with it, up to the next upsert.
+        """
         jobs = [first]
         if first.retry is not None:
             jobs += takewhile(
@@ -219,7 +230,7 @@ class _Runner:
         self._most = 2 * len(outcomes)
 
     def _write(self, collection: Collection, bucket: int, jobs: Sequence[Job]) -> Steps[list[Outcome]]:
-        """Do the first jobs. The result has their outcomes. Raises Interfered."""
+        """Commit as many of the jobs as fit, from the first one on, and return their outcomes. Raises Interfered."""
         state, prefix = self._state, collection.roots[bucket]
         cached = self._from_cache(collection, bucket, jobs)
         try:
@@ -245,7 +256,11 @@ class _Runner:
     def _from_cache(
         self, collection: Collection, bucket: int, jobs: Sequence[Job]
     ) -> tuple[list[Outcome], list[Change]] | None:
-        """What the jobs do to the cached documents. It counts only if each is a change, which requires the version."""
+        """Compute the jobs on cached documents, without a read. Returns None if the documents must be read.
+
+        The cache can be old, and only a write checks the version of its document. So the result counts only if every
+        job changes its document.
+        """
         found: Documents = {}
         for job in jobs:
             if job.encoded_id not in found:
@@ -262,7 +277,7 @@ class _Runner:
     def _compute(
         self, collection: Collection, bucket: int, jobs: Sequence[Job], documents: Documents
     ) -> tuple[list[Outcome], list[Change]]:
-        """What the first jobs do to these documents, one after the other. Raises NewMultikey."""
+        """Apply the jobs to these documents in memory, in order, until the log entry is full. Raises NewMultikey."""
         outcomes: list[Outcome] = []
         changes: list[Change] = []
         inserted: set[bytes] = set()  # no change of these follows, so that each document has a row to write or delete
@@ -284,7 +299,7 @@ class _Runner:
             except (NotBrief, *LIMITS_OF_PYTHON):
                 if not outcomes:
                     raise
-                break  # until it is the first
+                break  # the job runs again once it is the first one
             finally:
                 meter.is_brief = False
             after = change.after if change is not None else None
@@ -306,12 +321,12 @@ class _Runner:
 
 def _read(collection: Collection, bucket: int, jobs: Sequence[Job]) -> Steps[Documents]:
     wanted = dict.fromkeys(job.encoded_id for job in jobs)
-    stored = yield from read_documents(collection, [(bucket, one) for one in wanted])
-    return {**wanted, **{one.encoded_id: one for one in stored}}
+    stored = yield from read_documents(collection, [(bucket, encoded) for encoded in wanted])
+    return {**wanted, **{document.encoded_id: document for document in stored}}
 
 
 def _recorded(prefix: bytes, jobs: Sequence[Job], outcomes: Sequence[Outcome]) -> list[Recorded]:
-    """The outcomes by retryable write."""
+    """Collect the outcomes that the commit must store, with one item for each retryable write among the jobs."""
     by_write: dict[RetryableWrite, dict[int, Outcome]] = {}
     for job, outcome in zip(jobs, outcomes, strict=False):
         if job.retry is not None:
@@ -320,7 +335,7 @@ def _recorded(prefix: bytes, jobs: Sequence[Job], outcomes: Sequence[Outcome]) -
 
 
 def _interrupt(jobs: Sequence[Job]) -> None:
-    """The outcome of the commit is unknown. So only retryable jobs can be done again."""
+    """Fail the jobs that are not retryable, after a commit with an unknown outcome. Only the others can run again."""
     for job in jobs:
         if job.retry is None:
             job.outcome = Unavailable("the write of another caller with this one was interrupted", effect="unknown")
@@ -342,7 +357,10 @@ def _wait(state: StoreState, namespace: Namespace, job: Job, *, pauses: bool) ->
 
 
 def _next_jobs(queue: Sequence[Job]) -> list[Job]:
-    """The jobs that have not ended, at most one of each session: its row changes once in a log entry."""
+    """The jobs of the queue that have not ended, but only the first job of each session.
+
+    A log entry can change the row of a session only once.
+    """
     jobs: list[Job] = []
     sessions: set[bytes] = set()
     for job in queue:

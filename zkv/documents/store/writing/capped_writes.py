@@ -1,4 +1,4 @@
-"""What a write of a capped collection adds to its changes: places, totals, and the removal of the oldest documents."""
+"""Extends a write to a capped collection: it records the order and the totals, and evicts the oldest documents."""
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -20,10 +20,10 @@ from zkv.documents.store.writing.row_operations import Change, change_of
 
 
 class CappedWrite(NamedTuple):
-    """`operations` and `evictions` must be in the commit of the changes.
+    """The additions to a write of a capped collection. `operations` and `evictions` must be in the same commit.
 
-    `is_complete`: then the collection is within its limits. Else one log entry cannot remove enough, or a document of
-    the changes themselves would be the next.
+    `is_complete` says that the collection is within its limits after that commit. It is False if one log entry cannot
+    evict enough, or if the next document to evict is one that the write itself changes.
     """
 
     operations: Sequence[AtomicOperation]
@@ -32,7 +32,10 @@ class CappedWrite(NamedTuple):
 
 
 def capped_write(collection: Collection, cap: Cap, changes: Sequence[Change]) -> Steps[CappedWrite | None]:
-    """The additions to changes. Without any, it only makes room. None: another write came in between."""
+    """Compute what a capped collection must write beside these changes. Without changes, it only evicts.
+
+    Returns None if another write has interfered, so that the caller must begin again.
+    """
     keys = {one.encoded_id: number_key(collection, one.encoded_id) for one in changes if one.before is not None}
     rows = yield from requests.read_many_rows([totals_key(collection), *keys.values()], limits.READ_ROWS)
     before = totals = totals_of(rows[totals_key(collection)])
@@ -81,7 +84,10 @@ def _apply(
 
 
 def _oldest(collection: Collection, cap: Cap, totals: Totals, newest: int, kept: set[bytes]) -> Steps[list[Place]]:
-    """The documents that must go, as far as one log entry can remove them, and up to the first of `kept`."""
+    """Choose the oldest documents to evict, until the collection is within its limits.
+
+    The choice ends early when one log entry is full, or at a document whose encoded `_id` is in `kept`.
+    """
     bytes_max = limits.EVENT_BEFORE_BYTES_MAX if keeps_before(collection.validation) else limits.PAGE_BYTES
     found: list[Place] = []
     size, after = 0, totals.evicted
@@ -99,7 +105,10 @@ def _oldest(collection: Collection, cap: Cap, totals: Totals, newest: int, kept:
 
 @contextmanager
 def in_queue(state: StoreState, collection: Collection) -> Iterator[Steps[None]]:
-    """Yield steps that wait until the earlier writers of this process have ended. They would only fail each other."""
+    """Queue the writers of one capped collection in this process. The yielded steps wait for the earlier writers.
+
+    Each write changes the row of the totals, so concurrent writers would only make each other fail.
+    """
     name, own = (collection.namespace, b""), object()
     queue = state.queues.setdefault(name, [])
     queue.append(own)

@@ -1,7 +1,11 @@
-"""The loop of all writes of documents, and their commit.
+"""The retry loop and the commit that all writes of documents share.
 
-A commit requires the index rows, the documents and the sessions' rows as the attempt has seen them. So a write can
-start from caches. A reply without a commit needs rows that were read for it.
+Writes are optimistic. An attempt computes its changes from what it has read or cached, and `commit` sends them as one
+atomic write. That write requires the versions that the attempt has seen: those of the index rows, the documents and the
+session rows. If a condition fails, nothing is written, and `until_done` starts another attempt.
+
+So an attempt can safely start from caches. But a reply without a commit, such as an error, has no conditions. It must
+rest on rows that were read for it: see `confirm`.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -49,16 +53,19 @@ from zkv.errors import NoSuchTable, TooLarge, Unavailable
 T = TypeVar("T")
 _WITH_VALUE: Final = (PutIf, PutWithTtl)
 _LOCKED_READ: Final = 20  # rows
-AGAIN: Final = b""  # instead of a key: something else has changed, so read and compute again
-CONTENDED: Final = SLASH  # the same, because another write has changed or locked a row
+AGAIN: Final = b""  # a result of `commit`: something has changed, so read and compute again
+CONTENDED: Final = SLASH  # a result of `commit`: another write has changed a document or locked a row
 
 
 class Interfered(Exception):
-    """Something that the attempt has relied on has changed. Nothing was written."""
+    """Something that the attempt has relied on has changed. Nothing was written, and `until_done` tries again."""
 
 
 class Contended(Interfered):
-    """Another write has changed or locked one of these documents, which the attempt has read. By their keys."""
+    """Another write has changed or locked a document that the attempt has read.
+
+    `documents` has all documents of the failed commit, by their keys.
+    """
 
     def __init__(self, documents: dict[bytes, Stored]) -> None:
         super().__init__()
@@ -66,9 +73,10 @@ class Contended(Interfered):
 
 
 class Refused(Exception):
-    """The changes cannot be written together, and nothing was written. `error` is the answer to a single change.
+    """The changes cannot be written as one commit, and nothing was written.
 
-    `key`: the one that must be unique, and is taken; b"": the changes are too large.
+    `key` is the key that had to be new but exists. It is empty if the changes are too large, or cannot share a commit
+    for another reason. If there was only one change, `error` is its answer. Otherwise the caller divides the changes.
     """
 
     def __init__(self, error: DocumentError, key: bytes = b"") -> None:
@@ -78,7 +86,7 @@ class Refused(Exception):
 
 
 class Recorded(NamedTuple):
-    """The outcomes that a commit stores for a repetition of the write. `key`: that of the session's row."""
+    """The outcomes that a commit stores in the session's row under `key`, for a repetition of a retryable write."""
 
     write: RetryableWrite
     key: bytes
@@ -98,9 +106,12 @@ def until_done(
     retry: RetryableWrite | None = None,
     if_missing: Callable[[], Steps[T | None]] = _nothing,
 ) -> Steps[T | None]:
-    """Repeat an attempt until nothing interferes, and return its result.
+    """Look up the collection, and repeat `attempt` on it until nothing interferes. Returns the attempt's result.
 
-    Without a collection, the attempt is `if_missing`.
+    If the collection does not exist, `creates` creates it. Otherwise `if_missing` runs in place of the attempt.
+
+    After ATTEMPTS_MAX attempts, this raises WriteConflict. For a retryable write it raises Unavailable instead, because
+    no outcome was stored and another attempt can still take effect.
     """
     contention: Contention | None = None
     try:
@@ -162,9 +173,10 @@ def _commit_capped(
     recorded: Sequence[Recorded],
     conditions: Sequence[AtomicOperation],
 ) -> Steps[bool]:
-    """Also remove the oldest documents. The result: whether that was enough. Raises Interfered or Refused.
+    """Commit changes of a capped collection together with the eviction of its oldest documents.
 
-    Several changes are refused unless they have the same effect as one after the other.
+    Returns whether the collection is then within its limits. Raises Interfered or Refused. Several changes are refused
+    unless committing them together has the same effect as committing them one by one.
     """
     added = yield from capped_write(collection, cap, changes)
     if added is None:
@@ -186,7 +198,10 @@ def _commit_capped(
 
 
 def _make_room(state: StoreState, collection: Collection, cap: Cap) -> Steps[None]:
-    """Remove what the commit of an insert could not. That has succeeded, so an error only ends this."""
+    """Evict the documents that did not fit into the commit of an insert.
+
+    The insert has already succeeded, so an error is not reported and only ends the eviction.
+    """
     with suppress(*FAILURES, Interfered, Refused, ChangedCollection):
         while not (yield from _commit_capped(state, collection, cap, (), (), ())):
             pass
@@ -201,6 +216,7 @@ def _commit_all(
     *,
     in_parts: bool,
 ) -> Steps[None]:
+    """Build the row operations for the changes and commit them. A failure becomes Refused, Contended or Interfered."""
     buckets = sorted({change.bucket for change in changes}) or [collection.roots.index(_prefix(recorded[0].key))]
     shared = shared_entries(collection, changes)
     owners = yield from requests.read_many_rows(shared, limits.READ_ROWS)
@@ -233,7 +249,11 @@ def refuse(
     key: bytes,
     statement: int,
 ) -> Steps[DocumentError]:
-    """Make the error the outcome of a statement. `key`: that of the session's row. Raises Interfered."""
+    """Make `error` the final outcome of a statement, and return it. Raises Interfered or ChangedCollection.
+
+    A retryable write stores the error in the session's row, which has this `key`. Any other write only confirms that
+    the cached collection which caused the error is current.
+    """
     if retry is None:
         yield from confirm(collection)
     else:
@@ -244,7 +264,10 @@ def refuse(
 def without_match(
     state: StoreState, namespace: Namespace, retry: RetryableWrite | None, answers: Mapping[int, Answer]
 ) -> Steps[Mapping[int, Outcome]]:
-    """The outcomes of statements that have found no collection, and then have these answers. Raises Interfered."""
+    """Decide the outcomes of statements whose collection does not exist. Raises Interfered.
+
+    The outcomes are `answers`, unless an earlier attempt of the retryable write has stored other ones.
+    """
     outcomes = answers if retry is None else (yield from without_collection(state, namespace, retry, answers))
     if outcomes is None:
         raise Interfered
@@ -252,7 +275,7 @@ def without_match(
 
 
 def confirm(collection: Collection) -> Steps[None]:
-    """Raise ChangedCollection unless the collection still has the indexes and the validator that refuse a write."""
+    """Raise ChangedCollection unless the cached indexes and validator are current, before they refuse a write."""
     key = collection.roots[0] + INDEXES
     if not is_current(collection, 0, (yield requests.read_rows([key]))[key]):
         raise ChangedCollection
@@ -268,24 +291,28 @@ def commit(
     in_parts: bool = False,
     is_cut: bool = False,
 ) -> Steps[bytes | None]:
-    """Write to these buckets. The result: None, or a key that had to be new and is not, AGAIN, or CONTENDED.
+    """Send the operations as one atomic write, with the conditions on the index rows and the session rows.
 
-    `in_parts`: it may exceed one log entry. Several changes may not: smaller commits need no locks.
-    `is_cut`: a bucket is in several shards, although `collection` has no roots.
+    Returns None on success. Otherwise nothing was written, and the result says why: a key that had to be new but
+    exists, CONTENDED if another write has changed a document or locked a row, or AGAIN for any other change.
+
+    `in_parts` lets the write exceed one log entry, which needs locks. Callers allow that only for a single change,
+    since several changes can be divided into smaller commits. `is_cut` says that a bucket has turned out to span
+    several shards, although `collection` has no bucket roots.
     """
-    without_row = [(one.write, one.key) for one in recorded if not one.write.has_row(one.key)]
+    without_row = [(item.write, item.key) for item in recorded if not item.write.has_row(item.key)]
     if without_row and not (yield from store_placeholders(without_row, only_deletes=_only_deletes(operations))):
         return AGAIN
     conditions = [check(collection, bucket) for bucket in buckets]
     rows = [write.row_with(key, outcomes) for write, key, outcomes in recorded]
-    puts = [row.put(one.key) for one, row in zip(recorded, rows, strict=True)]
-    parts = [put for one, row in zip(recorded, rows, strict=True) for put in one.write.new_parts(one.key, row)]
+    puts = [row.put(item.key) for item, row in zip(recorded, rows, strict=True)]
+    parts = [put for item, row in zip(recorded, rows, strict=True) for put in item.write.new_parts(item.key, row)]
     batch = [*conditions, *puts, *operations, *parts]
     marks: list[Delete] = []
     try:
-        if any(isinstance(one, _WITH_VALUE) and len(one.value) > limits.ROW_BYTES for one in batch):
+        if any(isinstance(operation, _WITH_VALUE) and len(operation.value) > limits.ROW_BYTES for operation in batch):
             batch, marks = yield from _in_pieces(state, batch, is_cut=is_cut)
-        if any(one.write.must_end or not one.write.is_newest for one in recorded):
+        if any(item.write.must_end or not item.write.is_newest for item in recorded):
             yield from discard_pieces(state, marks)
             return AGAIN
         copies = copy_rows(batch) if collection.has_roots and not state.is_in_transaction else ()
@@ -301,9 +328,9 @@ def commit(
         versions = outcome.results[len(conditions) :]
         if len(operations) <= limits.CACHED_WRITE_OPERATIONS:
             _remember(state, operations, versions[len(rows) :])
-        for one, row, put, version in zip(recorded, rows, puts, versions, strict=False):
+        for item, row, put, version in zip(recorded, rows, puts, versions, strict=False):
             if isinstance(version, int) and version:  # a transaction over several shards returns none
-                one.write.learn(one.key, row._replace(version=version), len(put.value))
+                item.write.learn(item.key, row._replace(version=version), len(put.value))
         return None
     yield from discard_pieces(state, marks)
     if outcome.failed == LOCKED:
@@ -315,7 +342,7 @@ def commit(
     if kind == INDEXES:
         state.catalogue.forget(collection.namespace)
     elif kind == SESSION:
-        yield from read_sessions([(one.write, one.key) for one in recorded])
+        yield from read_sessions([(item.write, item.key) for item in recorded])
     elif isinstance(failed, PutIf) and not failed.version and kind != PIECE:
         earlier = (yield from _first_failed(batch[: outcome.failed])) if collection.has_roots else None
         if earlier is not None and kind_of(earlier.key) == INDEXES:
@@ -331,18 +358,25 @@ def _only_deletes(operations: Sequence[AtomicOperation]) -> bool:
 
 
 def _first_failed(operations: Sequence[AtomicOperation]) -> Steps[CheckVersion | PutIf | Delete | None]:
-    """The first condition on an index row or a document that does not hold.
+    """Read the rows again, and return the first condition on an index row or a document that does not hold.
 
-    The shard that commits has not checked its conditions if another one has failed.
+    In a write over several shards, the committing shard does not check its conditions once another shard has failed. So
+    the failure that was reported need not be the first one.
     """
-    conditions = [one for one in operations if isinstance(one, CheckVersion | PutIf | Delete) and one.version >= 0]
-    conditions = [one for one in conditions if kind_of(one.key) in (INDEXES, DOCUMENT)]
-    rows = yield from requests.read_many_rows([one.key for one in conditions], limits.READ_ROWS)
-    return next((one for one in conditions if (rows[one.key] or (0, b""))[0] != one.version), None)
+    conditions = [
+        operation
+        for operation in operations
+        if isinstance(operation, CheckVersion | PutIf | Delete) and operation.version >= 0
+    ]
+    conditions = [condition for condition in conditions if kind_of(condition.key) in (INDEXES, DOCUMENT)]
+    rows = yield from requests.read_many_rows([condition.key for condition in conditions], limits.READ_ROWS)
+    return next(
+        (condition for condition in conditions if (rows[condition.key] or (0, b""))[0] != condition.version), None
+    )
 
 
 def mark_multikey(state: StoreState, collection: Collection, found: NewMultikey) -> Steps[None]:
-    """Mark the index before the first document with several entries is stored."""
+    """Mark an index as multikey in the catalogue, before its first document with several entries is stored."""
     indexes = [
         index.as_multikey(found.index.array_places or ()) if index.number == found.index.number else index
         for index in collection.indexes
@@ -357,9 +391,10 @@ def _prefix(key: bytes) -> bytes:
 def _in_pieces(
     state: StoreState, batch: Sequence[AtomicOperation], *, is_cut: bool
 ) -> Steps[tuple[list[AtomicOperation], list[Delete]]]:
-    """Write the pieces of large values, and put headers in their place. Raises Interfered.
+    """Write the pieces of the large values in a batch, and replace these values by headers. Raises Interfered.
 
-    The new batch keeps the pieces of documents. The result also has its marks of pending pieces.
+    Returns the new batch, which also makes the pieces of documents permanent, and the marks of `pending_pieces` that it
+    deletes.
     """
     if state.is_in_transaction:
         what = "documents above 960 KiB cannot be written in a transaction"
@@ -388,9 +423,9 @@ def _in_pieces(
 
 
 def _remember(state: StoreState, operations: Sequence[AtomicOperation], results: Sequence[object]) -> None:
-    """Keep the written documents for the next update, but no large ones.
+    """Cache the written documents with their new versions, so that the next update needs no read.
 
-    A transaction over several shards returns no versions.
+    Large documents are left out. So are those of a transaction over several shards, which returns no versions.
     """
     for operation, version in zip(operations, results, strict=False):
         if not isinstance(operation, PutIf) or not isinstance(version, int) or not version:

@@ -1,4 +1,7 @@
-"""Reserves the documents of a write outside transactions, once other writes have changed them twice under it."""
+"""Keeps a write outside transactions from starving: after two conflicts on a document, it reserves the document.
+
+A reservation makes other writers of the document wait for a short time.
+"""
 
 from collections.abc import Sequence
 from typing import Any, TypeVar, cast
@@ -19,7 +22,11 @@ T = TypeVar("T")
 
 
 class Contention:
-    """The conflicts of one write. A single one can come from a cache, or be on a document that no longer matches."""
+    """The conflicts that one write has had so far, and the documents that its next attempt reserves.
+
+    A document is reserved only if it was in the last two failed commits. A single conflict says little: it can come
+    from an old cache, or concern a document that no longer matches.
+    """
 
     def __init__(self, state: StoreState) -> None:
         self._environment = state.environment
@@ -28,16 +35,16 @@ class Contention:
         self._reserved: dict[bytes, Stored] = {}
 
     def add(self, documents: dict[bytes, Stored]) -> None:
-        """The commit of these documents, by their keys, has failed."""
+        """Record that a commit of these documents has failed. `documents` maps their keys to what was read."""
         self._reserved = {key: stored for key, stored in documents.items() if key in self._last}
         self._last = documents
 
     def name(self, namespace: Namespace) -> str:
-        """A document of the last commit, for a message."""
+        """Name one of the contended documents for an error message."""
         return document_name(namespace, next(iter((self._reserved or self._last).values())).row.value)
 
     def within(self, attempt: Steps[T]) -> Steps[T]:
-        """Do the next attempt."""
+        """Run the next attempt, under a reservation of the contended documents if there are any."""
         if not self._reserved:
             return (yield from attempt)
         reservation = Reservation(max(self._environment().now_ms - self._began_ms, 0) / 1_000)
@@ -53,7 +60,10 @@ class Contention:
         return result
 
     def _answer(self, request: Request[Any], reservation: Reservation) -> Steps[Any]:
-        """Send the write of the documents as the commit of the reservation. Otherwise it would wait for that."""
+        """Send a request of the attempt. A write of reserved documents is sent as the commit of the reservation.
+
+        As an ordinary write, it would have to wait for its own reservation.
+        """
         if isinstance(request, CommitRequest):
             operations: Sequence[AtomicOperation] = [operation for _, operation in request.items]
         elif isinstance(request, KeyRequest) and request.kind == WRITE and request.is_atomic and not request.single:

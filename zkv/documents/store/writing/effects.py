@@ -1,4 +1,4 @@
-"""What a modification makes of the document that it finds: a changed one, none, or a new one."""
+"""Decides what an update, delete or upsert makes of the document that it has found, without any request."""
 
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple, Protocol
@@ -18,7 +18,7 @@ from zkv.documents.updates.update import Targets
 
 
 class Updating(Protocol):
-    """What `compile_update` returns."""
+    """A compiled update, as `compile_update` returns it."""
 
     @property
     def is_replacement(self) -> bool:
@@ -28,61 +28,66 @@ class Updating(Protocol):
     def apply(
         self, document: Document, environment: Environment, *, position: int | None = None, is_insert: bool = False
     ) -> Document:
-        """The changed document."""
+        """Return the document after the update. `position` is the array element that `$` stands for."""
         ...
 
     def targets(self, document: Document, position: int | None) -> Targets | None:
-        """Where `apply` has changed the document."""
+        """The paths that `apply` writes in this document, for the change event. A pipeline returns None."""
         ...
 
 
 class InexactUpdate(NamedTuple):
-    """An update whose statement is `Inexact`. `exact` compiles it with its bytes, and returns its filter with them."""
+    """An update whose statement lost some bytes by decoding: see `exact_bson`.
+
+    `decoded` is the ordinary compiled update. `exact()` compiles it again from the bytes that were sent, and also
+    returns the exact filter.
+    """
 
     decoded: Updating
     exact: Callable[[], tuple[Updating, Document]]
 
     @property
     def is_replacement(self) -> bool:
-        """See Updating."""
+        """Whether the update replaces the whole document."""
         return self.decoded.is_replacement
 
     def apply(
         self, document: Document, environment: Environment, *, position: int | None = None, is_insert: bool = False
     ) -> Document:
-        """See Updating."""
+        """Return the document after the decoded form of the update."""
         return self.decoded.apply(document, environment, position=position, is_insert=is_insert)
 
     def targets(self, document: Document, position: int | None) -> Targets | None:
-        """See Updating."""
+        """The paths that the decoded form of the update writes in this document."""
         return self.decoded.targets(document, position)
 
 
 class ComparingUpdate(NamedTuple):
-    """An update that can compare strings. `current` gives it compiled for the collation in which it is applied."""
+    """An update that can compare strings, such as `$pull`. `current()` compiles it for the collation in force."""
 
     current: Callable[[], Updating]
 
     @property
     def is_replacement(self) -> bool:
-        """See Updating."""
+        """Whether the update replaces the whole document."""
         return self.current().is_replacement
 
     def apply(
         self, document: Document, environment: Environment, *, position: int | None = None, is_insert: bool = False
     ) -> Document:
-        """See Updating."""
+        """Return the document after the update, with strings compared in the collation in force."""
         return self.current().apply(document, environment, position=position, is_insert=is_insert)
 
     def targets(self, document: Document, position: int | None) -> Targets | None:
-        """See Updating."""
+        """The paths that the update writes in this document, with strings compared in the collation in force."""
         return self.current().targets(document, position)
 
 
 class Effect(NamedTuple):
-    """What a modification has done. `before` None: nothing matched. `after` None: deleted, or nothing matched.
+    """What a modification has done to one document.
 
-    `description`: that of an update or a replacement, for change streams.
+    `before` is None if nothing matched. `after` is None if the document was deleted, or if nothing matched and nothing
+    was upserted. `description` describes an update or a replacement for change streams.
     """
 
     before: Stored | None = None
@@ -92,9 +97,9 @@ class Effect(NamedTuple):
 
 
 class Modification(NamedTuple):
-    """A change of the first document of `query`. `update` None: delete it.
+    """An update or delete of the first document that matches `query`. An `update` of None deletes it.
 
-    `answer` makes the caller's answer, which is also stored for a repetition.
+    `answer` turns the effect into the caller's answer, which a retryable write also stores.
     """
 
     query: Query
@@ -125,7 +130,10 @@ def updated(update: Updating, stored: Stored, position: int | None, environment:
 
 
 def _exactly(content: bytes, compute: Callable[[], Document]) -> bytes:
-    """The result of an update with the bytes of the values that it keeps or sets. `content`: that without them."""
+    """Compute an update again on exact forms, so that the values that it keeps or sets retain their bytes.
+
+    `content` is the result on the ordinary decoded values. Raises DocumentError if the two results disagree.
+    """
     exact = exact_result(content, compute)
     if exact is None:
         what = "the update cannot keep some BSON, such as a symbol, undefined or a repeated field name"
@@ -140,7 +148,10 @@ def _upserted(update: Updating, filter: Mapping[str, Any], environment: Environm
 def effect_of(
     modification: Modification, stored: Stored | None, matches: Filter, environment: Environment, new_id: object
 ) -> Effect:
-    """What the modification does to the document that it has found, or without one. Raises DocumentError."""
+    """Apply the modification to the document that it has found. If `stored` is None, only an upsert has an effect.
+
+    Raises DocumentError.
+    """
     update = modification.update
     if stored is not None:
         if update is None:

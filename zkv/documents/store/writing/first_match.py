@@ -34,7 +34,7 @@ def modify(
     retry: RetryableWrite | None,
     statement: int = 0,
 ) -> Steps[Answer]:
-    """Do a modification once, whatever other clients write meanwhile. The result is its answer."""
+    """Apply a modification exactly once, whatever other clients write meanwhile, and return its answer."""
     encoded = modification.query.only_id
     if encoded is not None:
         if state.reads is not None:

@@ -1,7 +1,10 @@
-"""Finds the outcomes of a retryable write in the collections that had its name before, and while the name had none.
+"""Finds the outcome of a retryable write whose collection was dropped or renamed between two attempts.
 
-A commit requires that its collection still has the name. So for as long as the present collection has it, no attempt
-stores an outcome in a former one, and one read for each session is enough. The rows of sessions outlast a drop.
+The outcome can be in a collection that had the name before, because the rows of sessions outlast a drop. It can also be
+under the name itself, if the name had no collection at that time.
+
+A commit requires that its collection still has the name. So while the present collection has the name, no attempt can
+store an outcome in a former one, and one read for each session is enough.
 """
 
 from collections.abc import Mapping, Sequence
@@ -19,7 +22,7 @@ from zkv.documents.store.layout.retryable_writes import Answer, Outcome, Retryab
 
 
 def read_former(state: StoreState, collection: Collection, retry: RetryableWrite) -> Steps[None]:
-    """Give the write the outcomes that it has in the former collections."""
+    """Read the session's rows in the collections that had this name before, and pass them to `retry`."""
     namespace, key = collection.namespace, former_key(*collection.namespace)
     assert collection.former is not None
     rows = yield from _read_all([key, *_session_keys(namespace, collection.former, retry)])
@@ -31,9 +34,10 @@ def read_former(state: StoreState, collection: Collection, retry: RetryableWrite
 def without_collection(
     state: StoreState, namespace: Namespace, retry: RetryableWrite, answers: Mapping[int, Answer]
 ) -> Steps[dict[int, Outcome] | None]:
-    """The outcomes of statements that have found no collection: those of an earlier attempt, or else `answers`.
+    """Decide the outcomes of retryable statements whose collection does not exist.
 
-    These are stored, so that no other attempt takes effect in a new collection. None: something has changed.
+    The outcome of an earlier attempt wins. Otherwise `answers` are stored under the name, so that no other attempt can
+    take effect in a new collection. Returns None if something has changed and the caller must begin again.
     """
     key = former_key(*namespace)
     version, former = (yield from read_rows([key]))[key] or (0, b"")
@@ -58,7 +62,11 @@ def without_collection(
 
 
 def require_first_attempt(namespace: Namespace, retry: RetryableWrite | None) -> Steps[None]:
-    """A write has met a view. Raise DocumentError if an attempt can have taken effect before the view got the name."""
+    """Check a retryable write that has found a view under its name.
+
+    Raises DocumentError with an unknown effect if an earlier attempt can have taken effect before the view got the
+    name.
+    """
     if retry is None:
         return
     key = former_key(*namespace)
@@ -70,7 +78,7 @@ def require_first_attempt(namespace: Namespace, retry: RetryableWrite | None) ->
 
 
 def _session_keys(namespace: Namespace, former: bytes, retry: RetryableWrite) -> list[bytes]:
-    """The first one is for the times without a collection."""
+    """The keys of the session's rows: first the one under the name itself, then one in each former bucket."""
     return [retry.key(prefix) for prefix in (sessions_of_name(*namespace), *former_prefixes(former))]
 
 

@@ -1,4 +1,8 @@
-"""Inserts documents, many in one log entry."""
+"""Inserts documents, as many as fit into each log entry.
+
+An insert does not look for duplicates first. It commits on condition that its keys are new. If one exists, the next
+attempt reports that document as a duplicate and inserts the others, as far as `ordered` allows.
+"""
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
@@ -47,7 +51,7 @@ def insert(
     ordered: bool,
     retry: RetryId | None,
 ) -> Steps[tuple[int, Errors]]:
-    """Insert documents. The result: the number of inserted documents, and the errors."""
+    """Insert documents. Returns how many were inserted, and the errors by the position of their document."""
     write = RetryableWrite(state.sessions, retry) if retry is not None else None
     while True:
         try:
@@ -60,7 +64,7 @@ def insert(
 
 
 class _OtherBuckets(Exception):
-    """The documents were divided for a collection with other buckets. A retryable write begins again."""
+    """The number of buckets has changed since a retryable insert divided its documents, so it begins again."""
 
 
 def _insert(
@@ -107,13 +111,16 @@ def _insert(
 
 
 def _with_time(new: NewDocument, environment: Environment) -> NewDocument:
-    """The document with the time in place of its empty timestamps. It rises within one command."""
+    """Replace the empty timestamps of a document by the present time, which rises from one document to the next."""
     content = encode_exactly(with_timestamps(new.exact, environment, new.place + 1))
     return new._replace(document=decode(content), content=content)
 
 
 def _id_in_bucket(new_id: Callable[[], object], collection: Collection, bucket: int) -> object:
-    """A new `_id` in this bucket. Each attempt makes other ones, and must still come to the same row of the session."""
+    """Generate an `_id` that falls into this bucket.
+
+    Each attempt of a retryable insert generates other `_id`s, but all attempts must reach the same session row.
+    """
     while True:
         identity = new_id()
         if collection.bucket(encoded_id(identity)) == bucket:
@@ -143,10 +150,14 @@ def _batches(collection: Collection, documents: Iterable[NewDocument], *, ordere
 
 
 class _Entry:
-    """What one log entry does. It counts only after its commit: a document can be refused because of one before it.
+    """The plan of one log entry: which documents it inserts, and which it refuses.
 
-    `done`: the number of documents with an outcome. `new`: the outcomes that no earlier attempt has stored.
-    `taken`: keys that were found to exist. `duplicates`: those of them because of which a document is refused.
+    The plan counts only after its commit, because a document can be refused as the duplicate of an earlier one in it.
+
+    - `done`: the number of documents that have an outcome.
+    - `new`: the outcomes that no earlier attempt has stored, which this commit stores.
+    - `taken`: the keys that the previous attempt has found to exist.
+    - `duplicates`: the keys of `taken` for which a document is refused. The commit requires that they still exist.
     """
 
     __slots__ = ("_claimed", "_operations", "_size", "changes", "done", "duplicates", "errors", "new", "taken")
@@ -159,10 +170,11 @@ class _Entry:
         self.taken = taken
         self.duplicates: list[bytes] = []
         self._claimed: set[bytes] = set()
-        self._operations = self._size = 0
+        self._operations = 0
+        self._size = 0
 
     def add(self, collection: Collection, document: NewDocument, *, validates: bool) -> Outcome | None:
-        """Decide on a document. None: it does not fit. Raises NewMultikey."""
+        """Add a document to the plan, and return its outcome, or None if the log entry is full. Raises NewMultikey."""
         try:
             change = change_of(collection, Effect(None, document, True), validates=validates)
         except DocumentError as error:
@@ -185,7 +197,10 @@ class _Entry:
 
 
 class _Batch:
-    """Documents whose outcomes are stored in the bucket of the first one."""
+    """A part of an insert. If the insert is retryable, the bucket of the first document stores all outcomes.
+
+    `pending` has the documents that have no outcome yet.
+    """
 
     __slots__ = ("_first", "_is_sharded", "_most", "_ordered", "_retry", "_state", "_taken", "pending")
 
@@ -215,7 +230,7 @@ class _Batch:
         key = retry.key(collection.roots[collection.bucket(self._first)]) if retry is not None else b""
         entry = self._decide(collection, key)
         recorded = [Recorded(retry, key, entry.new)] if retry is not None and entry.new else []
-        conditions = [CheckVersion(one, ANY_VERSION) for one in entry.duplicates]
+        conditions = [CheckVersion(taken, ANY_VERSION) for taken in entry.duplicates]
         if not entry.changes and not recorded and len(entry.duplicates) < len(entry.new):
             yield from confirm(collection)
         try:
@@ -250,7 +265,10 @@ class _Batch:
 
 
 def _existing(changes: Sequence[Change]) -> Steps[set[bytes]]:
-    """The keys that must be new and are not. A commit names only the first, which is enough for one document."""
+    """Read which of the keys that these changes need to be new already exist.
+
+    A failed commit names only the first such key. That is enough for a single document, so then nothing is read.
+    """
     keys = [key for change in changes for key in change.new_keys] if len(changes) > 1 else []
     taken: set[bytes] = set()
     for start in range(0, len(keys), limits.READ_ROWS):

@@ -1,7 +1,8 @@
-"""The pieces of large documents between the removal of their TTL and a commit over several shards or in parts.
+"""Keeps the pieces of a large document from leaking if its commit spans several shards or several parts.
 
-Such a commit cannot change a TTL. So a mark in the catalogue names the pieces before they lose it, and the commit
-deletes the mark on condition of its version. A mark that stays becomes garbage, and the commit then fails.
+Such a commit cannot change a TTL, so the pieces must lose theirs before it. First, a mark in the catalogue names the
+pieces. The commit deletes the mark, on condition of its version. If a mark stays too long, housekeeping turns its
+pieces into garbage, and a late commit then fails.
 """
 
 from collections.abc import Sequence
@@ -20,7 +21,10 @@ from zkv.errors import ZkvError
 
 
 def keep_pieces(state: StoreState, values: Sequence[Sequence[bytes]]) -> Steps[list[Delete] | None]:
-    """Remove the TTLs of the pieces of each value. The result: what the commit must do; None: begin again."""
+    """Mark the pieces of each value in the catalogue, and remove their TTLs.
+
+    Returns the deletions of the marks, which the commit must include, or None if the write must begin again.
+    """
     now = b"%d" % state.environment().now_ms
     puts = [Put(CATALOGUE_PIECES + keys[0][:-1], now) for keys in values]
     outcome = yield requests.write(puts)
@@ -43,7 +47,7 @@ def discard_pieces(state: StoreState, marks: Sequence[Delete]) -> Steps[None]:
 
 
 def discard_abandoned_pieces(state: StoreState) -> Steps[None]:
-    """Make garbage of the pieces that have waited too long for their commit."""
+    """Hand the pieces that have waited too long for their commit to garbage collection."""
     for key, version, since_ms in (yield from rows_with_prefix(CATALOGUE_PIECES, limits.GARBAGE_PAGE_ROWS)):
         if abs(state.environment().now_ms - int(since_ms)) >= limits.LEASE_MS:
             yield requests.write(_to_garbage(Delete(key, version)))

@@ -1,4 +1,8 @@
-"""The operations with which documents and their index entries change together, and what a failed one means."""
+"""Turns changes of documents into conditional operations on rows: documents, index entries and counts.
+
+Uniqueness is decided here. A new document and an entry of a unique index are put on condition that their key is absent.
+If that condition fails, `duplicate` builds the error.
+"""
 
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
@@ -25,7 +29,10 @@ EntryOperation = Put | PutIf | Delete
 
 
 class NewMultikey(Exception):
-    """The document is the first with several entries in this index. Queries must know that before it is stored."""
+    """Raised for the first document with several entries in an index.
+
+    The index must be marked as multikey before the document is stored, because queries plan by that mark.
+    """
 
     def __init__(self, index: Index) -> None:
         super().__init__(index.name)
@@ -33,9 +40,10 @@ class NewMultikey(Exception):
 
 
 class Change(NamedTuple):
-    """A change of the document with this key. `before` None: it is new. `after` None: it is deleted.
+    """The change of one document, with the changes of its index entries.
 
-    `description`: for change streams; b"" for an insert. `entries`: the operations on its index entries.
+    `before` is None for an insert, and `after` is None for a delete. `description` tells change streams what was done,
+    and is empty for an insert. `entries` has the operations on the index entries.
     """
 
     bucket: int
@@ -48,13 +56,16 @@ class Change(NamedTuple):
 
     @property
     def new_keys(self) -> list[bytes]:
-        """The keys that no other document may have."""
+        """The keys that must not exist yet: new entries of unique indexes, and for an insert the document's own key."""
         keys = [entry.key for entry in self.entries if isinstance(entry, PutIf)]
         return [self.key, *keys] if self.before is None else keys
 
 
 def change_of(collection: Collection, effect: Effect, *, validates: bool) -> Change | None:
-    """What the effect writes; None: nothing. Raises NewMultikey, or DocumentError if the collection refuses it."""
+    """Validate the new document and compute its index entries. Returns None if the effect changes nothing.
+
+    Raises NewMultikey, or DocumentError if the collection refuses the document.
+    """
     old, new, is_changed, description = effect
     document = old or new
     if not is_changed or document is None:
@@ -74,8 +85,8 @@ def change_of(collection: Collection, effect: Effect, *, validates: bool) -> Cha
         if after.is_multikey and (needed := after.needed_index(index)) is not None:
             raise NewMultikey(needed)
         removed, added = sorted_entries(before - after.values), sorted_entries(after.values - before)
-        entries += [Delete(entry_key(collection, bucket, index, one, encoded)) for one in removed]
-        entries += [put_entry(collection.entry_prefix(bucket, index), index, one, encoded) for one in added]
+        entries += [Delete(entry_key(collection, bucket, index, values, encoded)) for values in removed]
+        entries += [put_entry(collection.entry_prefix(bucket, index), index, values, encoded) for values in added]
     if len(entries) > limits.CHANGED_ENTRIES_MAX:
         what = f"the write changes {len(entries)} index entries; the maximum is {limits.CHANGED_ENTRIES_MAX}"
         raise DocumentError(what, Code.CannotCreateIndex)
@@ -87,7 +98,11 @@ def change_of(collection: Collection, effect: Effect, *, validates: bool) -> Cha
 
 
 def shared_entries(collection: Collection, changes: Sequence[Change]) -> list[bytes]:
-    """The keys of entries to delete that can belong to another document: their unique index is still being built."""
+    """The keys of the entries that these changes delete from unique indexes that are still being built.
+
+    Until the build ends, two documents can have the same value. So such an entry may belong to the other document, and
+    the caller must read it before it deletes it.
+    """
     numbers = [index.number for index in collection.indexes if index.is_unique and not index.is_ready]
     if not numbers:
         return []
@@ -98,10 +113,12 @@ def shared_entries(collection: Collection, changes: Sequence[Change]) -> list[by
 def operations_of(
     collection: Collection, changes: Sequence[Change], owners: Mapping[bytes, Row | None], shared: bytes | None
 ) -> list[AtomicOperation]:
-    """The operations for changes in their order. A document can have several. `owners`: the rows of `shared_entries`.
+    """Build the row operations for these changes, in their order. One document can have several changes.
 
-    `shared`: see `commit_fields`; None: the changes are those of a transaction, which has its own journal.
-    The documents come before the entries, so that a duplicate is only reported for documents that are current.
+    `owners` has the rows under the keys of `shared_entries`. `shared` is the result of `commit_fields`. It is None in a
+    transaction, which describes its changes in its own journal.
+
+    The documents come before the entries. So a duplicate entry is reported only if the documents were current.
     """
     first: dict[bytes, Stored | None] = {}
     last: dict[bytes, Change] = {}
@@ -144,14 +161,15 @@ def record(journal: Journal, collection: Collection, changes: Sequence[Change]) 
 
 
 def entry_key(collection: Collection, bucket: int, index: Index, values: bytes, encoded: bytes) -> bytes:
-    """The key of an index entry. Those of a unique index do not have the `_id`."""
+    """The key of an index entry. In a unique index it does not end with the `_id`, so equal values collide."""
     return collection.entry_prefix(bucket, index) + values + (b"" if index.is_unique else encoded)
 
 
 def put_entry(prefix: bytes, index: Index, values: bytes, encoded: bytes) -> Put | PutIf:
-    """Store an entry after the `entry_prefix` of its index.
+    """Build the operation that stores an index entry. `prefix` is the `entry_prefix` of the index.
 
-    One of a unique index must be new, the others know where their `_id` begins.
+    An entry of a unique index must be new, and its value is the encoded `_id`. Any other entry has the `_id` at the end
+    of its key, and its value says where that begins.
     """
     if index.is_unique:
         return PutIf(prefix + values, encoded, 0)
@@ -159,7 +177,7 @@ def put_entry(prefix: bytes, index: Index, values: bytes, encoded: bytes) -> Put
 
 
 def duplicate(collection: Collection, key: bytes, document: Document) -> DocumentError:
-    """The error after the condition on this key has failed: another document has a value that must be unique."""
+    """Build the error E11000 for a document whose `_id` or unique entry, which has this key, already exists."""
     if kind_of(key) == DOCUMENT:
         return _duplicate_key(collection, ID_INDEX, {"_id": 1}, {"_id": document["_id"]})
     number = index_number_of(key)
@@ -169,7 +187,11 @@ def duplicate(collection: Collection, key: bytes, document: Document) -> Documen
 
 
 def _stored_entries(index: Index, document: Document) -> frozenset[bytes]:
-    """The entries that a stored document can have. An index that is being built may be unable to have it."""
+    """The entries that a stored document has, or will get from the build of this index.
+
+    If an unready index cannot hold the document at all, there are none, so the document can still be corrected or
+    deleted.
+    """
     try:
         return entries_of(index, document).values
     except DocumentError as error:
@@ -186,7 +208,10 @@ def _with_descriptions(
     *,
     needs_journal: bool,
 ) -> list[AtomicOperation]:
-    """The writes of the documents among the rows for change streams. Mostly, these are one row before them."""
+    """Return the writes of the documents together with the rows that describe them for change streams.
+
+    Usually one row of descriptions precedes the documents. A `Journal` handles the other cases.
+    """
     if not needs_journal and len({change.bucket for change in changes}) == 1:
         value = b"".join([change.description for change in changes])
         if len(value) <= VALUE_BYTES_MAX:
@@ -197,9 +222,11 @@ def _with_descriptions(
 
 
 def _merged_entries(changes: Sequence[Change], owners: Mapping[bytes, Row | None]) -> list[AtomicOperation]:
-    """The operations on entries, without those that undo each other, and without deletions of another's entry.
+    """Combine the operations on index entries of several changes.
 
-    Those of unique indexes all stay, in order: each state of a document must be free of duplicates.
+    In an ordinary index, a put and a delete of the same entry cancel each other. In a unique index, all operations stay
+    in their order, because each intermediate state must be free of duplicates. There, only the deletion of an entry
+    that belongs to another document is left out.
     """
     unique: list[AtomicOperation] = []
     others: dict[bytes, EntryOperation] = {}
@@ -223,6 +250,6 @@ def _merged_entries(changes: Sequence[Change], owners: Mapping[bytes, Row | None
 
 
 def _duplicate_key(collection: Collection, name: str, pattern: Document, value: Document) -> DocumentError:
-    fields = ", ".join(f"{path}: {shown(one)}" for path, one in value.items())
+    fields = ", ".join(f"{path}: {shown(part)}" for path, part in value.items())
     what = f"E11000 duplicate key error collection: {collection.namespace} index: {name} dup key: {{ {fields} }}"
     return DocumentError(what, Code.DuplicateKey, details={"keyPattern": pattern, "keyValue": value})

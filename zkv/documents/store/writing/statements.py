@@ -1,4 +1,4 @@
-"""The commands update, delete and findAndModify."""
+"""Parses and runs the statements of the commands `update`, `delete` and `findAndModify`."""
 
 from collections.abc import Callable, Mapping, Sequence
 from functools import cache, partial
@@ -34,7 +34,7 @@ _COMPARING_UPDATES: Final = frozenset(("$pull", "$pullAll", "$addToSet", "$min",
 
 
 class Statement(NamedTuple):
-    """A statement of `update` or `delete`. `is_multi`: for all documents that match."""
+    """A parsed statement of `update` or `delete`. If `is_multi`, it applies to all documents that match."""
 
     modification: Modification
     is_multi: bool
@@ -171,7 +171,7 @@ def _run(
 def _jobs_by_id(
     state: StoreState, parse: Parse, statements: Sequence[Mapping[str, Any]], start: int, retry: RetryableWrite | None
 ) -> list[Job]:
-    """The statements from `start` on that name a single document by its `_id`."""
+    """Make jobs of the statements from `start` on, up to the first one that does not name a single `_id`."""
     jobs: list[Job] = []
     for place in range(start, min(len(statements), start + limits.BATCHED_STATEMENTS)):
         tick()

@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from zkv.documents.errors import Code, DocumentError, no_javascript
-from zkv.documents.store.catalogue.catalogue import check_name
+from zkv.documents.store.catalogue.name_rules import check_name
 from zkv.documents.store.change_streams.options import is_change_stream
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.operations.aggregates import NO_COLLECTION

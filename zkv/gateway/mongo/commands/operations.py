@@ -11,7 +11,7 @@ from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import each
 from zkv.documents.query import compile_filter
 from zkv.documents.store.catalogue.authority import ALL
-from zkv.documents.store.catalogue.catalogue import check_database
+from zkv.documents.store.catalogue.name_rules import check_database
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.parallel import at_once
 from zkv.gateway.mongo import limits

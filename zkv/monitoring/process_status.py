@@ -107,6 +107,7 @@ class CoordinatorStatus(msgspec.Struct, frozen=True):
     gathered: tuple[GatheredLeaders, ...] = ()
     waiting_drops: dict[str, str] = {}  # what each waits for, by the name of its table
     quotas: dict[str, dict[str, int | str]] = {}
+    backups: dict[str, int] = {}  # the time that the last backup of each kind has saved, in seconds since 1970
     coordinators: tuple[GroupMember, ...] = ()
     term: int = 0
     map_version: int = 0

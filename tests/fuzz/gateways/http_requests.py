@@ -70,6 +70,9 @@ _SAMPLES = (
             Sample("POST", "/v1/console/item", source, body=edit | {"action": "set", "seen": "any", "value": "{}"}),
         )
     ],
+    Sample("GET", "/v1/console/events"),
+    Sample("GET", "/v1/console/queues", {"source": "shop", "cursor": "f"}),
+    Sample("GET", "/v1/console/dead-letters", {"source": "shop", "queue": "mail", "cursor": "f"}),
     Sample("GET", "/v1/cluster/key", {"table": "shop", "key": "k"}),
     *[Sample("GET", path) for path in ("/v1/cluster/events", "/", "/healthz", "/metrics", "/openapi.json")],
 )

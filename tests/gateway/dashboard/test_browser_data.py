@@ -1,6 +1,7 @@
 """The console in Chromium, on ZKV_CONSOLE_ROWS rows, Redis keys and documents each. With `-s`, it prints the times."""
 
 import datetime
+import json
 import os
 import time
 from collections.abc import Iterator
@@ -13,9 +14,11 @@ import redis
 from bson import Decimal128, Int64
 
 from tests.cluster.waits import wait_until
+from tests.gateway.dashboard.browser_page import MARKUP, Page
 from zkv.core.access.rules import Right
 from zkv.core.access.scram import ITERATIONS_MIN, make_verifier
 from zkv.core.client.users import requests
+from zkv.gateway.dashboard.texts import bytes_of, text_of
 from zkv.gateway.redis.model.rows import encode_string, metadata_key
 from zkv.testing import Cluster
 
@@ -23,7 +26,6 @@ ROWS = int(os.environ.get("ZKV_CONSOLE_ROWS", "20000"))
 pytestmark = [pytest.mark.cluster, pytest.mark.release, pytest.mark.timeout(300 + ROWS // 500)]
 
 BATCH = 1_000
-MARKUP = '<img src=x onerror="document.title=1">'
 TYPED = {
     "long": Int64(5),
     "double": 1.0,
@@ -84,24 +86,13 @@ def data() -> Iterator[Data]:
         assert "unexpected" not in cluster.log("gateway1")
 
 
-class Console:
-    """What a user does on the page."""
+class Console(Page):
+    """The page, opened at the data."""
 
     def __init__(self, browser: Any, data: Data, user: str) -> None:
-        self.browser = browser
-        browser.set_window_size(1400, 900)
-        browser.get(f"http://{user}:{user * 2}@127.0.0.1:{data.gateway.http_port}/")
-        self.find("#user", user)
+        super().__init__(browser, data.gateway.http_port, user, within_s=30 + ROWS / 5_000)
         self.find("#to-data").click()
         self.find("#items a")
-
-    def all(self, selector: str, text: str = "") -> list[Any]:
-        script = "return [...document.querySelectorAll(arguments[0])].filter(one => one.checkVisibility() && one.textContent.includes(arguments[1]))"  # noqa: E501
-        return self.browser.execute_script(script, selector, text)
-
-    def find(self, selector: str, text: str = "") -> Any:
-        wait_until(lambda: self.all(selector, text), f"{selector} shows {text!r}", within_s=30 + ROWS / 5_000)
-        return self.all(selector, text)[0]
 
     def open(self, source: str, search: str, name: str) -> None:
         """Search to the end, and open the only result."""
@@ -117,24 +108,6 @@ class Console:
                 time.sleep(0.05)
         self.find("#items a", name).click()
         self.find("#detail h2", name)
-
-    def type(self, selector: str, keys: str) -> None:
-        field = self.find(selector)
-        field.clear()
-        field.send_keys(keys)
-
-    def value(self, within: str = "#detail") -> str:
-        return self.find(f"{within} textarea").get_property("value")
-
-    def save(self, within: str = "#detail", label: str = "Save") -> None:
-        """Returns when the page shows the item anew."""
-        before = self.find("#detail h2")
-        self.find(f"{within} button", label).click()
-        wait_until(lambda: self.all("#detail h2") not in ([], [before]), "the change is saved")
-
-    def delete(self, selector: str, text: str) -> None:
-        self.find(selector, text).click()
-        self.find("dialog button", "Delete").click()
 
 
 def test_a_row_is_found_edited_and_deleted(data: Data, browser: Any) -> None:
@@ -254,3 +227,77 @@ def test_a_reader_cannot_edit(data: Data, browser: Any) -> None:
         data.people.find_one({"_id": 7}),
     )
     assert unchanged == (b"7", b"ada", {"_id": 7, "name": "person 7"})
+
+
+def test_patterns_find_rows_keys_and_fields(data: Data, browser: Any) -> None:
+    data.client.put("star*row", "1")
+    data.client.put("star-row", "2")
+    data.redis.hset("glob:cart", mapping={"apple": 1, "maple": 2, "pear": 3})
+    page = Console(browser, data, "reader")
+    page.open("default", "user:000001[7]*", "user:0000017")
+    page.open("database 0", "page:*0000123", "page:0000123")
+    page.open("default", r"star\*", "star*row")
+    page.open("database 0", "glob:*", "glob:cart")
+    page.type("#detail input", "*ple\n")
+    page.find("#detail .foot", "2 fields")
+    assert browser.get_log("browser") == []
+
+
+def test_a_search_that_is_stopped_does_not_claim_that_nothing_matches(data: Data, browser: Any) -> None:
+    page = Console(browser, data, "reader")
+    browser.execute_script("pager.begin(async () => ({items: [], cursor: 'further'}))")
+    page.find("#progress", "The search has not reached the end.")
+    page.find("#more", "More")
+    page.type("#search", "absent:*\n")
+    page.find("#progress", "Nothing found.")
+    assert page.all("#more") == []
+
+
+def test_json_is_shown_formatted_and_saved_as_it_was_typed(data: Data, browser: Any) -> None:
+    stored = '{"id":12345678901234567890123, "2":1.50,"1":[1E+2,-0,{ }],"1":"%s, \\"\\u0041"}\r\n'
+    stored %= MARKUP.replace('"', "'")
+    data.client.put("json:order", stored)
+    version = data.client.get_entry("json:order").version
+    page = Console(browser, data, "writer")
+    page.open("default", "json:*", "json:order")
+    assert page.find("#detail pre.json").get_property("textContent").split("\n") == [
+        "{",
+        '  "id": 12345678901234567890123,',
+        '  "2": 1.50,',
+        '  "1": [',
+        "    1E+2,",
+        "    -0,",
+        "    {}",
+        "  ],",
+        """  "1": "<img src=x onerror='document.title=1'>, \\"\\u0041\"""",
+        "}",
+    ]
+    page.find("#detail button", "Edit raw text").click()
+    assert page.value() == stored.replace("\r", r"\x0d")
+    page.find("#detail button", "Formatted").click()
+    assert not page.find("#detail button", "Save").is_enabled()
+    assert data.client.get_entry("json:order").version == version
+    page.find("#detail button", "Edit raw text").click()
+    page.type("#detail textarea", page.value().replace("1.50", "2.50"))
+    page.find("#detail button", "Formatted").click()
+    page.find("#detail pre.json", '"2": 2.50')
+    page.save()
+    assert data.client.get("json:order") == stored.replace("1.50", "2.50").encode()
+    assert (browser.find_elements("tag name", "img"), browser.get_log("browser")) == ([], [])
+
+
+def test_only_valid_json_is_formatted_and_its_tokens_stay(data: Data, browser: Any) -> None:
+    Console(browser, data, "reader")
+    valid = [
+        b'["\\\\x41", "\xe2\x80\x8b", "a: [b], {c}", "\\\\"]',
+        b"[" * 60_000 + b"]" * 60_000,
+        b"[%b0]" % (b"0," * 99_999),
+    ]
+    invalid = [b"", b"12", b"[1,]", b"{a: 1}", b'{"a": 1} x', b'["\\x41"]', b'["\x01"]']
+    script = "return arguments[0].map(text => isJson(text) ? formattedJson(text).textContent : null)"
+    shown = browser.execute_script(script, [*map(text_of, valid + invalid)])
+    assert shown[len(valid) :] == [None] * len(invalid)
+    assert [b"".join(bytes_of(text).split()) for text in shown[: len(valid)]] == [
+        b"".join(one.split()) for one in valid
+    ]
+    assert json.loads(bytes_of(shown[0])) == json.loads(valid[0])

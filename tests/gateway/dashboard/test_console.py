@@ -38,7 +38,7 @@ def test_a_search_of_redis_keys_ends_after_its_time_and_continues(monkeypatch: p
     gateway = MemoryGateway()
     for number in range(2_500):
         gateway.cluster.store(metadata_key(b"{one slot}%04d" % number), b"s" + bytes(8) + b"value", "redis-0")
-    path = "items?kind=redis&source=0&search=%7Bone%20slot%7D249"
+    path = "items?kind=redis&source=0&search=*slot%7D249?"
     pages = [get(gateway, path)]
     while pages[-1]["cursor"]:
         pages.append(get(gateway, f"{path}&cursor={pages[-1]['cursor'].replace('+', '%2B')}"))

@@ -2,9 +2,12 @@
 
 import json
 
+import pytest
+
 from tests.gateway.dashboard.large_cluster import shard_map, statuses
 from zkv.gateway.dashboard.overview_stream import event, picture_of, shard_event
 from zkv.monitoring.cluster_state import state_of
+from zkv.net import machine
 
 
 def data_of(sent: bytes) -> object:
@@ -62,3 +65,16 @@ def test_line_ends_in_keys_begin_no_event() -> None:
     snapshot = shard_map([b"\n\nevent: summary\ndata: 1"])
     _, shards = picture_of(state_of(statuses(snapshot), snapshot))
     assert data_of(shard_event(None, shards)) == list(shards.values())
+
+
+def test_summary_has_the_ages_of_backups(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(machine, "wall_s", lambda: 5_000.5)
+    snapshot = shard_map([])
+
+    def ages(**coordinator: object) -> object:
+        answers = statuses(snapshot) | {"coordinator": {"role": "coordinator", **coordinator}}
+        return picture_of(state_of(answers, snapshot)).summary["backup_ages_s"]
+
+    assert ages(leading=True) == {}
+    assert ages(leading=True, backups={"full": 1_400, "continuous": 5_003}) == {"full": 3_600, "continuous": 0}
+    assert ages(leading=False, backups={"full": 1_400}) is None

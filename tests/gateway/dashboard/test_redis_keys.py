@@ -128,9 +128,9 @@ def test_a_key_with_too_large_elements_can_be_deleted(redis: Database, monkeypat
     assert redis("EXISTS", "k") == 0
 
 
-def test_a_prefix_is_no_pattern(redis: Database) -> None:
+def test_an_escaped_star_is_no_wildcard(redis: Database) -> None:
     redis("HSET", "k", "a*b", 1, "ab", 2)
-    assert redis.elements("a*") == [("a*b", "1")]
+    assert redis.elements(r"a\*") == [("a*b", "1")]
 
 
 @pytest.mark.parametrize(("field", "result"), [("other", [b"mine", b"theirs"]), ("f", [b"theirs", None])])
@@ -160,3 +160,12 @@ def test_the_session_checks_the_rights(redis: Database) -> None:
     with pytest.raises(AccessDeniedError):
         redis.edit("set", redis.item("f")["seen"], value="new", element="f")
     assert redis.elements() == [("f", "old")]
+
+
+def test_a_pattern_finds_fields_and_members(redis: Database) -> None:
+    names = ["apple", "maple", "a*b", "pear"]
+    for command, words in [("HSET", "{} 1"), ("SADD", "{}"), ("ZADD", "1 {}")]:
+        redis("DEL", "k")
+        redis(command, "k", *" ".join(map(words.format, names)).split())
+        found = {search: sorted(name for name, _ in redis.elements(search)) for search in ("*ple", r"a\*", "a")}
+        assert found == {"*ple": ["apple", "maple"], r"a\*": ["a*b"], "a": ["a*b", "apple"]}

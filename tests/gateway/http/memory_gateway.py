@@ -12,7 +12,7 @@ from tests.gateway.http.connections import FakeTransport
 from zkv.client.aio import AsyncClient
 from zkv.core.client import request as kinds
 from zkv.core.client.changefeeds.changefeed import ChangePage, ChangesRequest
-from zkv.core.client.scan import ScanPage
+from zkv.core.client.scan import ScanPage, bounds
 from zkv.core.client.transactions.snapshot_requests import SnapshotRequest
 from zkv.core.shard.atomic_batch import CheckVersion, ExtendTtl
 from zkv.core.shard.commands import ConditionError, Delete, Deleted, Failed, Increment, Incremented
@@ -93,8 +93,9 @@ class MemoryCluster(AsyncClient):
         if request.kind == kinds.READ:
             row = self.rows.get((table, item))
             return request.convert(row and pack_row(*row), _REPLY)
-        start = item.position or b""
+        start, end = bounds(item, Partitioner.RANGE)
         rows = [(key, *row) for (name, key), row in sorted(self.rows.items()) if name == table and key >= start]
+        rows = [row for row in rows if not end or row[0] < end]
         position = rows[item.limit][0] if len(rows) > item.limit else None
         return ScanPage(tuple(rows[: item.limit]), position, Partitioner.RANGE)
 

@@ -8,7 +8,9 @@ from math import inf
 from typing import Final
 
 from zkv.client.aio import AsyncClient
+from zkv.client.runners import run_async
 from zkv.core.access.rules import CLUSTER, Right
+from zkv.core.client.queues.rows import DELIMITER
 from zkv.core.shardmap.table_layouts import is_of_gateways
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.keys import TABLE as DOCUMENTS_TABLE
@@ -21,6 +23,8 @@ from zkv.gateway.dashboard.documents import Documents
 from zkv.gateway.dashboard.history import History
 from zkv.gateway.dashboard.mongo_commands import MongoCommands
 from zkv.gateway.dashboard.overview_stream import event
+from zkv.gateway.dashboard.queues import Queues
+from zkv.gateway.dashboard.recent_events import RecentEvents
 from zkv.gateway.dashboard.redis_commands import RedisCommands, redis_commands
 from zkv.gateway.dashboard.redis_keys import RedisKeys
 from zkv.gateway.dashboard.rows import Rows
@@ -32,6 +36,7 @@ from zkv.gateway.http.call import Call
 from zkv.gateway.http.messages import EVENTS, STREAM_HEADERS, Response, to_json
 from zkv.gateway.http.overview import shared_statuses
 from zkv.gateway.http.routes import Needs, Route
+from zkv.gateway.http.shared_result import SharedResult
 from zkv.gateway.http.tables import current_map
 from zkv.gateway.mongo.call import Gateway
 from zkv.gateway.mongo.replica_set import ReplicaSet
@@ -40,9 +45,12 @@ from zkv.gateway.mongo.steps import Allowance, run_steps
 from zkv.gateway.redis.model.tables import DATABASES, TABLES
 from zkv.gateway.redis.server.service import RedisService
 from zkv.gateway.service import Service
+from zkv.monitoring.cluster_state import GATEWAYS_S, ClusterState, state_of, with_gateways
+from zkv.net import machine
 
 _HEADERS: Final = {"Cache-Control": "no-store", "X-Content-Type-Options": "nosniff"}
 _SOURCE: Final = ("kind", "source")
+_LOOK_AGE_S: Final = 2.0  # requests for events within this time share one look at the cluster
 _edit = a.decoder(Edit)
 
 
@@ -55,7 +63,9 @@ class Console:
         self.statuses = shared_statuses(client)
         self._siblings = siblings
         self._history = History()
-        self._recording: asyncio.Task[None] | None = None
+        self._events = RecentEvents(self._read_state)
+        self._look_for_events = SharedResult(self._events.look, _LOOK_AGE_S)
+        self._recording: list[asyncio.Task[None]] = []
         self._own_redis: RedisService | None = None
         self._starting = asyncio.Lock()
 
@@ -67,6 +77,14 @@ class Console:
             get("/v1/console/sources", self.sources, Needs.LOGIN, "The tables, Redis databases and collections."),
             get("/v1/console/hot-keys", self.hot_keys, Needs.LOGIN, "The most requested keys that the user may read."),
             get("/v1/console/history", self.history, Needs.READ_CLUSTER, "Rates and latencies of the last hour."),
+            get("/v1/console/events", self.events, Needs.LOGIN, "The recent events that the user may see."),
+            read("/v1/console/queues", self.queues, help="A table's work queues.", query=("source", "cursor")),
+            read(
+                "/v1/console/dead-letters",
+                self.dead_letters,
+                help="A page of the dead letters of a work queue.",
+                query=("source", "queue", "cursor"),
+            ),
             read("/v1/console/items", self.page, help="A page of a search.", query=(*_SOURCE, "search", "cursor")),
             read("/v1/console/changes", self.changes, help="Changes by name, as events.", query=(*_SOURCE, "search")),
             read(
@@ -80,18 +98,21 @@ class Console:
 
     def start(self) -> None:
         """Begin to record the history."""
-        self._recording = keep_running("http", partial(self._history.record, self.statuses.get))
+        recorders = (partial(self._history.record, self.statuses.get), self._events.record)
+        self._recording = [keep_running("http", record) for record in recorders]
 
     async def stop(self) -> None:
         """End the work in the background, after the last request."""
-        if self._recording is not None:
-            self._recording.cancel()
+        for task in self._recording:
+            task.cancel()
         if self._own_redis is not None:
             await self._own_redis.stop()
 
     async def sources(self, call: Call) -> Response:
         """What the user may read, and whether it may be changed."""
-        tables = sorted([table.name for table in (await current_map(call.open_cluster())).tables])
+        shard_map = await current_map(call.open_cluster())
+        tables = sorted([table.name for table in shard_map.tables])
+        with_groups = {table.name for table in shard_map.tables if table.delimiter == DELIMITER}
         places = [("rows", name, name) for name in tables if not is_of_gateways(name)]
         places += [("redis", str(at), name) for at, name in enumerate(TABLES[:DATABASES]) if name in tables or not at]
         found: list[Shown] = [
@@ -99,14 +120,16 @@ class Console:
             for kind, source, table in places
             if call.may(Right.READ, table)
         ]
+        queue_tables = [
+            shown["source"] for shown in found if shown["kind"] == "rows" and shown["source"] in with_groups
+        ]
         problem = None
         try:
             found += await self._collections(call) if DOCUMENTS_TABLE in tables else []
         except ZkvError as error:  # the other sources can be used all the same
             problem = f"The collections cannot be listed: {error.what}"
-        return _json(
-            {"user": call.user, "sees_cluster": call.may(Right.READ, CLUSTER), "sources": found, "problem": problem}
-        )
+        user = {"user": call.user, "sees_cluster": call.may(Right.READ, CLUSTER)}
+        return _json({**user, "sources": found, "queue_tables": queue_tables, "problem": problem})
 
     async def hot_keys(self, call: Call) -> Response:
         """The most requested keys of the last seconds."""
@@ -124,6 +147,19 @@ class Console:
         """Points of seconds from now, reads and writes per second, and their 99th percentiles in ms."""
         del call
         return _json({"points": self._history.points(asyncio.get_running_loop().time())})
+
+    async def events(self, call: Call) -> Response:
+        """List the recent events. The request looks at the cluster first, so an open page gets events without delay."""
+        await self._look_for_events.get()
+        return _json(self._events.shown(partial(call.may, Right.READ), machine.monotonic_s()))
+
+    async def queues(self, call: Call) -> Response:
+        """List the next work queues of a table, with their counts."""
+        return _json(await _open_queues(call).page(call.query.get("cursor")))
+
+    async def dead_letters(self, call: Call) -> Response:
+        """List the next dead letters of a work queue."""
+        return _json(await _open_queues(call).dead_letters(call.query.get("queue", ""), call.query.get("cursor")))
 
     async def page(self, call: Call) -> Response:
         """A page of a search."""
@@ -150,7 +186,12 @@ class Console:
     async def changes(self, call: Call) -> Response:
         """The changes of a source, until the page closes the stream."""
         changes = self._open(call).changes(call.query.get("search", ""))
-        return Response(200, content_type=EVENTS, headers=STREAM_HEADERS, stream=_events(changes), endless=True)
+        return Response(200, content_type=EVENTS, headers=STREAM_HEADERS, stream=_change_stream(changes), endless=True)
+
+    async def _read_state(self) -> ClusterState:
+        """Read the state for the events. Its `gateways` are None if their table does not answer."""
+        state = state_of(await self.statuses.get(), await self._client.shard_map())
+        return await run_async(self._client.ask, with_gateways(state), GATEWAYS_S)
 
     def _open(self, call: Call) -> Source:
         kind, source = call.query.get("kind", "rows"), call.query.get("source", "default")
@@ -199,7 +240,12 @@ class Console:
         return redis_commands(service.session, database, call.login, call.request.host)
 
 
-async def _events(changes: Changes) -> AsyncGenerator[bytes, None]:
+def _open_queues(call: Call) -> Queues:
+    table = call.query.get("source", "queues")
+    return Queues(call.open(table), table)
+
+
+async def _change_stream(changes: Changes) -> AsyncGenerator[bytes, None]:
     """Of the empty lists, only so many that the stream stays alive."""
     loop, sent_s = asyncio.get_running_loop(), -inf
     async with aclosing(changes):

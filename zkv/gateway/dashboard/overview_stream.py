@@ -10,6 +10,7 @@ from zkv.core.shardmap.messages import TableInfo
 from zkv.gateway.http import limits
 from zkv.monitoring.cluster_state import ClusterState, Row, ring_share, short_range
 from zkv.monitoring.problems import problems
+from zkv.net import machine
 
 _TOTALS: Final = (
     "cluster",
@@ -60,6 +61,7 @@ def picture_of(state: ClusterState) -> Picture:
     summary: Row = {
         "totals": _selected(state.totals(), _TOTALS),
         "warnings": warnings,
+        "backup_ages_s": _backup_ages_s(state),
         "nodes": [_selected(row, _NODE) | {"conditions": _conditions(row)} for row in state.node_rows()],
         "coordinators": state.coordinator_rows(),
         "gateways": state.gateway_rows(),
@@ -84,6 +86,16 @@ def shard_event(before: ShardRows | None, after: ShardRows) -> bytes:
         return event("shards", list(after.values()))
     changed = [row for shard, row in after.items() if row != before[shard]]
     return event("changed", changed) if changed else b""
+
+
+def _backup_ages_s(state: ClusterState) -> dict[str, int] | None:
+    """Return the age of the last backup of each kind, or None while no leading coordinator answers.
+
+    The times come from the clocks of the machines that made the backups, which can be ahead of this gateway's clock.
+    """
+    if not state.has_coordinator:
+        return None
+    return {kind: max(int(machine.wall_s()) - time_s, 0) for kind, time_s in state.coordinator.backups.items()}
 
 
 def _selected(row: Row, names: tuple[str, ...]) -> Row:

@@ -1,12 +1,10 @@
 // The sources, the list of their items, and the address of what the page shows.
 
 const KINDS = {
-  rows: {title: "Tables", one: "row", search: "key, or its prefix", hint: ESCAPES_HINT},
-  redis: {title: "Redis", one: "key", search: "key, or its prefix", hint: ESCAPES_HINT},
+  rows: {title: "Tables", one: "row", search: "key, prefix, or pattern such as user:*", hint: ESCAPES_HINT},
+  redis: {title: "Redis", one: "key", search: "key, prefix, or pattern such as user:*", hint: ESCAPES_HINT},
   documents: {title: "Collections", one: "document", search: 'filter, such as {age: {$gt: 30}}', hint: "Extended JSON. Unchanged values keep their types."},
 };
-const PAGE_ITEMS = 50; // a search goes on until it has found so many,
-const PAGE_REQUESTS = 120; // or has sent so many requests
 const CHANGES_SHOWN = 100;
 const CHANGES_EVERY_MS = 250; // a fast stream must not fill the page more often
 
@@ -16,48 +14,6 @@ let shownHash = null;
 let feed = null;
 
 const findSource = (kind, name) => sources.find(one => one.kind === kind && one.source === name);
-
-/** Fills a list page by page. Each request does bounded work, so a search can need many. */
-class Pager {
-  constructor(list, status, more, one, many, show) {
-    Object.assign(this, {list, status, more, one, many, show, run: null});
-    more.onclick = () => { if (this.run.isBusy) this.run.isStopped = true; else this.next(); };
-  }
-
-  /** `read` gets a cursor, and returns `items` and the next `cursor`. */
-  begin(read) {
-    this.run = {read, cursor: null, names: new Set()};
-    this.list.replaceChildren();
-    this.next();
-  }
-
-  end() {
-    this.run = null;
-    this.more.hidden = true;
-  }
-
-  async next() {
-    const run = Object.assign(this.run, {isBusy: true, isStopped: false, problem: null}), wanted = this.list.children.length + PAGE_ITEMS;
-    for (let requests = 1; run.isBusy; requests++) {
-      this.describe();
-      const answer = await run.read(run.cursor);
-      if (run !== this.run || !this.list.isConnected) return;
-      if (answer.detail) run.problem = problemText(answer); else run.cursor = answer.cursor;
-      const items = (answer.items ?? []).filter(item => item.name == null || (!run.names.has(item.name) && run.names.add(item.name)));
-      this.list.append(...items.map(this.show));
-      run.isBusy = Boolean(run.cursor) && !run.problem && !run.isStopped && this.list.children.length < wanted && requests < PAGE_REQUESTS;
-    }
-    this.describe();
-  }
-
-  describe() {
-    if (!this.run) return;
-    const {isBusy, cursor, problem} = this.run, count = this.list.children.length, found = counted(count, this.one, this.many);
-    this.status.textContent = problem ?? (isBusy ? `Searching… ${count ? found : ""}` : cursor ? `${found} so far` : count ? found : "Nothing found.");
-    this.status.className = problem ? "bad" : "quiet";
-    Object.assign(this.more, {textContent: isBusy ? "Stop" : "More", hidden: !cursor});
-  }
-}
 
 const pager = new Pager($("items"), $("progress"), $("more"), "", undefined, item => listed(item));
 
@@ -96,15 +52,15 @@ function search() {
 }
 
 function follow() {
-  const {source} = place, prefix = source.kind === "documents" ? "" : place.search;
+  const {source} = place, filter = source.kind === "documents" ? "" : place.search;
   let changes = [], count = 0, timer = null; // the latest first
-  const own = feed = new EventSource(urlOf("console/changes", {...where(source), search: prefix}));
+  const own = feed = new EventSource(urlOf("console/changes", {...where(source), search: filter}));
   const say = (textContent, className) => Object.assign($("progress"), {textContent, className});
   const show = () => {
     timer = null;
     if (feed !== own) return;
     $("items").replaceChildren(...changes.map(listed));
-    if (own.readyState !== EventSource.CLOSED) say(`Following ${prefix ? `the prefix ${prefix}` : "all changes"}: ${number(count)} so far`, "quiet");
+    if (own.readyState !== EventSource.CLOSED) say(`Following ${filter || "all changes"}: ${number(count)} so far`, "quiet");
   };
   const stop = reason => { own.close(); say(`Stopped. ${reason}`, "bad"); };
   own.addEventListener("changes", event => {
@@ -134,6 +90,7 @@ async function readSources() {
   if (answer.detail || answer.problem) notify(answer.problem ?? problemText(answer));
   if (answer.detail) return false;
   sources = answer.sources;
+  queueTables = answer.queue_tables;
   seesCluster = answer.sees_cluster;
   document.body.classList.toggle("no-cluster", !seesCluster);
   $("user").textContent = answer.user;
@@ -173,9 +130,9 @@ function showData(query) {
   $("to-data").href = dataLink({...source, search: place.search, name: place.name});
 }
 
-/** The overview leaves the data as they are, with a draft. */
+/** Show what the address names. The other pages only hide the data, so a draft survives a visit to them. */
 async function route() {
-  const hash = location.hash, isData = hash.startsWith("#data") || (!hash && !seesCluster);
+  const hash = location.hash, isData = hash.startsWith("#data") || (!hash && !seesCluster), isQueues = hash.startsWith("#queues");
   const query = new URLSearchParams(hash.slice(hash.indexOf("?") + 1));
   const keepsItem = query.get("name") === place.name && query.get("source") === place.source?.source && query.get("kind") === place.source.kind;
   if (isData && !keepsItem && !await mayLeave()) return history.replaceState(null, "", shownHash || "#data");
@@ -183,11 +140,13 @@ async function route() {
   if (isData && shownHash !== null && ($("data").hidden || isUnknown)) await readSources();
   if (hash !== location.hash) return;
   shownHash = hash;
-  $("data").hidden = !isData;
-  $("overview").hidden = isData;
-  markCurrent($("to-data"), isData);
-  markCurrent($("to-overview"), !isData);
-  if (isData) showData(query); else refreshOverview();
+  const wereQueuesHidden = $("queues").hidden;
+  const pages = [[$("overview"), $("to-overview"), !isData && !isQueues], [$("data"), $("to-data"), isData], [$("queues"), $("to-queues"), isQueues]];
+  for (const [content, link, isShown] of pages) {
+    content.hidden = !isShown;
+    markCurrent(link, isShown);
+  }
+  if (isData) showData(query); else if (isQueues) showQueues(query, wereQueuesHidden); else refreshOverview();
 }
 
 async function start() {

@@ -2,10 +2,10 @@
 
 // For each type of Redis collection: what an element, its name and its value are called, and what the search is.
 const TYPES = {
-  hash: {one: "field", name: "field", value: "value", search: "prefix of a field", isNamed: true},
+  hash: {one: "field", name: "field", value: "value", search: "field: a prefix, or a pattern with *", isNamed: true},
   list: {one: "element", name: "index", value: "value", search: "first index"},
-  set: {one: "member", name: "member", search: "prefix of a member"},
-  zset: {one: "member", name: "member", value: "score", search: "prefix of a member", isNamed: true},
+  set: {one: "member", name: "member", search: "member: a prefix, or a pattern with *"},
+  zset: {one: "member", name: "member", value: "score", search: "member: a prefix, or a pattern with *", isNamed: true},
   stream: {one: "entry", many: "entries", name: "id", value: "fields", search: "first id", hint: "A line “field: value” for each field."},
 };
 const ESCAPES_HINT = "\\xNN is one byte.";
@@ -53,14 +53,15 @@ function field(label, name, properties) {
 /**
  * A form with a value. `item` has `value` and `seen`; without a `value`, the form has only `fields`.
  * `save` gets the value, `seen` and the form, and returns the gateway's answer. Without `save`, nothing can be changed.
+ * A JSON value opens formatted, unless `isFormatted` says that the gateway has laid it out already.
  * After a conflict, the form shows what `reread` returns, and keeps the draft. The next `save` overwrites that.
  */
-function editor({item, fields = [], hint, save, reread, saved, cancel}) {
+function editor({item, fields = [], hint, save, reread, saved, cancel, isFormatted}) {
   let seen = item.seen;
   const area = element("textarea", "", "", {...PLAIN_INPUT, defaultValue: item.value ?? "", readOnly: !save, hidden: item.value == null, ariaLabel: "Value"});
   const problem = element("div", "", "problem", {role: "alert"}), submit = element("button", "Save", "primary", {title: "Ctrl+Enter"});
   const foot = element("div", [element("span", item.fixed ?? (save && hint), "quiet"), cancel && button(save ? "Cancel" : "Close", cancel), save && submit], "bar foot");
-  const form = element("form", [...fields, area, problem, foot], "editor");
+  const form = element("form", [...fields, ...isFormatted ? [area] : withJsonView(area), problem, foot], "editor");
   const review = () => { submit.disabled = !fields.length && seen === item.seen && Boolean(seen) && area.value === area.defaultValue; };
   const showConflict = ({item: now}) => {
     const text = now ? "Another client has changed this since you opened it. Nothing was saved. Now it is:" : "Another client has deleted this since you opened it. Nothing was saved.";
@@ -140,7 +141,7 @@ async function showItem(source, name) {
     ], "bar"),
     element("div", facts.filter(Boolean).map(fact => element("span", fact)), "facts"),
     ...type ? elementList(source, item, reload) : [editor({
-      item, hint: KINDS[source.kind].hint, saved: reload, reread: () => readItem(source, name),
+      item, hint: KINDS[source.kind].hint, isFormatted: source.kind === "documents", saved: reload, reread: () => readItem(source, name),
       save: source.may_write && !item.fixed && ((value, seen) => write(source, {action: "set", name, seen, value, type: item.type})),
     })],
   );
@@ -157,7 +158,7 @@ function editTtl(source, item, saved) {
 function createItem(source) {
   const saved = ({name}) => { go({name}); search(); };
   if (source.kind === "documents") {
-    return editInDialog("New document", {item: {value: "{\n  \n}", seen: ""}, hint: KINDS.documents.hint, saved, save: value => write(source, {action: "set", name: "", seen: "", value})});
+    return editInDialog("New document", {item: {value: "{\n  \n}", seen: ""}, hint: KINDS.documents.hint, isFormatted: true, saved, save: value => write(source, {action: "set", name: "", seen: "", value})});
   }
   const choice = element("select", ["string", ...Object.keys(TYPES)].map(name => element("option", name)), "", {name: "type"});
   const part = field("", "element", {}), isRedis = source.kind === "redis";

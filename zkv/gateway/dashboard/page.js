@@ -3,6 +3,8 @@
 // What all parts of the page share. Names, keys and values are only ever set as text.
 
 const NOTICE_MS = 2_500;
+const PAGE_ITEMS = 50; // a search goes on until it has found so many,
+const PAGE_REQUESTS = 120; // or has sent so many requests
 
 const $ = id => document.getElementById(id);
 
@@ -129,3 +131,48 @@ function problemText({detail, effect}) {
 
 const dataLink = ({kind, source, search, name}) => `#data?${queryOf({kind, source, search: search || null, name})}`;
 const sourceLabel = ({kind, source}) => kind === "redis" ? `database ${source}` : source;
+
+// Lists ---------------------------------------------------------------------------------------------------------------
+
+/** Fills a list page by page. Each request does bounded work, so a search can need many. */
+class Pager {
+  constructor(list, status, more, one, many, show, empty = "Nothing found.") {
+    Object.assign(this, {list, status, more, one, many, show, empty, run: null});
+    more.onclick = () => { if (this.run.isBusy) this.run.isStopped = true; else this.next(); };
+  }
+
+  /** `read` gets a cursor, and returns `items` and the next `cursor`. */
+  begin(read) {
+    this.run = {read, cursor: null, names: new Set()};
+    this.list.replaceChildren();
+    this.next();
+  }
+
+  end() {
+    this.run = null;
+    this.more.hidden = true;
+  }
+
+  async next() {
+    const run = Object.assign(this.run, {isBusy: true, isStopped: false, problem: null}), wanted = this.list.children.length + PAGE_ITEMS;
+    for (let requests = 1; run.isBusy; requests++) {
+      this.describe();
+      const answer = await run.read(run.cursor);
+      if (run !== this.run || !this.list.isConnected) return;
+      if (answer.detail) run.problem = problemText(answer); else run.cursor = answer.cursor;
+      const items = (answer.items ?? []).filter(item => item.name == null || (!run.names.has(item.name) && run.names.add(item.name)));
+      this.list.append(...items.map(this.show));
+      run.isBusy = Boolean(run.cursor) && !run.problem && !run.isStopped && this.list.children.length < wanted && requests < PAGE_REQUESTS;
+    }
+    this.describe();
+  }
+
+  describe() {
+    if (!this.run) return;
+    const {isBusy, cursor, problem} = this.run, count = this.list.children.length, found = counted(count, this.one, this.many);
+    const ended = count ? found : this.empty, stopped = count ? `${found} so far` : "No match yet. The search has not reached the end.";
+    this.status.textContent = problem ?? (isBusy ? `Searching… ${count ? found : ""}` : cursor ? stopped : ended);
+    this.status.className = problem ? "bad" : "quiet";
+    Object.assign(this.more, {textContent: isBusy ? "Stop" : "More", hidden: !cursor});
+  }
+}

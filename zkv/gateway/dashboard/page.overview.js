@@ -1,10 +1,10 @@
-// The overview: the cluster, its history and its hot keys.
+// The overview: the cluster, its history, its hot keys and its recent events.
 
 const SHARDS_SHOWN = 100; // rows of a long list
 const CHART_WIDTHS_S = [120, 600, 1_800, 3_600]; // the first that has all points
 const GAP_S = 35; // points that are further apart are not joined
 const HISTORY_EVERY_MS = 10_000;
-const HOT_KEYS_EVERY_MS = 4_000;
+const LISTS_EVERY_MS = 4_000; // hot keys and recent events
 const RETRY_MS = 3_000;
 
 const colours = new Map(); // by node
@@ -16,7 +16,7 @@ let seesCluster = false;
 const rangeText = range => range.trim() === ".." ? "all keys" : range;
 const stateCell = (state, conditions = []) => [[state, ...conditions].join(", "), state !== "up" || conditions.length ? "bad" : "good"];
 
-function showSummary({totals, warnings, nodes, coordinators, gateways, operators}) {
+function showSummary({totals, warnings, backup_ages_s, nodes, coordinators, gateways, operators}) {
   $("cluster").textContent = `cluster ${totals.cluster}`;
   showWarnings(warnings);
   nodes.sort((one, other) => byName(one.id, other.id));
@@ -24,7 +24,7 @@ function showSummary({totals, warnings, nodes, coordinators, gateways, operators
   pairs($("totals"), [
     ["nodes up", `${totals.nodes_up} of ${totals.nodes_up + totals.nodes_down}`], ["tables", number(totals.tables)],
     ["shards", number(totals.shards)], ["keys", number(totals.keys)],
-    ["disk", bytes(totals.disk_bytes)], ["memory", bytes(totals.memory_bytes)],
+    ["disk", bytes(totals.disk_bytes)], ["memory", bytes(totals.memory_bytes)], ...backupFigures(backup_ages_s),
   ]);
   const slowest = name => Math.max(0, ...nodes.map(node => node[name] ?? 0));
   $("reads").textContent = number(totals.reads_per_s);
@@ -34,6 +34,14 @@ function showSummary({totals, warnings, nodes, coordinators, gateways, operators
   showNodes(nodes);
   showProcesses(coordinators, gateways);
   showOperators(operators);
+}
+
+/** `ages` has the seconds since the last backup of each kind. It is null while no leading coordinator answers. */
+function backupFigures(ages) {
+  const age = kind => !ages ? "unknown" : ages[kind] == null ? "none" : `${duration(ages[kind])} ago`;
+  const hasNewerPart = ages?.partial != null && ages.partial < (ages.full ?? Infinity);
+  const part = hasNewerPart && element("small", `some tables: ${age("partial")}`, "quiet");
+  return [["last backup", element("span", [age("full"), part], "", {id: "last-backup"})], ["last point", element("span", age("continuous"), "", {id: "last-point"})]];
 }
 
 function showWarnings(warnings) {
@@ -79,6 +87,24 @@ async function showHotKeys() {
     link.href = dataLink(row);
     if (!link.isConnected) place.replaceChildren(link);
   });
+}
+
+/** The local time of a moment so many seconds ago, with its date if that is not today. */
+function timeAgo(seconds) {
+  const at = new Date(Date.now() - 1_000 * seconds), time = at.toLocaleTimeString("en-GB");
+  return at.toDateString() === new Date().toDateString() ? time : `${at.toLocaleDateString("en-GB", {day: "numeric", month: "short"})} ${time}`;
+}
+
+async function showRecentEvents() {
+  const answer = await ask("console/events");
+  if (answer.detail) return $("events-since").replaceChildren(element("span", problemText(answer), "bad"));
+  $("events-since").textContent = answer.known_s == null ? "this gateway has not reached the cluster yet"
+    : `known to this gateway since ${timeAgo(answer.known_s)}, ${duration(Math.round(answer.known_s))} ago`;
+  fill($("events"), [
+    ["noticed", row => `${duration(Math.round(row.age_s))} ago`, "number quiet"], ["kind", row => row.kind], ["table", row => row.table || null],
+    ["event", row => [row.text, row.is_problem ? "bad" : ""], "wide"],
+  ], answer.events, "Nothing has happened in this time.");
+  answer.events.forEach((row, at) => { $("events").tBodies[0].rows[at].cells[0].title = timeAgo(row.age_s); });
 }
 
 function showProcesses(coordinators, gateways) {
@@ -193,7 +219,7 @@ async function locate(table, key) {
   if (findSource("rows", table)) $("found").append(element("a", "Open the row", "", {href: dataLink({kind: "rows", source: table, search: key, name: key})}));
 }
 
-// Events --------------------------------------------------------------------------------------------------------------
+// The stream ----------------------------------------------------------------------------------------------------------
 
 /** A hidden page has no stream: a browser allows six connections to a gateway, for all pages together. */
 function connect() {
@@ -230,13 +256,18 @@ function connect() {
 
 const isOverviewSeen = () => !document.hidden && !$("overview").hidden;
 
+function showLists() {
+  showHotKeys();
+  showRecentEvents();
+}
+
 function refreshOverview() {
   if (!isOverviewSeen()) return;
-  showHotKeys();
+  showLists();
   if (seesCluster) showHistory();
 }
 
-setInterval(() => isOverviewSeen() && showHotKeys(), HOT_KEYS_EVERY_MS);
+setInterval(() => isOverviewSeen() && showLists(), LISTS_EVERY_MS);
 setInterval(() => isOverviewSeen() && seesCluster && showHistory(), HISTORY_EVERY_MS);
 $("find").addEventListener("submit", event => { event.preventDefault(); locate($("table").value, $("key").value); });
 $("filter").addEventListener("submit", event => event.preventDefault());

@@ -8,7 +8,8 @@ from typing import Final
 
 from zkv.gateway.http.messages import Response
 
-_FILES: Final = ("html", "css", "js", "overview.js", "item.js", "data.js")  # the scripts run as one, in this order
+# The scripts run as one, in this order.
+_FILES: Final = ("html", "css", "js", "overview.js", "json.js", "item.js", "queues.js", "data.js")
 
 
 @cache

@@ -10,6 +10,7 @@ from zkv.core.client import operations as ops
 from zkv.core.client.scan import Scan
 from zkv.core.shard.large_values.messages import StoredValue, size_of
 from zkv.errors import Conflict, InvalidRequest, NoSuchTable, TooLarge
+from zkv.gateway.dashboard.key_search import KeySearch
 from zkv.gateway.dashboard.redis_commands import Command, RedisCommands
 from zkv.gateway.dashboard.redis_types import TYPES, Element
 from zkv.gateway.dashboard.rows import row_changes, ttl_s_of
@@ -34,19 +35,28 @@ class RedisKeys:
         self._connect = connect
 
     async def page(self, search: str, cursor: str | None) -> Shown:
-        """The keys with a prefix; the one with exactly this name is first."""
-        prefix, now_ms = bytes_of(search), r.now_ms()
-        size = None if prefix else 2 * limits.CONSOLE_PAGE_ITEMS
-        scan, first = Scan(self._table, cursor=cursor, page_size=size, headers=True), list[Shown]()
+        """List the keys that a search finds. The key with exactly this name is first.
+
+        The rows are in the order of their hash slots. So the scan reads the whole database, unless the prefix of the
+        search has a hash tag, which names the slot.
+        """
+        wanted, now_ms = KeySearch(search), r.now_ms()
+        has_slot = r.hash_tag(wanted.prefix) is not None and len(wanted.prefix) <= r.KEY_BYTES_MAX
+        prefix = r.metadata_key(wanted.prefix) if has_slot else None
+        page_size = wanted.rows_per_read if search else 2 * limits.CONSOLE_PAGE_ITEMS
+        scan = Scan(self._table, prefix=prefix, cursor=cursor, page_size=page_size, headers=True)
+        first: list[Shown] = []
 
         def show(row_key: bytes, row: StoredValue) -> Shown | None:
-            fits = row_key.startswith(prefix, r.SLOT_BYTES + 1) and (not prefix or key_of(row_key) != prefix)
-            return _listed(row_key, row, now_ms) if fits else None
+            key = key_of(row_key)
+            is_listed_first = bool(search) and key == wanted.literal
+            return _listed(row_key, row, now_ms) if wanted.matches(key) and not is_listed_first else None
 
-        with suppress(NoSuchTable):  # the first write creates it
-            if prefix and cursor is None and len(prefix) <= r.KEY_BYTES_MAX:
-                entry = await self._client.ask(ops.get_entry(r.metadata_key(prefix), table=self._table))
-                first = [*filter(None, [entry and _listed(r.metadata_key(prefix), entry.value, now_ms)])]
+        with suppress(NoSuchTable):  # the first write to a database creates its table
+            if search and cursor is None and len(wanted.literal) <= r.KEY_BYTES_MAX:
+                row_key = r.metadata_key(wanted.literal)
+                entry = await self._client.ask(ops.get_entry(row_key, table=self._table))
+                first = [*filter(None, [entry and _listed(row_key, entry.value, now_ms)])]
             return await scanned_page(self._client, scan, show, first)
         return {"items": [], "cursor": None}
 
@@ -69,7 +79,7 @@ class RedisKeys:
                 return None if value is None else shown | {"seen": digest_of(value)} | value_of(value)
             shown |= {"seen": seen, "length": await redis(TYPES[kind].length, key)}
             try:
-                found, cursor = await TYPES[kind].page(redis, key, bytes_of(search), cursor)
+                found, cursor = await TYPES[kind].page(redis, key, KeySearch(search), cursor)
             except TooLarge as error:  # the key can be deleted all the same
                 return shown | {"problem": error.what}
         return shown | {"elements": [*map(_element, found)], "cursor": cursor}
@@ -90,8 +100,8 @@ class RedisKeys:
         raise Conflict(f"other clients have changed the key during {_ATTEMPTS_MAX} attempts", advice="try again")
 
     def changes(self, search: str) -> Changes:
-        """The changes of the keys with a prefix. Each write of a key writes its metadata row."""
-        return row_changes(self._client, self._table, b"", partial(_change, bytes_of(search)))
+        """The changes of the keys with a prefix. Each write of a key writes its head row."""
+        return row_changes(self._client, self._table, b"", partial(_change, KeySearch(search)))
 
 
 async def _commands(redis: RedisCommands, edit: Edit, key: bytes, kind: str, version: str) -> list[Command]:
@@ -144,8 +154,8 @@ def _element(element: Element) -> Shown:
     return {"name": line_of(name), "preview": preview_of(value), "seen": digest_of(value)}
 
 
-def _change(prefix: bytes, row_key: bytes, row: StoredValue | None) -> Shown | None:
-    if not r.is_metadata(row_key) or not key_of(row_key).startswith(prefix):
+def _change(wanted: KeySearch, row_key: bytes, row: StoredValue | None) -> Shown | None:
+    if not r.is_metadata(row_key) or not wanted.matches(key_of(row_key)):
         return None
     if row is None:
         return {"name": line_of(key_of(row_key)), "change": "deleted"}

@@ -4,11 +4,11 @@ An element has a name and a value: field and value of a hash, index and value of
 member and score of a sorted set, id and fields of a stream.
 """
 
-import re
 from collections.abc import Awaitable, Callable
 from typing import Any, Final, NamedTuple
 
 from zkv.errors import InvalidRequest
+from zkv.gateway.dashboard.key_search import KeySearch, without_wildcards
 from zkv.gateway.dashboard.redis_commands import Command, RedisCommands
 from zkv.gateway.dashboard.sources import SearchTime
 from zkv.gateway.http import arguments as a
@@ -27,20 +27,22 @@ class CollectionType(NamedTuple):
     """
 
     length: str
-    page: Callable[[RedisCommands, bytes, bytes, str | None], Awaitable[Page]]
+    page: Callable[[RedisCommands, bytes, KeySearch, str | None], Awaitable[Page]]
     read: Callable[[RedisCommands, bytes, bytes], Awaitable[bytes | None]]
     add: Callable[[bytes, bytes, bytes], list[Command]]
     replace: Callable[[bytes, bytes, bytes], list[Command]]
     delete: Callable[[bytes, bytes], list[Command]]
 
 
-async def _scanned(redis: RedisCommands, command: str, key: bytes, prefix: bytes, cursor: str | None) -> Page:
-    pattern, time = re.sub(rb"[*?\[\]\\]", rb"\\\g<0>", prefix) + b"*", SearchTime()
-    count = _SEARCHED_ELEMENTS if prefix else limits.CONSOLE_PAGE_ITEMS
+async def _scanned(redis: RedisCommands, command: str, key: bytes, search: KeySearch, cursor: str | None) -> Page:
+    """Scan the elements that have the prefix of the search, and keep those that it finds."""
+    pattern, time = without_wildcards(search.prefix) + b"*", SearchTime()
+    count = min(_SEARCHED_ELEMENTS, search.rows_per_read) if search.literal else limits.CONSOLE_PAGE_ITEMS
     found: list[Element] = []
     while True:
         following, words = await redis(command, key, cursor or 0, "MATCH", pattern, "COUNT", count)
-        found += zip(words, words, strict=True) if command == "SSCAN" else _pairs(words)
+        scanned = zip(words, words, strict=True) if command == "SSCAN" else _pairs(words)
+        found += [(name, value) for name, value in scanned if search.matches(name)]
         cursor = None if following == b"0" else following.decode()
         if cursor is None or len(found) >= limits.CONSOLE_PAGE_ITEMS or time.is_over:
             return found, cursor
@@ -50,25 +52,25 @@ def _pairs(words: list[bytes]) -> list[Element]:
     return list(zip(words[::2], words[1::2], strict=True))
 
 
-async def _list_page(redis: RedisCommands, key: bytes, first: bytes, cursor: str | None) -> Page:
+async def _list_page(redis: RedisCommands, key: bytes, search: KeySearch, cursor: str | None) -> Page:
     """The search is the first index."""
-    start = a.number(cursor or first.decode("latin-1") or None, "the index") or 0
+    start = a.number(cursor or search.literal.decode("latin-1") or None, "the index") or 0
     values = await redis("LRANGE", key, start, start + limits.CONSOLE_PAGE_ITEMS)
     return _cut([(b"%d" % index, value) for index, value in enumerate(values, start)], str(start + len(values) - 1))
 
 
-async def _sorted_page(redis: RedisCommands, key: bytes, prefix: bytes, cursor: str | None) -> Page:
+async def _sorted_page(redis: RedisCommands, key: bytes, search: KeySearch, cursor: str | None) -> Page:
     """Without a search, in the order of the scores."""
-    if prefix:
-        return await _scanned(redis, "ZSCAN", key, prefix, cursor)
+    if search.literal:
+        return await _scanned(redis, "ZSCAN", key, search, cursor)
     start = a.number(cursor, "the cursor") or 0
     found = _pairs(await redis("ZRANGE", key, start, start + limits.CONSOLE_PAGE_ITEMS, "WITHSCORES"))
     return _cut(found, str(start + len(found) - 1))
 
 
-async def _stream_page(redis: RedisCommands, key: bytes, first: bytes, cursor: str | None) -> Page:
+async def _stream_page(redis: RedisCommands, key: bytes, search: KeySearch, cursor: str | None) -> Page:
     """The search is the first id."""
-    entries = await redis("XRANGE", key, cursor or first or "-", "+", "COUNT", limits.CONSOLE_PAGE_ITEMS + 1)
+    entries = await redis("XRANGE", key, cursor or search.literal or "-", "+", "COUNT", limits.CONSOLE_PAGE_ITEMS + 1)
     return _cut([(name, _fields(words)) for name, words in entries], entries[-1][0].decode() if entries else "")
 
 
@@ -131,7 +133,7 @@ def _replace_entry(key: bytes, name: bytes, fields: bytes) -> list[Command]:
 TYPES: Final = {
     "hash": CollectionType(
         "HLEN",
-        lambda redis, key, prefix, cursor: _scanned(redis, "HSCAN", key, prefix, cursor),
+        lambda redis, key, search, cursor: _scanned(redis, "HSCAN", key, search, cursor),
         _reader("HGET"),
         _set_field,
         _set_field,
@@ -147,7 +149,7 @@ TYPES: Final = {
     ),
     "set": CollectionType(
         "SCARD",
-        lambda redis, key, prefix, cursor: _scanned(redis, "SSCAN", key, prefix, cursor),
+        lambda redis, key, search, cursor: _scanned(redis, "SSCAN", key, search, cursor),
         _member,
         lambda key, member, value: [("SADD", key, value)],
         _replace_member,

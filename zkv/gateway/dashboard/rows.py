@@ -1,6 +1,7 @@
 """The rows of a table in the console."""
 
 from collections.abc import Callable
+from functools import partial
 
 from zkv.client.aio import AsyncClient
 from zkv.core.client import operations as ops
@@ -8,11 +9,13 @@ from zkv.core.client.scan import Scan
 from zkv.core.shard.large_values.messages import LargeValue, StoredValue, size_of
 from zkv.core.shardmap.table_layouts import is_of_gateways
 from zkv.errors import ConditionFailed, InvalidRequest
+from zkv.gateway.dashboard.key_search import KeySearch
 from zkv.gateway.dashboard.sources import ANY, QUIET_S, Changes, Edit, Shown, changed, scanned_page
 from zkv.gateway.dashboard.texts import bytes_of, line_of, preview_of, value_of
 from zkv.gateway.http import arguments as a
 from zkv.gateway.http import limits
 from zkv.gateway.redis.model.tables import first_bytes
+from zkv.limits import KEY_BYTES_MAX
 
 
 def ttl_s_of(text: str) -> float | None:
@@ -23,24 +26,33 @@ def ttl_s_of(text: str) -> float | None:
     return ttl_s
 
 
+def require_user_table(table: str) -> None:
+    """Raise InvalidRequest if the gateways keep the table. Direct access to its rows would bypass their rules."""
+    if is_of_gateways(table):
+        raise InvalidRequest(f"the gateways keep table {table}", advice="open a Redis database or a collection")
+
+
 class Rows:
     """See Source. `client` has the rights of the user."""
 
     def __init__(self, client: AsyncClient, table: str) -> None:
-        if is_of_gateways(table):  # a change of such a row would bypass their rules
-            raise InvalidRequest(f"the gateways keep table {table}", advice="open a Redis database or a collection")
+        require_user_table(table)
         self._client = client
         self._table = table
 
     async def page(self, search: str, cursor: str | None) -> Shown:
-        """The rows with a prefix. The row with exactly this key is first: a hash table would find it late."""
-        prefix = bytes_of(search)
-        scan = Scan(self._table, prefix=prefix, cursor=cursor, page_size=limits.CONSOLE_PAGE_ITEMS + 1, headers=True)
-        exact = await self._entry(prefix) if prefix and cursor is None else None
-        first = [] if exact is None else [_listed(prefix, exact.value)]
-        return await scanned_page(
-            self._client, scan, lambda key, row: None if key == prefix else _listed(key, row), first
-        )
+        """List the rows that a search finds. The row with exactly this key is first: a scan could find it late."""
+        wanted = KeySearch(search)
+        page_size = wanted.rows_per_read if wanted.is_pattern else limits.CONSOLE_PAGE_ITEMS + 1
+        scan = Scan(self._table, prefix=wanted.prefix, cursor=cursor, page_size=page_size, headers=True)
+        is_key = 0 < len(wanted.literal) <= KEY_BYTES_MAX
+        exact = await self._entry(wanted.literal) if is_key and cursor is None else None
+        first = [] if exact is None else [_listed(wanted.literal, exact.value)]
+
+        def show(key: bytes, row: StoredValue) -> Shown | None:
+            return _listed(key, row) if key != wanted.literal and wanted.matches(key) else None
+
+        return await scanned_page(self._client, scan, show, first)
 
     async def item(self, name: str, element: str | None, search: str, cursor: str | None) -> Shown | None:
         """The value, version and TTL of a row."""
@@ -78,8 +90,9 @@ class Rows:
         return line_of(key)
 
     def changes(self, search: str) -> Changes:
-        """The changes of the rows with a prefix."""
-        return row_changes(self._client, self._table, bytes_of(search), _change)
+        """Follow the changes of the rows that a search finds."""
+        wanted = KeySearch(search)
+        return row_changes(self._client, self._table, wanted.prefix, partial(_change, wanted))
 
     async def _entry(self, key: bytes) -> ops.VersionedValue | None:
         return await self._client.ask(ops.get_entry(key, table=self._table))
@@ -103,5 +116,7 @@ def _listed(key: bytes, value: StoredValue) -> Shown:
     return {"name": line_of(key), "preview": preview_of(first_bytes(value)) + more, "bytes": size_of(value)}
 
 
-def _change(key: bytes, value: StoredValue | None) -> Shown:
+def _change(wanted: KeySearch, key: bytes, value: StoredValue | None) -> Shown | None:
+    if not wanted.matches(key):
+        return None
     return {"name": line_of(key), "change": "deleted"} if value is None else _listed(key, value) | {"change": "written"}

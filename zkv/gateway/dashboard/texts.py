@@ -16,7 +16,7 @@ INVISIBLE: Final = r"\x7f-\x9f\xad\u061c\u200b\u200e\u200f\u2028-\u202e\u2060-\u
 _LIKE_ESCAPE: Final = r"\\(?=x[0-9a-fA-F]{2})"
 _IN_LINE: Final = re.compile(rf"[\x00-\x1f{INVISIBLE}\udc80-\udcff]+|{_LIKE_ESCAPE}")
 _IN_TEXT: Final = re.compile(rf"[\x00-\x08\x0b-\x1f{INVISIBLE}\udc80-\udcff]+|{_LIKE_ESCAPE}")
-_ESCAPES: Final = re.compile(rb"(?:\\x[0-9a-fA-F]{2})+")
+ESCAPES: Final = re.compile(rb"(?:\\x[0-9a-fA-F]{2})+")
 _PREVIEW_BYTES: Final = 200
 
 
@@ -41,7 +41,7 @@ def bytes_of(text: str) -> bytes:
         data = text.encode()
     except UnicodeEncodeError as error:
         raise InvalidRequest("the text has half of a character", advice=r"write such bytes as \xNN") from error
-    return _ESCAPES.sub(lambda found: bytes.fromhex(found[0].replace(b"\\x", b"").decode()), data)
+    return ESCAPES.sub(lambda found: bytes.fromhex(found[0].replace(b"\\x", b"").decode()), data)
 
 
 def value_of(data: bytes, size: int | None = None) -> dict[str, object]:

@@ -45,7 +45,7 @@ TRANSACTION_S_MAX = 5.0
 # The body of a transaction has at most this size. A larger body gets 413.
 TRANSACTION_BODY_BYTES_MAX = 96 * 1024 * 1024
 
-# The dashboard
+# The console
 DASHBOARD_WARNINGS_MAX = 20  # The console shows at most this many problems. `zkv status` lists all.
 DASHBOARD_OPERATORS_MAX = 100  # The console shows at most this many changes in progress, such as moves of replicas.
 CONSOLE_PAGE_ITEMS = 50  # rows, keys, elements or documents in a page of the console; the next page follows
@@ -57,7 +57,10 @@ CONSOLE_VALUE_BYTES_MAX = 256 * 1024
 CONSOLE_TEXT_MAX = 2_000_000
 CONSOLE_SHOWN_BYTES = 16 * 1024  # the console shows so much of a larger value
 CONSOLE_HISTORY_S = 3_600.0  # a gateway keeps the request rates of this time for the console; it drops older ones
-CONSOLE_SAMPLE_S = 10.0  # the time between two of these rates
+CONSOLE_SAMPLE_S = 10.0  # a gateway samples these rates, and looks for events of the cluster, at this interval
+CONSOLE_EVENTS_MAX = 500  # A gateway keeps this many events of the cluster for the console. It drops older ones.
+# The console counts at most this many rows for each state of a queue's jobs. It marks a larger count with "+".
+CONSOLE_COUNTED_JOBS_MAX = 10_000
 
 # The course's routes
 

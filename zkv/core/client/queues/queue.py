@@ -35,6 +35,11 @@ class QueueCounts(NamedTuple):
     dead: int
 
 
+def counts_of(*, ready: int, timed: int, due: int, held: int, leases: int, dead: int) -> QueueCounts:
+    """Convert numbers of rows. A delayed job that is `due` counts as ready, and so does a held job without a lease."""
+    return QueueCounts(ready + due + max(held - leases, 0), max(timed - due, 0), leases, dead)
+
+
 @dataclass(frozen=True)
 class DeadLetter(Generic[T]):
     """A job that is not tried again: its `id`, the number of its `attempts`, and the `error` of the last one."""
@@ -114,7 +119,7 @@ class WorkQueue(Generic[T]):
         ready, _ = yield from self._count(rows.ready)
         held, leases = yield from self._count(rows.held)
         dead, _ = yield from self._count(rows.dead)
-        return QueueCounts(ready + due + max(held - leases, 0), max(timed - due, 0), leases, dead)
+        return counts_of(ready=ready, timed=timed, due=due, held=held, leases=leases, dead=dead)
 
     def dead_letters(self, limit: int, after: str | None) -> Steps[list[DeadLetter[T]]]:
         """The first dead letters in the order of their ids, or the first ones after an id."""

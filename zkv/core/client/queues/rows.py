@@ -139,8 +139,13 @@ class QueueRows:
         while True:
             clock = yield from result_of(ops.get_entry(self._clock, table=self.table))
             if clock is not None and clock.ttl_s is not None:
-                return _CLOCK_MS - round(clock.ttl_s * 1_000)
+                return _clock_time_ms(clock.ttl_s)
             yield from self._create_clock(0 if clock is None else clock.version)  # it was deleted, or imported
+
+    def read_now_ms(self) -> Steps[int]:
+        """Read the time of the queue without a write. A queue that has no clock yet is at time 0."""
+        clock = yield from result_of(ops.get_entry(self._clock, table=self.table))
+        return 0 if clock is None or clock.ttl_s is None else _clock_time_ms(clock.ttl_s)
 
     def page(self, span: Span, rows_max: int) -> KeyRequest[ScanPage]:
         """The request for the first rows of a span."""
@@ -210,6 +215,10 @@ def shifted_key(key: bytes, by_ms: int) -> bytes:
     if not key.startswith(start) or not job_id:
         return key
     return start + max(int.from_bytes(time) + by_ms, 0).to_bytes(_TIME_BYTES) + job_id
+
+
+def _clock_time_ms(ttl_s: float) -> int:
+    return _CLOCK_MS - round(ttl_s * 1_000)
 
 
 def _results(results: Sequence[object], reply: ReplyInfo) -> Sequence[object] | None:

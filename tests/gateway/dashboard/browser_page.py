@@ -1,0 +1,44 @@
+"""Drives the console in Chromium as a user would."""
+
+from typing import Any
+
+from tests.cluster.waits import wait_until
+
+MARKUP = '<img src=x onerror="document.title=1">'
+
+
+class Page:
+    """The page of a user whose password is the name twice. Each method waits until its element is visible."""
+
+    def __init__(self, browser: Any, port: int, user: str, within_s: float = 60) -> None:
+        self.browser = browser
+        self._within_s = within_s
+        browser.set_window_size(1400, 900)
+        browser.get(f"http://{user}:{user * 2}@127.0.0.1:{port}/")
+        self.find("#user", user)
+
+    def all(self, selector: str, text: str = "") -> list[Any]:
+        script = "return [...document.querySelectorAll(arguments[0])].filter(one => one.checkVisibility() && one.textContent.includes(arguments[1]))"  # noqa: E501
+        return self.browser.execute_script(script, selector, text)
+
+    def find(self, selector: str, text: str = "") -> Any:
+        wait_until(lambda: self.all(selector, text), f"{selector} shows {text!r}", within_s=self._within_s)
+        return self.all(selector, text)[0]
+
+    def type(self, selector: str, keys: str) -> None:
+        field = self.find(selector)
+        field.clear()
+        field.send_keys(keys)
+
+    def value(self, within: str = "#detail") -> str:
+        return self.find(f"{within} textarea").get_property("value")
+
+    def save(self, within: str = "#detail", label: str = "Save") -> None:
+        """Returns when the page shows the item anew."""
+        before = self.find("#detail h2")
+        self.find(f"{within} button", label).click()
+        wait_until(lambda: self.all("#detail h2") not in ([], [before]), "the change is saved")
+
+    def delete(self, selector: str, text: str) -> None:
+        self.find(selector, text).click()
+        self.find("dialog button", "Delete").click()

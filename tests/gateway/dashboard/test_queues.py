@@ -1,0 +1,124 @@
+"""The console's lists of work queues and dead letters."""
+
+import asyncio
+from typing import Any
+from urllib.parse import urlencode
+
+import pytest
+from msgspec.structs import replace
+
+from tests.core.client.queue_site import Site
+from tests.gateway.access.policies import access_of, rules_of
+from tests.gateway.http import memory_gateway
+from tests.gateway.http.memory_gateway import MemoryGateway
+from zkv.core.access.rules import Right
+from zkv.core.client import admin
+from zkv.core.client.queues.rows import QueueRows, Record
+from zkv.core.client.steps import result_of
+from zkv.gateway.dashboard.queues import Queues
+from zkv.gateway.http import limits
+
+
+def store_jobs(gateway: MemoryGateway, queue: str, state: str, count: int, table: str = "queues") -> list[str]:
+    ids = [f"{ord(state[0]):02x}{number:022x}" for number in range(count)]
+    for job_id in ids:
+        gateway.cluster.store(QueueRows(table, queue).body_key(job_id), b'{"to":"ada"}', table)
+        gateway.cluster.store(f"{queue}/{state}/{job_id}".encode(), Record(job_id, 5, "no\0\nroute").encode(), table)
+    return ids
+
+
+def get(gateway: MemoryGateway, path: str, user: str = "", **query: str) -> Any:
+    return asyncio.run(gateway.send(f"GET /v1/console/{path}?{urlencode(query)}", user=user))
+
+
+def pages_of(gateway: MemoryGateway, path: str, **query: str) -> list[list[Any]]:
+    pages = [get(gateway, path, **query).json]
+    while pages[-1]["cursor"]:
+        pages.append(get(gateway, path, **query, cursor=pages[-1]["cursor"]).json)
+    return [page["items"] for page in pages]
+
+
+@pytest.mark.slow
+def test_counts_are_those_of_the_client() -> None:
+    site = Site()
+    site.name = "mail"
+    queue, hasty = site.queue(), site.queue(lease_ms=1_000)
+    site.put(queue, range(9))
+    site.put(queue, range(2), delay_s=1)
+    site.put(queue, range(3), delay_s=1_000)
+    site.do(site.do(queue.claim(0)).fail("no route"))
+    assert None not in [site.do(worker.claim(0)) for worker in (queue, queue, hasty)]
+    site.pass_ms(3_000)
+
+    class SimulatedClient:
+        async def ask(self, request: Any, timeout_s: None = None) -> Any:
+            return site.do(result_of(request))
+
+    (shown,) = asyncio.run(Queues(SimulatedClient(), "jobs").page(None))["items"]
+    counts = site.do(queue.counts())
+    assert (shown, counts) == ({"queue": "mail", **counts._asdict(), "at_least": []}, (8, 3, 2, 1))
+
+
+def test_only_queues_are_listed_and_a_long_one_is_skipped_in_one_read(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "CONSOLE_COUNTED_JOBS_MAX", 10)
+    gateway = MemoryGateway()
+    store_jobs(gateway, "long", "ready", 500)
+    store_jobs(gateway, "long", "dead", 10)
+    store_jobs(gateway, "long-2", "dead", 1)
+    for key, value in {b"idle/waiters": b"1", b"app/version": b"1.2", b"plain": b"", b"\xff/clock": b""}.items():
+        gateway.cluster.store(key, value, "queues")
+    (items,) = pages_of(gateway, "queues")
+    assert [(item["queue"], item["ready"], item["dead"], item["at_least"]) for item in items] == [
+        ("idle", 0, 0, []),
+        ("long-2", 0, 1, []),
+        ("long", 10, 10, ["ready"]),
+    ]
+    assert gateway.cluster.used == [("read", "queues")] * (2 + 3 * 6)
+
+
+def test_a_request_ends_after_its_time_and_the_next_continues(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "CONSOLE_SEARCH_S", 0)
+    gateway = MemoryGateway()
+    for number in range(250):
+        gateway.cluster.store(b"customer%03d/name" % number, b"", "queues")
+    for name in ("mail", "sms"):
+        store_jobs(gateway, name, "ready", 1)
+    names = [[item["queue"] for item in page] for page in pages_of(gateway, "queues")]
+    assert names == [[], [], ["mail"], ["sms"], []]
+
+
+def test_dead_letters_come_in_pages() -> None:
+    gateway = MemoryGateway()
+    ids = store_jobs(gateway, "mail", "dead", 70)
+    store_jobs(gateway, "mail", "ready", 1)
+    store_jobs(gateway, "other", "dead", 1)
+    gateway.cluster.store(b"mail/dead/foreign", b"\xc1", "queues")
+    first, second = pages_of(gateway, "dead-letters", queue="mail")
+    assert (len(first), [letter["name"] for letter in first + second]) == (50, [*ids, "foreign"])
+    assert first[0] == {"name": ids[0], "attempts": 5, "error": "no\\x00\nroute", "body": f"mail/body/{ids[0]}"}
+    assert second[-1]["attempts"] is None
+    assert get(gateway, "item", source="queues", name=first[0]["body"]).json["item"]["value"] == '{"to":"ada"}'
+
+
+def test_users_see_only_the_queues_of_their_tables(monkeypatch: pytest.MonkeyPatch) -> None:
+    (plain,) = memory_gateway.MAP.tables
+    nonce = admin.create_table("mine", 1, partitioner="range", delimiter=b"/").command.nonce
+    tables = [replace(plain, table=at, name=name, nonce=nonce) for at, name in enumerate(["mine", "theirs"], 2)]
+    monkeypatch.setattr(memory_gateway, "MAP", replace(memory_gateway.MAP, tables=(plain, *tables)))
+    gateway = MemoryGateway(access_of(rules_of(one=(Right.READ, "mine"), all=(Right.READ, "*"))))
+    for table in ("mine", "theirs"):
+        store_jobs(gateway, "mail", "dead", 1, table)
+    assert [get(gateway, "sources", user).json["queue_tables"] for user in ("one", "all")] == [
+        ["mine"],
+        ["mine", "theirs"],
+    ]
+    for path, query in [("queues", {}), ("dead-letters", {"queue": "mail"})]:
+        assert len(get(gateway, path, "one", source="mine", **query).json["items"]) == 1
+        assert [get(gateway, path, user, source="theirs", **query).status for user in ("one", "")] == [403, 401]
+        assert get(gateway, path, "all", source="documents", **query).status == 400
+    assert set(gateway.cluster.used) == {("read", "mine")}
+
+
+@pytest.mark.parametrize("query", [{}, {"queue": "a/b"}, {"queue": "mail", "cursor": "?"}])
+def test_bad_requests_for_dead_letters_are_refused(query: dict[str, str]) -> None:
+    assert get(MemoryGateway(), "dead-letters", **query).status == 400

@@ -1,0 +1,66 @@
+"""Decides which keys a text in the console's search field finds: a prefix, or a glob pattern as in Redis."""
+
+import re
+from os.path import commonprefix
+from typing import Final
+
+from zkv.errors import InvalidRequest
+from zkv.gateway.dashboard.texts import ESCAPES, bytes_of
+from zkv.gateway.redis.protocol.patterns import Glob, compile_glob
+from zkv.gateway.redis.protocol.replies import RedisError
+from zkv.limits import SCAN_PAGE_ROWS_MAX
+
+_WILDCARD: Final = re.compile(r"[*?\[]")
+_SPECIAL: Final = re.compile(rb"[*?\[\]\\]")
+_COST_PER_READ: Final = 16_000  # in units of `Glob.cost`; other clients wait while the rows of one read are matched
+
+
+class KeySearch:
+    r"""A search for keys, or for the fields or members of one Redis key.
+
+    Each text finds the keys that begin with it, so a key is always found by its own name, whatever characters it has.
+    A text with `*`, `?` or `[` also finds the keys that it matches as a glob pattern. In a pattern, `\xNN` and `\*` are
+    ordinary bytes. If all of its wildcards are escaped, the pattern counts as a prefix too.
+
+    `literal`: the bytes of the text, without a meaning for wildcards.
+    `prefix`: the bytes with which all keys that the search finds begin. A scan needs to read only these keys.
+    `rows_per_read`: how many keys the caller should read and match at a time.
+
+    The constructor raises InvalidRequest if the pattern exceeds the limits of the Redis gateway.
+    """
+
+    def __init__(self, text: str) -> None:
+        self.literal = bytes_of(text)
+        self.prefix = self.literal
+        self.rows_per_read = SCAN_PAGE_ROWS_MAX
+        self._glob = _glob_of(text) if _WILDCARD.search(text) else None
+        if self._glob is not None:
+            self.prefix = commonprefix([self.literal, self._glob.prefix])  # noqa: RUF071  keys, not paths
+            self.rows_per_read = min(self.rows_per_read, _COST_PER_READ // self._glob.cost)
+
+    @property
+    def is_pattern(self) -> bool:
+        """Whether a key that begins with `prefix` can still fail to match."""
+        return self._glob is not None
+
+    def matches(self, key: bytes) -> bool:
+        """Whether the search finds the key."""
+        glob = self._glob
+        if key.startswith(self.literal):
+            return True
+        if glob is None:
+            return False
+        return key.startswith(glob.prefix) if glob.is_literal else glob.fullmatch(key)
+
+
+def without_wildcards(data: bytes) -> bytes:
+    """Return the glob pattern that matches exactly these bytes."""
+    return _SPECIAL.sub(rb"\\\g<0>", data)
+
+
+def _glob_of(text: str) -> Glob:
+    pattern = ESCAPES.sub(lambda found: without_wildcards(bytes_of(found[0].decode())), text.encode())
+    try:
+        return compile_glob(pattern)
+    except RedisError as error:
+        raise InvalidRequest(str(error).removeprefix("ERR "), advice="use a shorter pattern") from error

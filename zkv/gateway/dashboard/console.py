@@ -1,4 +1,4 @@
-"""The routes with which the page lists, reads and edits data, within the rights of its user."""
+"""The routes under `/v1/console`. The page reads and edits data through them, within the rights of its user."""
 
 import asyncio
 from collections.abc import AsyncGenerator, Mapping
@@ -55,7 +55,14 @@ _edit = a.decoder(Edit)
 
 
 class Console:
-    """The handlers. `siblings`: the other services of the process, by protocol, once they have started."""
+    """The handlers of the console's routes, and the background tasks that record rates and events.
+
+    Invariant: a handler reads a table only through a client or session that has the rights of the user. The statuses
+    and events are shared by all users, so their handlers filter what they return.
+
+    `siblings` has the other services of the process by protocol, once they have started. `statuses` is the latest
+    status of each process; the other routes of the HTTP service use it too.
+    """
 
     def __init__(self, client: AsyncClient, access: Access, siblings: Mapping[str, Service]) -> None:
         self._client = client
@@ -70,7 +77,7 @@ class Console:
         self._starting = asyncio.Lock()
 
     def routes(self) -> list[Route]:
-        """The routes. They serve the page, and can change with it."""
+        """Return the routes. Only the page is meant to use them, so they can change with it."""
         get, read = partial(Route, "GET"), partial(Route, "GET", right=Right.READ)
         item = "/v1/console/item"
         return [
@@ -97,19 +104,22 @@ class Console:
         ]
 
     def start(self) -> None:
-        """Begin to record the history."""
+        """Begin to record the request rates and the events."""
         recorders = (partial(self._history.record, self.statuses.get), self._events.record)
         self._recording = [keep_running("http", record) for record in recorders]
 
     async def stop(self) -> None:
-        """End the work in the background, after the last request."""
+        """End the background work. The service calls this after its last request."""
         for task in self._recording:
             task.cancel()
         if self._own_redis is not None:
             await self._own_redis.stop()
 
     async def sources(self, call: Call) -> Response:
-        """What the user may read, and whether it may be changed."""
+        """List the tables, Redis databases and collections that the user may read, and say which the user may change.
+
+        `queue_tables` names the tables among them that can have work queues.
+        """
         shard_map = await current_map(call.open_cluster())
         tables = sorted([table.name for table in shard_map.tables])
         with_groups = {table.name for table in shard_map.tables if table.delimiter == DELIMITER}
@@ -132,7 +142,7 @@ class Console:
         return _json({**user, "sources": found, "queue_tables": queue_tables, "problem": problem})
 
     async def hot_keys(self, call: Call) -> Response:
-        """The most requested keys of the last seconds."""
+        """List the most requested keys of the last seconds. If the rights change during the request, list none."""
         found, names = hot_keys.reported(await self.statuses.get()), dict[bytes, Namespace]()
         rights = self._rights(call)
         if any(table == DOCUMENTS_TABLE for _, table, _ in found):
@@ -144,7 +154,7 @@ class Console:
         return _json({"keys": shown if is_valid else []})
 
     def history(self, call: Call) -> Response:
-        """Points of seconds from now, reads and writes per second, and their 99th percentiles in ms."""
+        """Return the rates and latencies of the last hour. Each point is a list of the fields of `history.Point`."""
         del call
         return _json({"points": self._history.points(asyncio.get_running_loop().time())})
 
@@ -162,18 +172,21 @@ class Console:
         return _json(await _open_queues(call).dead_letters(call.query.get("queue", ""), call.query.get("cursor")))
 
     async def page(self, call: Call) -> Response:
-        """A page of a search."""
+        """Return the next page of a search in a source."""
         return _json(await self._open(call).page(call.query.get("search", ""), call.query.get("cursor")))
 
     async def item(self, call: Call) -> Response:
-        """One item. A missing one is no error: the page reads it again after each change."""
+        """Return one row, Redis key or document.
+
+        A missing item is no error, because the page reads an item again after each change.
+        """
         get, source = call.query.get, self._open(call)
         if get("kind") != "redis" and not call.query.keys().isdisjoint(("element", "search", "cursor")):
             raise InvalidRequest("only a Redis key has elements")
         return _json({"item": await source.item(get("name", ""), get("element"), get("search", ""), get("cursor"))})
 
     async def edit(self, call: Call) -> Response:
-        """Change one item."""
+        """Change one row, Redis key or document, unless another client has changed it since the user read it."""
         source, edit = self._open(call), a.from_json(call.request.body, _edit)
         if (edit.action == "delete" and edit.ttl is not None) or (edit.action != "set" and edit.value):
             raise InvalidRequest(f"`{edit.action}` takes no such field")
@@ -184,7 +197,7 @@ class Console:
         return _json({"name": await source.edit(edit)})
 
     async def changes(self, call: Call) -> Response:
-        """The changes of a source, until the page closes the stream."""
+        """Stream the changes of a source as server-sent events, until the page closes the stream."""
         changes = self._open(call).changes(call.query.get("search", ""))
         return Response(200, content_type=EVENTS, headers=STREAM_HEADERS, stream=_change_stream(changes), endless=True)
 
@@ -211,7 +224,10 @@ class Console:
         return Rights(Caller(self._access, call.login, host=call.request.host, command=call.route.name), Right.READ)
 
     async def _collections(self, call: Call) -> list[Shown]:
-        """A transaction cannot write to a view or a capped collection."""
+        """List the collections that the user may read.
+
+        Views and capped collections are read-only here: each edit is a transaction, which cannot write to them.
+        """
         commands, rights = MongoCommands(self._mongo, call.login, call.request.host), self._rights(call)
         found: list[Shown] = []
         for database in (await commands("admin", {"listDatabases": 1, "nameOnly": True}))["databases"]:
@@ -224,11 +240,15 @@ class Console:
 
     @cached_property
     def _mongo(self) -> Gateway:
-        """As a program with the Python client, it is no member of the replica set, and has no background work."""
+        """The console's own MongoDB gateway. It is no member of the replica set, and does no background work."""
         return Gateway(self._client, ReplicaSet(self._client, ()), access=self._access)
 
     async def _redis(self, call: Call, database: int) -> AbstractContextManager[RedisCommands]:
-        """A gateway without a Redis address starts the service at the first use: a writer must know the others."""
+        """Open a Redis session for the user.
+
+        If this gateway has no Redis address, the first call starts a Redis service without one. Each writer of Redis
+        keys needs such a service, to know the other gateways.
+        """
         service = self._siblings.get("redis")
         if not isinstance(service, RedisService):
             async with self._starting:
@@ -246,7 +266,7 @@ def _open_queues(call: Call) -> Queues:
 
 
 async def _change_stream(changes: Changes) -> AsyncGenerator[bytes, None]:
-    """Of the empty lists, only so many that the stream stays alive."""
+    """Encode the changes as events. Empty lists are sent only as often as the stream needs to stay alive."""
     loop, sent_s = asyncio.get_running_loop(), -inf
     async with aclosing(changes):
         async for some in changes:

@@ -1,4 +1,4 @@
-"""The routes of the dashboard: the page, the state of the cluster as events, and the place of a key."""
+"""The handlers for the console's page, for the stream of the cluster's state, and for the location of a key."""
 
 import asyncio
 from collections.abc import AsyncGenerator
@@ -25,7 +25,7 @@ _AGE_S: Final = 1.0  # pages within this time share one look at the cluster
 
 
 class Dashboard:
-    """The handlers. All callers share the statuses and the shard map, which each user may read."""
+    """Serves the page and its overview. All open pages share one reading of the statuses and the shard map."""
 
     def __init__(self, statuses: Statuses, client: AsyncClient) -> None:
         self._client = client
@@ -34,17 +34,17 @@ class Dashboard:
         self._picture = SharedResult(self._look, _AGE_S)
 
     def page(self, call: Call) -> Response:
-        """The page."""
+        """Return the console's page."""
         del call
         return self._page
 
     async def events(self, call: Call) -> Response:
-        """The state of the cluster, every two seconds until the page is closed."""
+        """Stream the state of the cluster every two seconds, until the page is closed."""
         del call
         return Response(200, content_type=EVENTS, headers=STREAM_HEADERS, stream=self._events(), endless=True)
 
     async def key(self, call: Call) -> Response:
-        """Where a key is, and why. It does not have to exist."""
+        """Return the shard and the nodes of a key, and why the key belongs there. The key does not have to exist."""
         key, table = a.raw(call.query.get("key")), call.query.get("table", "default")
         call.open(table)
         if not key:
@@ -80,7 +80,7 @@ class Dashboard:
             await asyncio.sleep(max(next_s - loop.time(), _PAUSE_S))
 
     async def _look(self) -> Picture:
-        """In a thread: a cluster of thousands of shards takes so long that other clients would notice."""
+        """Build the picture in a thread. With thousands of shards, it would delay the gateway's other clients."""
         return await asyncio.to_thread(picture_of, await self._state())
 
     async def _state(self) -> ClusterState:

@@ -1,4 +1,7 @@
-"""Documents as Extended JSON that a person can edit. Each value shows its BSON type, and an unchanged one keeps it."""
+"""Converts documents into Extended JSON that a person can edit, and back.
+
+The text shows the BSON type of each value, and a value that the person leaves unchanged keeps its stored bytes.
+"""
 
 import json
 import re
@@ -37,22 +40,22 @@ _INVALID: Final = (ValueError, TypeError, LookupError, ArithmeticError, Attribut
 
 
 def line_of_value(value: Any) -> str:
-    """A value in one line."""
+    """Convert a value into one line of Extended JSON."""
     return _line(_plain(value))
 
 
 def text_of_document(content: bytes) -> str:
-    """Stored BSON, with a line for each field."""
+    """Convert stored BSON into Extended JSON, with a line for each field."""
     return _lines(_plain(decode_exactly(content)), "")
 
 
 def parsed(text: str) -> Document:
-    """A filter or a new document. Names need no quotes, and `ObjectId("...")` works. Raises InvalidRequest."""
+    """Parse a filter or a new document. Names need no quotes, and `ObjectId("...")` works. Raises InvalidRequest."""
     return _merged(None, text)
 
 
 def edited(content: bytes, text: str) -> bytes:
-    """The BSON for the edited text of a document. Unchanged values keep their bytes. Raises ZkvError."""
+    """Return the BSON for the edited text of a document. Unchanged values keep their bytes. Raises ZkvError."""
     return encode_exactly(_merged(decode_exactly(content), text))
 
 
@@ -69,7 +72,10 @@ def _merged(stored: Document | None, text: str) -> Document:
 
 
 def _shallow(plain: Any) -> Any:
-    """Parsed JSON, unless it is too deep for a document. `_kept` can encode a value once for each level above it."""
+    """Return parsed JSON, or raise InvalidRequest if it is too deep for a document.
+
+    The check comes before `_kept`, which can encode a value once for each level above it.
+    """
     try:
         check_depth(plain, -_TYPE_LEVELS)
     except DocumentError as error:
@@ -89,7 +95,7 @@ def _without_repetitions(fields: list[tuple[str, Any]]) -> Document:
 
 
 def _kept(stored: Any, plain: Any) -> Any:
-    """The value of parsed JSON, with each part of `stored` that it has left as it was."""
+    """Convert parsed JSON into a value. Each part whose text has not changed is taken from `stored`."""
     if stored is not None and _line(_plain(stored)) == _line(plain):
         return stored
     if isinstance(plain, list):
@@ -103,9 +109,10 @@ def _kept(stored: Any, plain: Any) -> Any:
 
 
 def _sources(items: list[Any], lines: list[str]) -> list[Any]:
-    """The stored item that each line of an edited array stands for, or None. Items with equal texts keep their order.
+    """Return for each element of an edited array the stored item that it stands for, or None.
 
-    Raises InvalidRequest if an edited item can have moved, and its text alone would give it other types.
+    `lines` has the texts of the elements. Items with equal texts keep their order. Raises InvalidRequest if an edited
+    item can have moved, and its text alone would give it other types.
     """
     texts = [line_of_value(item) for item in items]
     if len(texts) == len(lines) and sum(map(ne, texts, lines)) < 2:
@@ -123,7 +130,7 @@ def _sources(items: list[Any], lines: list[str]) -> list[Any]:
 
 
 def _plain(value: Any) -> Any:
-    """Relaxed Extended JSON, but a 64-bit integer is marked."""
+    """Convert a value into relaxed Extended JSON, except that a 64-bit integer keeps its `$numberLong`."""
     if isinstance(value, Verbatim):
         return _plain(value.decoded)
     if isinstance(value, dict):

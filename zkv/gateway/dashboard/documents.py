@@ -1,4 +1,7 @@
-"""The documents of a collection in the console. The name of a document is the BSON of its `_id`, in hexadecimal."""
+"""Lists, reads and edits the documents of a collection for the console.
+
+The page names a document by the BSON of its `_id`, in hexadecimal.
+"""
 
 import asyncio
 from collections.abc import Callable, Mapping
@@ -30,14 +33,17 @@ _CHANGES: Final = {"insert": "inserted", "update": "updated", "replace": "replac
 
 
 class Documents:
-    """See Source. `namespace`: DATABASE.COLLECTION."""
+    """A collection as a `Source`. `namespace` is DATABASE.COLLECTION."""
 
     def __init__(self, commands: MongoCommands, namespace: str) -> None:
         self._commands = commands
         self._database, _, self._collection = namespace.partition(".")
 
     async def page(self, search: str, cursor: str | None) -> Shown:
-        """The documents that match a filter. Without a useful index, in the order of `_id` and a part at a time."""
+        """List the next documents that match a filter.
+
+        If no index helps, the search reads the collection in the order of `_id`, a part for each request.
+        """
         spec = await _converted(parsed, search) if search.strip() else {}
         if cursor is None:
             cursor = _FROM if await self._reads_all(spec) else f"{_SKIP}0"
@@ -48,7 +54,7 @@ class Documents:
         return {"items": [*map(listed, found)], "cursor": f"{_SKIP}{skip + len(found)}" if has_more else None}
 
     async def item(self, name: str, element: str | None, search: str, cursor: str | None) -> Shown | None:
-        """One document."""
+        """Read one document as Extended JSON."""
         content = await self._read(name, {})
         if content is None:
             return None
@@ -77,7 +83,7 @@ class Documents:
         return edit.name
 
     async def changes(self, search: str) -> Changes:
-        """The events of a change stream, without their documents."""
+        """Follow the change stream of the collection. The changes name their documents, and lack their content."""
         if search:
             raise InvalidRequest("the changes of a collection take no filter")
         pipeline = [{"$changeStream": {}}, {"$project": {"operationType": 1, "documentKey": 1}}]
@@ -103,7 +109,7 @@ class Documents:
         return await self._commands(self._database, command)
 
     async def _find(self, count: int, **options: Any) -> tuple[list[bytes], bool]:
-        """Up to `count` documents, and whether further ones can match."""
+        """Return up to `count` documents, and whether further ones can match."""
         limit = {"limit": count + 1, "batchSize": count + 2, "maxTimeMS": int(limits.CONSOLE_QUERY_S_MAX * 1_000)}
         found, is_cut = await self._commands.first_batch(self._database, {"find": self._collection, **limit, **options})
         return found[:count], is_cut or len(found) > count
@@ -132,7 +138,10 @@ class Documents:
         return any(one["type"] == "collection" and "collation" not in one["options"] for one in found)
 
     async def _walk(self, spec: Document, start: str) -> Shown:
-        """Each step finds the `_id` at the end of a window, and then the matches within it."""
+        """Search without an index, a window of documents at a time.
+
+        Each step finds the `_id` at the end of the next window, and then the matches within the window.
+        """
         items, time = list[Shown](), SearchTime()
         cursor: str | None = start
         while cursor is not None and len(items) < limits.CONSOLE_PAGE_ITEMS:
@@ -155,7 +164,7 @@ class Documents:
 
 
 def listed(content: bytes) -> Shown:
-    """A document in a list. One of a view can lack an `_id`, and then has no name."""
+    """Describe a document for a list. A document of a view can lack an `_id`; then it has no name."""
     shown: Shown = {"label": "no _id", "bytes": len(content)}
     if len(content) <= _PREVIEW_BYTES:
         text = line_of_value({name: value for name, value in decode(content).items() if name != "_id"})
@@ -167,7 +176,7 @@ def listed(content: bytes) -> Shown:
 
 
 def named(identity: bytes) -> Shown:
-    """The name and the label of the document with this BSON of its `_id`."""
+    """Return the name and the readable label of a document, from the BSON of its `_id`."""
     value = decode(identity)["_id"]
     return {"name": identity.hex(), "label": str(value) if isinstance(value, ObjectId) else line_of_value(value)}
 
@@ -190,7 +199,7 @@ def _new_content(text: str) -> bytes:
 
 
 def _beginning(content: bytes) -> str:
-    """The small fields of a large document. Others would take long to convert."""
+    """Show the small fields of a large document, and only the sizes of others, which would take long to convert."""
     lines, left = ["{"], limits.CONSOLE_SHOWN_BYTES
     for name, part in single_fields(content):
         text = line_of_value(decode(part)[name]) if len(part) <= left else f"… {len(part)} bytes"
@@ -209,7 +218,7 @@ def _editable(content: bytes) -> Shown:
 
 
 def _is_kept(content: bytes) -> bool:
-    """Whether each object has each name once."""
+    """Whether JSON can express the document: no object in it has a field name twice."""
 
     def is_plain(value: Any) -> bool:
         if isinstance(value, dict):

@@ -1,4 +1,4 @@
-"""The request rates and latencies of the last hour. Each gateway keeps its own in memory, from its start on."""
+"""Keeps the request rates and latencies of the last hour. Each gateway has its own in memory, from its start on."""
 
 import asyncio
 from collections import deque
@@ -17,7 +17,7 @@ Answers = Mapping[str, Statistics | None]
 
 
 class _Node(msgspec.Struct):
-    """`reads` and `writes` count since the start of the process."""
+    """The part of a node's status that the history uses. `reads` and `writes` count since the node's start."""
 
     reads: int = 0
     writes: int = 0
@@ -25,7 +25,7 @@ class _Node(msgspec.Struct):
 
 
 class Point(NamedTuple):
-    """The mean rates since the point before, and the 99th percentiles of the slowest node."""
+    """One sample: the cluster's mean rates since the previous sample, and the 99th percentiles of its slowest node."""
 
     at_s: float
     reads_per_s: float
@@ -35,7 +35,7 @@ class Point(NamedTuple):
 
 
 class History:
-    """The points of the last CONSOLE_HISTORY_S. There are none for a time in which no node answered."""
+    """The points of the last CONSOLE_HISTORY_S seconds. A time in which no node answered has no points."""
 
     def __init__(self) -> None:
         self._points: deque[Point] = deque()
@@ -50,7 +50,7 @@ class History:
             await asyncio.sleep(limits.CONSOLE_SAMPLE_S)
 
     def add(self, answers: Answers, now_s: float) -> None:
-        """Add a point. A node that has restarted since the last one counts from zero."""
+        """Add a point from these statuses. A node that has restarted since the previous point counts from zero."""
         nodes = {
             name: msgspec.convert(one, _Node) for name, one in answers.items() if one and one.get("role") == "node"
         }
@@ -65,7 +65,7 @@ class History:
             self._points.popleft()
 
     def points(self, now_s: float) -> list[Point]:
-        """The points, with times relative to now: the clock of a browser can differ."""
+        """Return the points with their times relative to now, because the clock of a browser can differ."""
         recent = [one for one in self._points if one.at_s >= now_s - limits.CONSOLE_HISTORY_S]
         return [one._replace(at_s=round(one.at_s - now_s, 1)) for one in recent]
 

@@ -1,4 +1,4 @@
-"""The most requested keys of the cluster, by the names that their users know."""
+"""Converts the most requested rows of the cluster into the row keys, Redis keys and documents that users know."""
 
 from collections.abc import Callable, Mapping
 from typing import Final
@@ -25,7 +25,7 @@ SHOWN_MAX: Final = 10
 
 
 def reported(answers: Answers) -> list[HotKey]:
-    """The hot keys of all nodes, the hottest first. A node of release 0.2.0 reports none."""
+    """Return the hot keys that the nodes report, the hottest first. A node of release 0.2.0 reports none."""
     lists = [msgspec.convert(one.get("requested_keys", []), list[HotKey]) for one in answers.values() if one]
     return sorted([key for some in lists for key in some], reverse=True)
 
@@ -33,7 +33,10 @@ def reported(answers: Answers) -> list[HotKey]:
 async def readable(
     found: list[HotKey], may_read: Callable[[str], bool], collections: Mapping[bytes, Namespace], client: AsyncClient
 ) -> list[Shown]:
-    """The rows, Redis keys and documents among them that a user may read. `collections`: those of the user, by id."""
+    """Return the rows, Redis keys and documents in `found` that a user may read, up to SHOWN_MAX.
+
+    `collections` has the collections that the user may read, by their ids.
+    """
     shown: list[Shown] = []
     for rate, table, text in found:
         key, item = bytes.fromhex(text), None
@@ -50,7 +53,7 @@ async def readable(
 
 
 async def _document(client: AsyncClient, key: bytes, namespace: Namespace | None) -> Shown | None:
-    """The key does not tell the `_id`, so the row is read."""
+    """Describe the document in a hot row. The row's key does not tell the `_id`, so this reads the row."""
     if namespace is None or keys.SLASH not in key or keys.kind_of(key) != keys.DOCUMENT:
         return None
     request = ops.get_entry(key, table=keys.TABLE)

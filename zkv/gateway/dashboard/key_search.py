@@ -35,7 +35,7 @@ class KeySearch:
         self.rows_per_read = SCAN_PAGE_ROWS_MAX
         self._glob = _glob_of(text) if _WILDCARD.search(text) else None
         if self._glob is not None:
-            self.prefix = commonprefix([self.literal, self._glob.prefix])  # noqa: RUF071  keys, not paths
+            self.prefix = commonprefix([self.literal, self._glob.prefix]) or b""  # noqa: RUF071  keys, not paths
             self.rows_per_read = min(self.rows_per_read, _COST_PER_READ // self._glob.cost)
 
     @property

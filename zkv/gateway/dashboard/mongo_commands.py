@@ -24,14 +24,14 @@ _TEMPORARY: Final = (Code.HostUnreachable, Code.IngressRequestRateLimitExceeded,
 
 
 class MongoCommands:
-    """The commands of one user. Documents in replies are not decoded until they are used."""
+    """Runs MongoDB commands with the login of one user. Documents in replies are not decoded until they are used."""
 
     def __init__(self, gateway: Gateway, login: Login | None, host: str) -> None:
         self._gateway = gateway
         self._peer = Peer(0, "", f"{host}:0", "console", login)
 
     async def __call__(self, database: str, command: Mapping[str, Any]) -> Mapping[str, Any]:
-        """The reply of a command. Raises ZkvError, also for an error of a write."""
+        """Execute a command, and return its reply. Raises ZkvError, also for an entry of `writeErrors`."""
         try:
             request = await self._parsed(encode_reply({**command, "$db": database}, 0, reply_id=1))  # the same frame
         except InvalidCommand as error:
@@ -48,7 +48,7 @@ class MongoCommands:
             return (await parse_in_turns(frame))[0]
 
     async def first_batch(self, database: str, command: Mapping[str, Any]) -> tuple[list[bytes], bool]:
-        """The first documents of a command with a cursor, and whether it has further ones."""
+        """Return the first batch of a command with a cursor, and whether there is more. The cursor is closed."""
         cursor = (await self(database, command))["cursor"]
         self.close_cursor(cursor["id"])
         return [bytes(document.raw) for document in cursor["firstBatch"]], bool(cursor["id"])
@@ -59,7 +59,7 @@ class MongoCommands:
 
     @asynccontextmanager
     async def transaction(self) -> AsyncIterator[Mapping[str, Any]]:
-        """The fields for the commands of a transaction. It commits unless the block raises."""
+        """Yield the fields that make commands part of one transaction. It commits unless the block raises."""
         session = machine.token_bytes(16)
         fields = {"lsid": {"id": Binary(session, 4)}, "txnNumber": Int64(1), "autocommit": False}
         try:

@@ -1,4 +1,4 @@
-"""What the page shows of a cluster, as server-sent events."""
+"""Selects what the console's overview shows of the cluster's state, and encodes it as server-sent events."""
 
 from collections.abc import Iterator, Mapping
 from itertools import islice
@@ -73,14 +73,15 @@ def picture_of(state: ClusterState) -> Picture:
 
 
 def event(name: str, data: object) -> bytes:
-    """A server-sent event."""
+    """Encode one server-sent event, with its data as one line of JSON."""
     return b"event: %b\ndata: %b\n\n" % (name.encode(), _encode(data))
 
 
 def shard_event(before: ShardRows | None, after: ShardRows) -> bytes:
-    """An event with all shards, or one with those that changed; nothing if none did.
+    """Encode the event that brings the page's list of shards up to date, or return nothing if no shard has changed.
 
-    `before` is what the page has; None: nothing.
+    `before` has the shards that the page got last, or is None for a new page. The event has only the changed shards,
+    unless shards were added, removed or reordered: then it has all.
     """
     if before is None or list(before) != list(after):
         return event("shards", list(after.values()))
@@ -103,7 +104,7 @@ def _selected(row: Row, names: tuple[str, ...]) -> Row:
 
 
 def _conditions(row: Row) -> list[str]:
-    """What is unusual about a node."""
+    """List what is unusual about a node, such as a full disk."""
     found = [str(row["duty"])] if row["duty"] != "serving" else []
     return [*found, *(["disk full"] if row["disk_full"] else []), *(["slow"] if row["slow"] else [])]
 

@@ -1,4 +1,4 @@
-"""The page of the dashboard: one response without other files."""
+"""Builds the console's page as one response that contains its style and its scripts."""
 
 from base64 import b64encode
 from functools import cache
@@ -14,7 +14,7 @@ _FILES: Final = ("html", "css", "js", "overview.js", "json.js", "item.js", "queu
 
 @cache
 def page() -> Response:
-    """The page with its style and script. A browser runs no other script in it, whatever the tables contain."""
+    """Return the page. Its security policy allows only its own script, so stored data can never run as a script."""
     folder = files(__package__)
     document, style, *scripts = (folder.joinpath(f"page.{name}").read_text("utf-8") for name in _FILES)
     script = "\n".join(scripts)
@@ -38,5 +38,5 @@ def page() -> Response:
 
 
 def _source(text: str) -> str:
-    """The digest by which a browser knows an allowed style or script."""
+    """Return the digest by which the security policy allows a style or script."""
     return f"'sha256-{b64encode(sha256(text.encode()).digest()).decode()}'"

@@ -26,7 +26,7 @@ _ERRORS: Final[dict[str, Callable[[str], ZkvError]]] = {
 
 
 class RedisCommands:
-    """One session. The methods raise ZkvError for an error reply. After TooLarge, it cannot be used any more."""
+    """One Redis session of the console. An error reply raises ZkvError. After TooLarge, the session is unusable."""
 
     def __init__(self, new_session: NewSession, host: str) -> None:
         self._reader = hiredis.Reader()
@@ -34,7 +34,7 @@ class RedisCommands:
         self.session = new_session(Wire(self._receive, self._has_room, lambda: None, f"{host}:0"))
 
     async def __call__(self, *words: Word) -> Any:
-        """The reply of a command."""
+        """Execute a command, and return its reply."""
         encoded = [word if isinstance(word, bytes) else str(word).encode() for word in words]
         self._reply_bytes = 0
         self._receive(await self.session.handle(encoded))
@@ -53,7 +53,7 @@ class RedisCommands:
         return str(version)
 
     async def transact(self, commands: Sequence[Command]) -> bool:
-        """Execute the commands together. False: the watched key has changed, and none was executed."""
+        """Execute the commands as one transaction. If the watched key has changed, execute none and return False."""
         await self("MULTI")
         for command in commands:
             await self(*command)
@@ -68,13 +68,13 @@ class RedisCommands:
             self._reader.feed(data)
 
     def _has_room(self) -> bool:
-        """Otherwise the session stops to send a large string, as to a client that has disconnected."""
+        """Whether the reply is within its limit. If not, the session stops sending, as for a disconnected client."""
         return self._reply_bytes <= limits.REPLY_BYTES_MAX
 
 
 @contextmanager
 def redis_commands(new_session: NewSession, database: int, login: Login | None, host: str) -> Iterator[RedisCommands]:
-    """A session of this user in a database."""
+    """Open a session in a database, with the login of a user."""
     commands = RedisCommands(new_session, host)
     commands.session.rights.login, commands.session.database, commands.session.name = login, database, b"console"
     try:

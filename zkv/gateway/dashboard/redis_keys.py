@@ -1,4 +1,7 @@
-"""The keys of a Redis database in the console. Lists come from the metadata rows; all else is commands."""
+"""Lists, reads and edits the keys of a Redis database for the console.
+
+A search scans the metadata rows of the keys directly. Reads and edits of one key are Redis commands.
+"""
 
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractContextManager, suppress
@@ -25,7 +28,7 @@ _ATTEMPTS_MAX: Final = 10  # of an edit, while other clients change other elemen
 
 
 class RedisKeys:
-    """See Source. `client` has the rights of the user, and so have the sessions that `connect` makes."""
+    """A Redis database as a `Source`. `client` and the sessions from `connect` have the rights of the user."""
 
     def __init__(
         self, client: AsyncClient, table: str, connect: Callable[[], Awaitable[AbstractContextManager[RedisCommands]]]
@@ -61,7 +64,7 @@ class RedisKeys:
         return {"items": [], "cursor": None}
 
     async def item(self, name: str, element: str | None, search: str, cursor: str | None) -> Shown | None:
-        """A string, a page of the elements of a collection, or one element."""
+        """Read a string, a page of the elements of a collection, or one element."""
         key = bytes_of(name)
         with await self._connect() as redis:
             if await redis("TYPE", key) == b"none":  # WATCH would write a marker
@@ -100,12 +103,15 @@ class RedisKeys:
         raise Conflict(f"other clients have changed the key during {_ATTEMPTS_MAX} attempts", advice="try again")
 
     def changes(self, search: str) -> Changes:
-        """The changes of the keys with a prefix. Each write of a key writes its head row."""
+        """Follow the changes of the keys that a search finds. Each write of a key also writes its metadata row."""
         return row_changes(self._client, self._table, b"", partial(_change, KeySearch(search)))
 
 
 async def _commands(redis: RedisCommands, edit: Edit, key: bytes, kind: str, version: str) -> list[Command]:
-    """`version`: empty if there is no key. An edit with a `type` creates the key, or replaces a string."""
+    """Check the condition of an edit, and return the commands that make it.
+
+    `version` is that of the key, or empty if the key does not exist. Only an edit with a `type` can create the key.
+    """
     value, element = bytes_of(edit.value), None if edit.element is None else bytes_of(edit.element)
     if element is None or edit.type is not None:
         edit.require_seen(version)
@@ -147,7 +153,7 @@ def _listed(row_key: bytes, row: StoredValue, now_ms: int) -> Shown | None:
 
 
 def _element(element: Element) -> Shown:
-    """An element whose name does not fit into a URL cannot be opened."""
+    """Describe an element for a list. If its name is too long for a URL, it gets a label and cannot be opened."""
     name, value = element
     if len(name) > r.KEY_BYTES_MAX:
         return {"label": preview_of(name), "preview": preview_of(value)}

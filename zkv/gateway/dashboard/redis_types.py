@@ -1,7 +1,7 @@
 """For each type of Redis collection, the commands that list, read, set and delete its elements.
 
-An element has a name and a value: field and value of a hash, index and value of a list, twice the member of a set,
-member and score of a sorted set, id and fields of a stream.
+The console treats each element as a name with a value. These are the field and value of a hash, the index and value of
+a list, the member and score of a sorted set, and the id and fields of a stream entry. The member of a set is both.
 """
 
 from collections.abc import Awaitable, Callable
@@ -21,9 +21,11 @@ _SEARCHED_ELEMENTS: Final = 500  # by one command
 
 
 class CollectionType(NamedTuple):
-    """The functions get the key, then the name of an element, then its value.
+    """How the console handles one type of collection.
 
-    `page` gets the key, the search and the cursor. `read` returns None for a missing element. `add` is for such a one.
+    `length` is the command that counts the elements. `page` gets the key, the search and the cursor. The other
+    functions get the key, the name of an element and, if they write one, its value. `read` returns None for a missing
+    element. `add` writes a missing element, and `replace` an existing one.
     """
 
     length: str
@@ -53,14 +55,14 @@ def _pairs(words: list[bytes]) -> list[Element]:
 
 
 async def _list_page(redis: RedisCommands, key: bytes, search: KeySearch, cursor: str | None) -> Page:
-    """The search is the first index."""
+    """Read a page of a list. The text of the search is the index at which to begin."""
     start = a.number(cursor or search.literal.decode("latin-1") or None, "the index") or 0
     values = await redis("LRANGE", key, start, start + limits.CONSOLE_PAGE_ITEMS)
     return _cut([(b"%d" % index, value) for index, value in enumerate(values, start)], str(start + len(values) - 1))
 
 
 async def _sorted_page(redis: RedisCommands, key: bytes, search: KeySearch, cursor: str | None) -> Page:
-    """Without a search, in the order of the scores."""
+    """Read a page of a sorted set. Without a search, the members are in the order of their scores."""
     if search.literal:
         return await _scanned(redis, "ZSCAN", key, search, cursor)
     start = a.number(cursor, "the cursor") or 0
@@ -69,13 +71,13 @@ async def _sorted_page(redis: RedisCommands, key: bytes, search: KeySearch, curs
 
 
 async def _stream_page(redis: RedisCommands, key: bytes, search: KeySearch, cursor: str | None) -> Page:
-    """The search is the first id."""
+    """Read a page of a stream. The text of the search is the id at which to begin."""
     entries = await redis("XRANGE", key, cursor or search.literal or "-", "+", "COUNT", limits.CONSOLE_PAGE_ITEMS + 1)
     return _cut([(name, _fields(words)) for name, words in entries], entries[-1][0].decode() if entries else "")
 
 
 def _cut(found: list[Element], last: str) -> Page:
-    """`last`: the cursor of the last element, which shows that there is a further page."""
+    """Make a page. Callers read one element more than fits; if it exists, its cursor `last` begins the next page."""
     return (found[:-1], last) if len(found) > limits.CONSOLE_PAGE_ITEMS else (found, None)
 
 
@@ -109,12 +111,12 @@ def _set_score(key: bytes, member: bytes, score: bytes) -> list[Command]:
 
 
 def _replace_member(key: bytes, member: bytes, new: bytes) -> list[Command]:
-    """The set is never empty in between, so it keeps its TTL."""
+    """Add the new member first, so that the set is never empty and keeps its TTL."""
     return [("SADD", key, new), *([("SREM", key, member)] if new != member else [])]
 
 
 def _delete_index(key: bytes, index: bytes) -> list[Command]:
-    """Redis deletes from a list only by value."""
+    """Redis deletes from a list only by value. So replace the element with a unique value, and delete that."""
     mark = b"deleted-" + machine.token_bytes(16).hex().encode()
     return [("LSET", key, index, mark), ("LREM", key, 1, mark)]
 

@@ -1,4 +1,4 @@
-"""The rows of a table in the console."""
+"""Lists, reads and edits the rows of a table for the console."""
 
 from collections.abc import Callable
 from functools import partial
@@ -19,7 +19,7 @@ from zkv.limits import KEY_BYTES_MAX
 
 
 def ttl_s_of(text: str) -> float | None:
-    """The TTL of an edit; None: never. Raises InvalidRequest."""
+    """Parse the TTL of an edit. `never` gives None. Raises InvalidRequest."""
     ttl_s = None if text == "never" else a.duration_s(text, "the TTL")
     if ttl_s is not None and ttl_s < 0.001:
         raise InvalidRequest("the TTL must be at least 1ms", advice="give `never` for no TTL")
@@ -33,7 +33,7 @@ def require_user_table(table: str) -> None:
 
 
 class Rows:
-    """See Source. `client` has the rights of the user."""
+    """A table as a `Source`. `client` has the rights of the user."""
 
     def __init__(self, client: AsyncClient, table: str) -> None:
         require_user_table(table)
@@ -55,7 +55,7 @@ class Rows:
         return await scanned_page(self._client, scan, show, first)
 
     async def item(self, name: str, element: str | None, search: str, cursor: str | None) -> Shown | None:
-        """The value, version and TTL of a row."""
+        """Read the value, version and TTL of a row."""
         key = bytes_of(name)
         entry = await self._entry(key)
         if entry is None:
@@ -64,7 +64,7 @@ class Rows:
         return {"name": line_of(key), "seen": str(entry.version), "ttl_s": entry.ttl_s, **content}
 
     async def edit(self, edit: Edit) -> str:
-        """Write on the condition of the version. A new value keeps the TTL that the row has at that moment."""
+        """Write the row if it still has the version that the user saw. A new value keeps the row's present TTL."""
         if edit.type is not None or edit.element is not None:
             raise InvalidRequest("a row has no type and no elements")
         key, table = bytes_of(edit.name), self._table
@@ -101,7 +101,7 @@ class Rows:
 async def row_changes(
     client: AsyncClient, table: str, prefix: bytes, show: Callable[[bytes, StoredValue | None], Shown | None]
 ) -> Changes:
-    """The changes of a table. `show` returns None for one to skip."""
+    """Follow the changes of the rows with a prefix. `show` converts a change, or returns None to skip it."""
     feed = client.watch(prefix or None, table=table, timeout_s=QUIET_S)
     await feed.begin()
     while True:

@@ -1,4 +1,7 @@
-"""What the console does with a source of data: a table, a Redis database or a collection."""
+"""The interface of a source, which is a table, a Redis database or a collection, and what all sources share.
+
+An item is a row, a Redis key or a document of a source.
+"""
 
 import asyncio
 from collections.abc import AsyncGenerator, Callable
@@ -19,10 +22,12 @@ QUIET_S: Final = 5.0  # without changes; then a stream sends an empty list, so t
 
 
 class Edit(msgspec.Struct, forbid_unknown_fields=True):
-    """A change of one item. All texts have the escapes of `texts`.
+    """A change of one item, as the page sends it. Its texts have the escapes of the module `texts`.
 
-    `seen`: what the item's `seen` was when the user read it; empty: there is no item; ANY: no condition.
-    `ttl`: a time such as 30s, or `never`; None: it stays. `element`: the part of a Redis key of the type `type`.
+    `seen` is the condition of the edit: the value of `seen` that the user got with the item. If it is empty, the item
+    must not exist. ANY sets no condition.
+    `ttl` is a time such as 30s, or `never`. None keeps the present TTL.
+    `type` is the type of a Redis key, and `element` names the field, member, index or entry to change.
     """
 
     action: Literal["set", "delete", "expire"]
@@ -43,20 +48,23 @@ class Source(Protocol):
     """One source, opened for one request. The methods raise ZkvError."""
 
     async def page(self, search: str, cursor: str | None) -> Shown:
-        """`items`, and the `cursor` of further ones. The work is bounded, so a page with a cursor can be empty."""
+        """Return the next `items` that a search finds, and the `cursor` for further ones.
+
+        The work of a request is bounded, so a page with a cursor can be empty.
+        """
 
     async def item(self, name: str, element: str | None, search: str, cursor: str | None) -> Shown | None:
-        """One item, or None. Only a Redis key has elements, for which the other arguments are."""
+        """Return one item, or None. The other arguments choose elements of a Redis key; other items have none."""
 
     async def edit(self, edit: Edit) -> str:
         """Make the change, and return the name of the item."""
 
     def changes(self, search: str) -> Changes:
-        """The changes from now on."""
+        """Follow the changes from now on."""
 
 
 def changed(how: str = "was changed") -> ConditionFailed:
-    """The error of an edit that would overwrite what its user has not seen."""
+    """Return the error for an edit that would overwrite something that its user has not seen."""
     return ConditionFailed(f"it {how}" if how == "exists already" else f"it {how} after it was read")
 
 
@@ -76,7 +84,10 @@ class SearchTime:
 async def scanned_page(
     client: AsyncClient, scan: Scan, show: Callable[[bytes, StoredValue], Shown | None], items: list[Shown]
 ) -> Shown:
-    """Add rows to `items` until the page is full, or the time is over. `show` returns None for a row to skip."""
+    """Continue a scan and add its rows to `items`, until the page is full or the time of the request is over.
+
+    `show` converts a row into an item, or returns None to skip the row.
+    """
     time = SearchTime()
     while (request := scan.next_request()) is not None:
         page = await client.ask(request)

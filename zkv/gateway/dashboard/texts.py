@@ -1,4 +1,4 @@
-r"""Stored bytes as text that a person can edit, and back, without loss.
+r"""Converts stored bytes into text that a person can edit, and back, without loss.
 
 Invalid UTF-8 and invisible characters become `\xNN` for each byte. That is the only escape, so other backslashes stay
 as they are, and a stored JSON text looks as it was written.
@@ -21,22 +21,22 @@ _PREVIEW_BYTES: Final = 200
 
 
 def line_of(data: bytes) -> str:
-    """A name, in one line."""
+    """Convert a name into one line of text. Line feeds and tabs become escapes too."""
     return _IN_LINE.sub(_escaped, data.decode(errors="surrogateescape"))
 
 
 def text_of(data: bytes) -> str:
-    """A value. It keeps line feeds and tabs. A carriage return is an escape, because browsers would drop it."""
+    """Convert a value into text. Line feeds and tabs stay. A carriage return is escaped: browsers would drop it."""
     return _IN_TEXT.sub(_escaped, data.decode(errors="surrogateescape"))
 
 
 def preview_of(data: bytes) -> str:
-    """The beginning of a value, for a list."""
+    """Convert the beginning of a value into text for a list."""
     return text_of(data[:_PREVIEW_BYTES]) + ("…" if len(data) > _PREVIEW_BYTES else "")
 
 
 def bytes_of(text: str) -> bytes:
-    """The reverse of `line_of` and `text_of`. Raises InvalidRequest."""
+    """Convert a result of `line_of` or `text_of` back into its bytes. Raises InvalidRequest."""
     try:
         data = text.encode()
     except UnicodeEncodeError as error:
@@ -45,7 +45,10 @@ def bytes_of(text: str) -> bytes:
 
 
 def value_of(data: bytes, size: int | None = None) -> dict[str, object]:
-    """A value for the editor. `size`: that of the whole value, if `data` can be only its beginning."""
+    """Describe a value for the editor. If it is too large to edit, `fixed` says so, and only its beginning is shown.
+
+    `size` is the size of the whole value, for a caller that may have read only its beginning.
+    """
     size = len(data) if size is None else size
     if size > limits.CONSOLE_VALUE_BYTES_MAX or size > len(data):
         return {"value": text_of(data[: limits.CONSOLE_SHOWN_BYTES]), "bytes": size, "fixed": too_large()}
@@ -53,12 +56,12 @@ def value_of(data: bytes, size: int | None = None) -> dict[str, object]:
 
 
 def too_large() -> str:
-    """Why a value cannot be edited."""
+    """Return the sentence that tells the user why a large value cannot be edited."""
     return f"Only the beginning is shown. The console edits up to {limits.CONSOLE_VALUE_BYTES_MAX} bytes."
 
 
 def digest_of(data: bytes | None) -> str:
-    """What an edit names as the content that its user has seen. Empty: there is none."""
+    """Return the digest by which an edit names the content that its user has seen. Missing content has an empty one."""
     return "" if data is None else blake2b(data, digest_size=16).hexdigest()
 
 

@@ -10,10 +10,10 @@ import pytest
 
 from zkv.errors import InvalidRequest
 from zkv.files import documents, row
-from zkv.files.columns import Mark
+from zkv.files.column_types import Mark
 from zkv.files.documents import Typing, read_documents, write_documents
 from zkv.files.formats import Format, Reading
-from zkv.files.spreadsheet import GUARD
+from zkv.files.formula_guards import GUARD
 
 
 def read(content: bytes, form: Format = Format.csv, *typing: Any) -> tuple[list[dict[str, Any]], str]:

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from zkv import limits
 from zkv.errors import InvalidRequest
 from zkv.files.formats import Format, read_lines, write_long_row, write_row
-from zkv.files.spreadsheet import BYTE_ORDER_MARK, GUARD
+from zkv.files.formula_guards import BYTE_ORDER_MARK, GUARD
 
 PIECES = [one.encode() for one in [*"=+-@;,'\" \t\r\n1a\u2060\uff1d\ufeff", GUARD, "\x10", "\x10b"]] + [b"\xe9"]
 TEXTS = st.lists(st.sampled_from(PIECES), max_size=6).map(b"".join)

@@ -15,7 +15,7 @@ from zkv.documents.errors import DocumentError
 from zkv.documents.meter import Hold
 from zkv.errors import Overloaded
 from zkv.gateway import limits
-from zkv.gateway.http.budget import Budget, SharedBudget
+from zkv.gateway.http.reply_budget import Budget, SharedBudget
 from zkv.gateway.mongo.cursors import Cursors, OpenCursor
 from zkv.gateway.mongo.owners import Owner, memory_shares
 from zkv.gateway.redis.cluster.cluster_rows import ClusterRows

@@ -18,6 +18,7 @@ from zkv import limits
 from zkv.errors import InvalidRequest
 from zkv.files.csv_layout import Layout, has_content, has_titles, layout_of
 from zkv.files.encoding import BINARY, HEAD_BYTES
+from zkv.files.formula_guards import GUARD, guarded, unguarded
 from zkv.files.row import (
     EXACT,
     Line,
@@ -30,7 +31,6 @@ from zkv.files.row import (
     has_other_encoding,
     long_line,
 )
-from zkv.files.spreadsheet import GUARD, guarded, unguarded
 
 _FIELD_CHARACTERS_MAX = 2 * limits.VALUE_BYTES_MAX
 _EXACT_TEXT = EXACT.decode()

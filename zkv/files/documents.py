@@ -10,12 +10,12 @@ from tempfile import SpooledTemporaryFile
 from typing import IO, Any, BinaryIO, Final, NamedTuple
 
 from zkv.errors import InvalidRequest
-from zkv.files.columns import Column, Mark
+from zkv.files.column_types import Column, Mark
 from zkv.files.csv_file import csv_layout, read_csv
 from zkv.files.encoding import utf8_source
 from zkv.files.formats import Format, Reading, read_lines
+from zkv.files.formula_guards import BYTE_ORDER_MARK, escaped, guarded
 from zkv.files.row import ALL_FIELDS, Line
-from zkv.files.spreadsheet import BYTE_ORDER_MARK, escaped, guarded
 
 _MEMORY_BYTES_MAX: Final = 1024 * 1024  # of the rows that wait for a second pass; further ones go to a temporary file
 Document = dict[str, Any]

@@ -14,7 +14,7 @@ class LargeReplies:
     def __init__(self) -> None:
         self._lock = asyncio.Lock()
 
-    async def turn(self, size: int) -> None:
+    async def wait_to_encode(self, size: int) -> None:
         """Wait until so many bytes may be encoded. Other clients are served first."""
         must_pause = size > LARGE_BYTES and self._lock.locked()
         async with self._lock:

@@ -38,7 +38,7 @@ HANDSHAKES_MAX = 2_000  # This limits the number of TLS handshakes at the same t
 # This limits the number of TLS handshakes of one client address at the same time. Further connections are closed.
 HANDSHAKES_PER_ADDRESS_MAX = 1_000
 
-TURN_S = 0.001  # how long the commands of one connection run before the other connections have their turns
+TIME_SLICE_S = 0.001  # how long the commands of one connection run before the other connections have their turns
 LOG_PAUSE_S = 60.0  # between two log lines of one kind that clients cause
 
 # Logins

@@ -15,7 +15,7 @@ from zkv.errors import StartError
 from zkv.gateway import limits
 from zkv.gateway.access.certificate import Certificate
 from zkv.gateway.access.tls_connections import TlsConnections
-from zkv.gateway.connections.registry import Connections
+from zkv.gateway.connections.connection_limits import Connections
 
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 

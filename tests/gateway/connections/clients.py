@@ -7,8 +7,8 @@ import bson
 from tests.gateway.mongo.frames import message, section
 from tests.gateway.redis.memory_rows import MemoryRows
 from zkv.gateway.access.access import Access
+from zkv.gateway.http.error_responses import problem, refusal
 from zkv.gateway.http.messages import Response
-from zkv.gateway.http.problems import problem, refusal
 from zkv.gateway.http.server import HttpServer
 from zkv.gateway.mongo.call import Gateway
 from zkv.gateway.mongo.connection import Connection

@@ -26,7 +26,7 @@ from zkv.core.access.rules import Right
 from zkv.gateway import client_log, limits
 from zkv.gateway.http.connection import Pending
 from zkv.gateway.http.messages import Response
-from zkv.gateway.http.reader import RequestReader
+from zkv.gateway.http.request_reader import RequestReader
 from zkv.gateway.mongo import connection as mongo_connection
 from zkv.gateway.mongo import large_commands
 from zkv.gateway.mongo import limits as mongo_limits
@@ -64,7 +64,7 @@ async def test_a_connection_above_the_limit_gets_the_error_of_its_protocol(monke
 @in_loop
 async def test_a_long_pipeline_lets_other_connections_run(monkeypatch, protocol):
     readings = itertools.count()
-    monkeypatch.setattr(machine, "monotonic_s", lambda: next(readings) * limits.TURN_S / 20)
+    monkeypatch.setattr(machine, "monotonic_s", lambda: next(readings) * limits.TIME_SLICE_S / 20)
     client, counts = MemoryGateway().connect(protocol), [0]
     client.connection.data_received(PING[protocol] * 700)
     while counts[-1] < 700:
@@ -150,7 +150,7 @@ async def test_a_large_request_needs_a_login(protocol):
 
 @in_loop
 async def test_a_large_first_request_with_a_password_can_wait_for_its_turn(monkeypatch):
-    monkeypatch.setattr(limits, "TURN_S", 0.0)
+    monkeypatch.setattr(limits, "TIME_SLICE_S", 0.0)
     client = with_users().connect("http")
     await client.send(upload("http", 2_000_000, b"Authorization: Basic YWRhOmFkYWFkYQ==\r\n"))
     await until(lambda: not client.connection._unread)

@@ -5,8 +5,8 @@ from collections.abc import Callable
 
 from zkv.gateway.access.access import Access
 from zkv.gateway.http.connection import Answer, HttpConnection
+from zkv.gateway.http.error_responses import problem, refusal
 from zkv.gateway.http.messages import Request
-from zkv.gateway.http.problems import problem, refusal
 from zkv.gateway.http.server import HttpServer
 
 

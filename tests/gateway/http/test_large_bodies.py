@@ -48,7 +48,7 @@ def outcomes(text: bytes) -> list[object]:
 @pytest.mark.slow
 @pytest.mark.parametrize("slice_bytes", [2, 7, 1_000])
 def test_slices_give_the_result_of_one_call(slice_bytes: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(large_bodies, "SLICE_BYTES", slice_bytes)
+    monkeypatch.setattr(large_bodies, "CHUNK_BYTES", slice_bytes)
     for text in [one.encode() for one in TEXTS]:
         assert None not in outcomes(text)
         for at in range(len(text) + 1):
@@ -68,7 +68,7 @@ def test_slices_give_the_result_of_one_call(slice_bytes: int, monkeypatch: pytes
     ids=["string", "spaces", "item", "lists"],
 )
 def test_no_text_is_read_without_pauses(text: bytes, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(large_bodies, "SLICE_BYTES", 100)
+    monkeypatch.setattr(large_bodies, "CHUNK_BYTES", 100)
     assert run(large_bodies.decoded(text, Charge()))[1] >= 90
 
 

@@ -6,14 +6,14 @@ import pytest
 
 from tests.gateway.http.memory_gateway import MemoryGateway
 from zkv.gateway.dashboard import page
-from zkv.gateway.http import overview
+from zkv.gateway.http import monitoring
 
 
 @pytest.mark.parametrize("path", ["/", "/openapi.json"])
 def test_request_reads_no_file(monkeypatch: pytest.MonkeyPatch, path: str) -> None:
     page.page.cache_clear()
-    overview._schemas.cache_clear()
+    monitoring._schemas.cache_clear()
     gateway = MemoryGateway()
-    for module in (page, overview):
+    for module in (page, monitoring):
         monkeypatch.setattr(module, "files", lambda package: pytest.fail("the event loop waits for the disk"))
     assert asyncio.run(gateway.send(f"GET {path}")).status == 200

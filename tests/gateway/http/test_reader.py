@@ -5,10 +5,10 @@ import random
 import pytest
 
 from tests.fuzz.gateways.mutations import damaged
-from zkv.gateway.connections.connection import SLICE_BYTES
+from zkv.gateway.connections.connection import CHUNK_BYTES
 from zkv.gateway.http.limits import BODY_BYTES_MAX, HEAD_BYTES_MAX
 from zkv.gateway.http.messages import Request
-from zkv.gateway.http.reader import Refused, RequestReader
+from zkv.gateway.http.request_reader import Refused, RequestReader
 
 PIPELINED = (
     b"PUT /a?w=1 HTTP/1.1\r\nHost: h\r\nContent-Length: 3\r\n\r\nabc"
@@ -19,18 +19,18 @@ PIPELINED = (
 CHUNKS = b"PUT / HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n1\r\nx\r\n0\r\n"
 
 
-def read(data: bytes, size: int = SLICE_BYTES) -> RequestReader:
+def read(data: bytes, size: int = CHUNK_BYTES) -> RequestReader:
     reader = RequestReader()
     for start in range(0, len(data), size):
         reader.feed(data[start : start + size])
     return reader
 
 
-def requests_of(data: bytes, size: int = SLICE_BYTES) -> list[Request]:
+def requests_of(data: bytes, size: int = CHUNK_BYTES) -> list[Request]:
     return [request for request, _ in read(data, size).requests]
 
 
-@pytest.mark.parametrize("size", [1, 7, 64, SLICE_BYTES])
+@pytest.mark.parametrize("size", [1, 7, 64, CHUNK_BYTES])
 def test_pipelined_requests_are_read_from_pieces_of_any_size(size: int) -> None:
     requests = requests_of(PIPELINED, size)
     assert [(request.method, request.target, request.body) for request in requests] == [
@@ -55,7 +55,7 @@ def test_an_offer_of_another_protocol_is_ignored() -> None:
     ]
 
 
-@pytest.mark.parametrize("size", [1, 9, SLICE_BYTES])
+@pytest.mark.parametrize("size", [1, 9, CHUNK_BYTES])
 @pytest.mark.parametrize(
     "body", [b"Content-Length: 3\r\n\r\nabc", b"Transfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n0\r\n\r\n"]
 )
@@ -95,7 +95,7 @@ def test_damaged_requests_give_the_same_result_from_any_pieces(seed: int) -> Non
     assert [one.body for one in requests_of(b"".join(samples))] == [inner, inner, b"", b"a", b""]
     for _ in range(100):
         data = damaged(rng, b"".join(rng.choices(samples, k=3)), rng.choice(samples))[:2_000]
-        assert outcome(data, 1) == outcome(data, rng.randrange(2, 60)) == outcome(data, SLICE_BYTES), data
+        assert outcome(data, 1) == outcome(data, rng.randrange(2, 60)) == outcome(data, CHUNK_BYTES), data
 
 
 def test_trailers_are_no_headers() -> None:
@@ -126,7 +126,7 @@ def test_only_a_client_without_a_sent_body_waits_for_continue() -> None:
             413,
         ),
         (b"PUT / HTTP/1.1\r\nHost: h\r\nExpect: money\r\n\r\n", 417),
-        (b"GET /" + b"a" * (HEAD_BYTES_MAX + SLICE_BYTES), 431),
+        (b"GET /" + b"a" * (HEAD_BYTES_MAX + CHUNK_BYTES), 431),
         (b"GET / HTTP/1.1\r\n" + b"A: b\r\n" * 10_000, 431),
         (b"GET / HTTP/1.1\r\nHost: h\r\nA: %b\r\n\r\n" % (b"b" * 40_000), 431),
         (CHUNKS + b"A: b\r\n" * 10_000, 431),

@@ -18,9 +18,9 @@ from zkv.errors import AccessDeniedError
 from zkv.gateway.access import logins
 from zkv.gateway.access.access import Access
 from zkv.gateway.http.call import Call
-from zkv.gateway.http.guard import Guard
+from zkv.gateway.http.error_responses import problem
 from zkv.gateway.http.messages import Request, Response
-from zkv.gateway.http.problems import problem
+from zkv.gateway.http.request_checks import Guard
 from zkv.gateway.http.router import Router
 from zkv.gateway.http.routes import Route
 

@@ -62,9 +62,9 @@ def backup(
         path = location.address(name)
     with o.connected(address, timeout) as client:
         access = saved_access(client) if (not chosen if users is None else users) else ArchivedAccess()
-        with client.snapshot(*chosen) as view:
-            header = header_of(client, view, created_s, access, only=chosen)
-            rows = save(_stdout(keys) if location is None else location.writing(name), client, view, header)
+        with client.snapshot(*chosen) as snapshot:
+            header = header_of(client, snapshot, created_s, access, only=chosen)
+            rows = save(_stdout(keys) if location is None else location.writing(name), client, snapshot, header)
         deleted = _prune(location, policy, name, chosen) if location is not None and policy is not None else []
         if why := record_success(client, "partial" if chosen else "full", created_s):
             note(f"zkv: the metric of the last backup is not updated: {why}")
@@ -86,11 +86,11 @@ def saved_access(client: zkv.Client) -> ArchivedAccess:
 
 
 def header_of(
-    client: zkv.Client, view: Snapshot, created_s: int, access: ArchivedAccess, *, only: Sequence[str] = ()
+    client: zkv.Client, snapshot: Snapshot, created_s: int, access: ArchivedAccess, *, only: Sequence[str] = ()
 ) -> Header:
     """The header of a backup of this snapshot. `only`: its tables, unless it has all."""
-    tables = tuple([archived_table(info, pins) for info, pins in view.contents.tables.values()])
-    header = Header(created_s, view.contents.newest, tables, access)
+    tables = tuple([archived_table(info, pins) for info, pins in snapshot.contents.tables.values()])
+    header = Header(created_s, snapshot.contents.newest, tables, access)
     found = archived_quotas(client, {table.name for table in tables})
     if found is None:
         note("zkv: quotas are not saved: no coordinator replies")
@@ -98,10 +98,10 @@ def header_of(
     return HeaderWithQuotas(**structs.asdict(header), quotas=quotas) if quotas else header
 
 
-def save(target: AbstractContextManager[BinaryIO], client: zkv.Client, view: Snapshot, header: Header) -> int:
+def save(target: AbstractContextManager[BinaryIO], client: zkv.Client, snapshot: Snapshot, header: Header) -> int:
     """Write the backup, with a progress bar. Returns the number of rows."""
     with target as file, progress("rows saved", None, None) as report:
-        return write_archive(file, header, contents(client, view, header.tables), report)
+        return write_archive(file, header, contents(client, snapshot, header.tables), report)
 
 
 @contextmanager

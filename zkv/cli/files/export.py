@@ -19,7 +19,7 @@ from zkv.core.shard.large_values.messages import LargeValue, StoredValue
 from zkv.errors import ConditionFailed, InvalidRequest
 from zkv.files.documents import write_documents
 from zkv.files.formats import Format, write_long_row, write_row
-from zkv.files.spreadsheet import BYTE_ORDER_MARK
+from zkv.files.formula_guards import BYTE_ORDER_MARK
 
 
 def export_rows(

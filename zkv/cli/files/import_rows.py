@@ -16,7 +16,7 @@ from zkv.cli.interrupts import InterruptFlag
 from zkv.cli.render import data_input, data_output, note, print_json
 from zkv.client.callback_client import CallbackClient
 from zkv.errors import InvalidRequest
-from zkv.files.columns import Mark
+from zkv.files.column_types import Mark
 from zkv.files.documents import Typing, read_documents
 from zkv.files.formats import CSV_FORMATS, Format, Reading, format_of, read_lines, write_row, write_tsv
 from zkv.files.loader import Loader

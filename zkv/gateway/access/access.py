@@ -16,7 +16,7 @@ from zkv.gateway.access.certificate import Certificate
 from zkv.gateway.access.logins import Login, Logins
 from zkv.gateway.access.tls_connections import Accept, TlsConnections, accept_plain
 from zkv.gateway.background import until_multiple_s
-from zkv.gateway.connections.registry import Connections
+from zkv.gateway.connections.connection_limits import Connections
 from zkv.server.audit import AuditLog
 
 log = logging.getLogger("zkv")

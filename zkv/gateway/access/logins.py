@@ -91,7 +91,7 @@ class Logins:
 
     async def check(self, user: str, password: str, rules: AccessRules, host: str) -> Login:
         """Check a password. Raises LoginRefused, after a while."""
-        await self._require_turn(host, user)
+        await self._require_below_limit(host, user)
         if len(f"{user}{password}".encode(errors="replace")) > limits.LOGIN_BYTES_MAX:
             self.count_failure(user, host)
         elif login := await self._login(user, password, rules, host):
@@ -115,7 +115,7 @@ class Logins:
 
     async def finish_scram(self, conversation: ServerLogin, proof: bytes, host: str) -> tuple[Login, bytes]:
         """Check the client's proof. Returns the login and the reply. Raises LoginRefused, after a while."""
-        await self._require_turn(host, conversation.user)
+        await self._require_below_limit(host, conversation.user)
         try:
             reply = conversation.verify(proof)
         except LoginRefused as error:
@@ -174,7 +174,7 @@ class Logins:
         if self._audit is not None:
             self._audit.write(event, user, host)
 
-    async def _require_turn(self, host: str, user: str) -> None:
+    async def _require_below_limit(self, host: str, user: str) -> None:
         """Checks in progress count as failures. So at the limit, an attempt waits for those of its address."""
         while (wait_s := self._failures.wait_s(host, user)) and (check := self._last_check(network_of(host))):
             await asyncio.wait([check])

@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 from zkv.gateway import client_log, limits
 from zkv.gateway.access.certificate import Certificate, reason_of
-from zkv.gateway.connections.registry import Connections, ConnectionSet
+from zkv.gateway.connections.connection_limits import Connections, ConnectionSet
 
 NewProtocol = Callable[[], asyncio.Protocol]
 # Gets the name of the protocol, and returns the protocol object of an accepted connection.

@@ -12,17 +12,17 @@ from typing import Any, Final, cast
 
 from zkv.gateway import client_log, limits
 from zkv.gateway.client_log import UnexpectedError
-from zkv.gateway.connections.registry import SMALL_BYTES, ConnectionSet
+from zkv.gateway.connections.connection_limits import SMALL_BYTES, ConnectionSet
 from zkv.gateway.connections.send_queue import queued_bytes
-from zkv.gateway.connections.unsent import PART_BYTES, Unsent
+from zkv.gateway.connections.unsent_replies import PART_BYTES, Unsent
 from zkv.net import machine
 from zkv.server.slow_log import SLOW_LOG
 
-SLICE_BYTES: Final = 16 * 1024  # parsed at once at most
+CHUNK_BYTES: Final = 16 * 1024  # parsed at once at most
 _OBJECT_BYTES: Final = 64  # the memory of a slice beside its content
 _UNREAD_BYTES: Final = 64 * 1024  # with more, the socket is not read
 UNCOUNTED_BYTES: Final = 2 * 1024  # a usual command is too small to be worth counting
-_PARTS_PER_TURN: Final = 8
+_PARTS_PER_FLUSH: Final = 8
 _LINGER_S: Final = 2.0  # without input; then a client that was still sending has had time to read the last reply
 
 
@@ -86,7 +86,7 @@ class Connection(asyncio.Protocol, ABC):
 
     @abstractmethod
     def _parse(self, data: bytes) -> None:
-        """Read the next bytes, at most SLICE_BYTES."""
+        """Read the next bytes, at most CHUNK_BYTES."""
 
     @abstractmethod
     def _proceed(self) -> None:
@@ -115,7 +115,7 @@ class Connection(asyncio.Protocol, ABC):
     def _begin(self) -> None:
         """The connection is open."""
 
-    def _turn_away(self) -> None:
+    def _refuse_connection(self) -> None:
         """There are too many connections. Called in place of `_begin`."""
         self.abort()
 
@@ -148,7 +148,7 @@ class Connection(asyncio.Protocol, ABC):
             self._begin()
         else:
             self.stop_input()
-            self._turn_away()
+            self._refuse_connection()
 
     def data_received(self, data: bytes) -> None:
         """Keep the bytes, and parse as many as the protocol wants."""
@@ -156,12 +156,12 @@ class Connection(asyncio.Protocol, ABC):
             self._still_sends = True
             return
         self.active_s = machine.monotonic_s()
-        if len(data) <= SLICE_BYTES and not self._unread and self._wants_input():  # the usual case, for speed
+        if len(data) <= CHUNK_BYTES and not self._unread and self._wants_input():  # the usual case, for speed
             self.advance(data)
             return
-        slices = [data[at : at + SLICE_BYTES] for at in range(0, len(data), SLICE_BYTES)]
-        self._unread += slices
-        self._unread_bytes += len(data) + _OBJECT_BYTES * len(slices)
+        chunks = [data[at : at + CHUNK_BYTES] for at in range(0, len(data), CHUNK_BYTES)]
+        self._unread += chunks
+        self._unread_bytes += len(data) + _OBJECT_BYTES * len(chunks)
         self.advance()
 
     def eof_received(self) -> bool:
@@ -194,7 +194,7 @@ class Connection(asyncio.Protocol, ABC):
         """The client has read. asyncio fails if its transport is closed within this call."""
         self.active_s = machine.monotonic_s()
         self._buffered_bytes = 0
-        self._loop.call_soon(self._flush_on)
+        self._loop.call_soon(self._continue_flush)
 
     # Called by the set of connections -------------------------------------------------------------------------------
 
@@ -272,10 +272,10 @@ class Connection(asyncio.Protocol, ABC):
         self._is_scheduled = False
         self.advance()
 
-    def is_turn_over(self, seconds: float) -> bool:
+    def is_time_slice_over(self, seconds: float) -> bool:
         """Count time that the connection has used. True: let the other connections run before it goes on."""
         self._worked_s += seconds
-        if self._worked_s < limits.TURN_S:
+        if self._worked_s < limits.TIME_SLICE_S:
             return False
         self._worked_s = 0.0
         return True
@@ -292,7 +292,7 @@ class Connection(asyncio.Protocol, ABC):
             began_s, data = machine.monotonic_s(), self._unread.popleft()
             self._unread_bytes -= len(data) + _OBJECT_BYTES
             self._parse(data)
-            if self.is_turn_over(machine.monotonic_s() - began_s):
+            if self.is_time_slice_over(machine.monotonic_s() - began_s):
                 self.advance_later()
 
     def set_blocked(self, is_blocked: bool) -> None:
@@ -355,15 +355,15 @@ class Connection(asyncio.Protocol, ABC):
 
     def _flush(self) -> None:
         """Give the transport as much as it takes. It gets no long reply at once: with TLS, it would hide its size."""
-        for _ in range(_PARTS_PER_TURN):
+        for _ in range(_PARTS_PER_FLUSH):
             if self._unsent.size and not self._buffered_bytes and not self._transport.is_closing():
                 self.active_s = machine.monotonic_s()
                 self._transport.write(self._unsent.take())
         self.can_write = not self._unsent.size and not self._buffered_bytes
         if self._unsent.size and not self._buffered_bytes and not self._transport.is_closing():
-            self._loop.call_soon(self._flush_on)
+            self._loop.call_soon(self._continue_flush)
 
-    def _flush_on(self) -> None:
+    def _continue_flush(self) -> None:
         had_unsent = bool(self._unsent.size)
         self._flush()
         if self._is_closed and had_unsent and not self._unsent.size:

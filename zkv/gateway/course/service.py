@@ -23,10 +23,10 @@ from zkv.gateway.course.ring import Ring
 from zkv.gateway.course.values import to_json
 from zkv.gateway.http.call import Call
 from zkv.gateway.http.connection import Answer, HttpConnection
-from zkv.gateway.http.guard import Guard
+from zkv.gateway.http.error_responses import LoginRequired, headers_of, status_of
 from zkv.gateway.http.messages import Response
-from zkv.gateway.http.problems import LoginRequired, headers_of, status_of
-from zkv.gateway.http.reader import Refused
+from zkv.gateway.http.request_checks import Guard
+from zkv.gateway.http.request_reader import Refused
 from zkv.gateway.http.router import Router
 from zkv.gateway.http.routes import Needs, Route
 from zkv.gateway.http.server import HttpServer

@@ -34,7 +34,7 @@ from zkv.gateway.http import arguments as a
 from zkv.gateway.http import limits
 from zkv.gateway.http.call import Call
 from zkv.gateway.http.messages import EVENTS, STREAM_HEADERS, Response, to_json
-from zkv.gateway.http.overview import shared_statuses
+from zkv.gateway.http.monitoring import shared_statuses
 from zkv.gateway.http.routes import Needs, Route
 from zkv.gateway.http.shared_result import SharedResult
 from zkv.gateway.http.tables import current_map

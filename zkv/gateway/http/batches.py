@@ -14,10 +14,10 @@ from zkv.core.client.retry_policy import is_temporary, not_sent
 from zkv.errors import InvalidRequest, ZkvError
 from zkv.gateway.http import arguments as a
 from zkv.gateway.http import large_bodies, rows
-from zkv.gateway.http.budget import Budget
 from zkv.gateway.http.call import Call
+from zkv.gateway.http.error_responses import members, status_of
 from zkv.gateway.http.messages import Response, to_json
-from zkv.gateway.http.problems import members, status_of
+from zkv.gateway.http.reply_budget import Budget
 from zkv.gateway.http.transactions import TransactionBody, once_of, once_of_large, open_tables, run
 from zkv.limits import BATCH_OPERATIONS_MAX
 
@@ -90,7 +90,7 @@ async def transaction(call: Call) -> Response:
     request, charge = call.request, Charge()
     try:
         text = request.body if request.incoming is None else await large_bodies.received(request.incoming, charge)
-        if len(text) > large_bodies.SLICE_BYTES:
+        if len(text) > large_bodies.CHUNK_BYTES:
             once, body = await once_of_large(request, text), await large_bodies.decoded(text, charge)
         else:
             once, body = once_of(request, text), a.from_json(bytes(text), _transaction_body)

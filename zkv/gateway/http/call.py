@@ -12,11 +12,11 @@ from zkv.errors import AccessDeniedError, ZkvError
 from zkv.gateway.access.access import Access
 from zkv.gateway.access.caller import Caller
 from zkv.gateway.access.logins import Login
-from zkv.gateway.http.budget import Budget, SharedBudget
 from zkv.gateway.http.caller_client import CallerClient, Use
 from zkv.gateway.http.connection import Answer, Later, Pending
+from zkv.gateway.http.error_responses import LoginRequired
 from zkv.gateway.http.messages import Request, Response
-from zkv.gateway.http.problems import LoginRequired
+from zkv.gateway.http.reply_budget import Budget, SharedBudget
 from zkv.gateway.http.routes import Needs, Route
 
 T = TypeVar("T")

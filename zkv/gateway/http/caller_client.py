@@ -18,7 +18,7 @@ from zkv.core.protocol.messages import CreateTable, DropTable
 from zkv.core.shard.atomic_batch import CheckVersion
 from zkv.errors import ZkvError
 from zkv.gateway.http import limits
-from zkv.gateway.http.budget import Budget
+from zkv.gateway.http.reply_budget import Budget
 
 T = TypeVar("T")
 Use = tuple[Right, str]  # of a table

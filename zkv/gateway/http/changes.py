@@ -10,8 +10,8 @@ from zkv.core.client.changefeeds.changefeed import Change
 from zkv.errors import ZkvError
 from zkv.gateway.http import arguments as a
 from zkv.gateway.http.call import Call
+from zkv.gateway.http.error_responses import members, status_of
 from zkv.gateway.http.messages import EVENTS, NDJSON, STREAM_HEADERS, Response
-from zkv.gateway.http.problems import members, status_of
 from zkv.gateway.http.router import table_name
 from zkv.gateway.http.rows import row_of
 

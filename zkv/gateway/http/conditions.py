@@ -8,8 +8,8 @@ import re
 from typing import Final, NamedTuple
 
 from zkv.errors import ConditionFailed, InvalidRequest
+from zkv.gateway.http.error_responses import UnsupportedCoding
 from zkv.gateway.http.messages import Request
-from zkv.gateway.http.problems import UnsupportedCoding
 
 TAG_HEADERS: Final = frozenset([b"if-match", b"if-none-match"])
 HEADERS: Final = TAG_HEADERS | {b"if-unmodified-since", b"content-range", b"content-encoding"}  # for `require_usable`

@@ -13,9 +13,9 @@ from zkv.gateway import limits as gateway_limits
 from zkv.gateway.client_log import UnexpectedError
 from zkv.gateway.connections.connection import Connection
 from zkv.gateway.http import limits
+from zkv.gateway.http.error_responses import LOGIN_HEADERS
 from zkv.gateway.http.messages import Request, Response, encode
-from zkv.gateway.http.problems import LOGIN_HEADERS
-from zkv.gateway.http.reader import Refused, RequestReader
+from zkv.gateway.http.request_reader import Refused, RequestReader
 from zkv.net import machine
 from zkv.server.slow_log import SLOW_LOG
 
@@ -121,7 +121,7 @@ class HttpConnection(Connection):
     def _input_ended(self) -> None:
         self._is_gone, self.active_s = True, machine.monotonic_s()
 
-    def _turn_away(self) -> None:
+    def _refuse_connection(self) -> None:
         self._refuse(Refused(503, "the gateway has too many connections"))
 
     def _refuse_memory(self, reason: str) -> None:
@@ -208,7 +208,7 @@ class HttpConnection(Connection):
                 return
             began_s = machine.monotonic_s()
             self._begin_request(*requests.popleft(), began_s)
-            if requests and self.is_turn_over(machine.monotonic_s() - began_s):
+            if requests and self.is_time_slice_over(machine.monotonic_s() - began_s):
                 self.advance_later()
         if requests:
             return
@@ -366,7 +366,7 @@ class HttpConnection(Connection):
                 before_s, self.active_s = self.active_s, machine.monotonic_s()
                 if not self.can_write:
                     await self.writable()
-                elif self.is_turn_over(self.active_s - before_s):
+                elif self.is_time_slice_over(self.active_s - before_s):
                     await asyncio.sleep(0)
         if is_chunked:
             self.write(b"0\r\n\r\n")

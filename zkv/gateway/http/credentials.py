@@ -7,8 +7,8 @@ from zkv.core.access.scram import LoginRefused
 from zkv.errors import Overloaded
 from zkv.gateway.access.access import Access
 from zkv.gateway.access.logins import Login, LoginPostponed
+from zkv.gateway.http.error_responses import LoginRequired
 from zkv.gateway.http.messages import Request
-from zkv.gateway.http.problems import LoginRequired
 
 _KEPT_MAX: Final = 16  # a proxy sends the requests of several users
 _KEPT_BYTES_MAX: Final = 1024  # of one header

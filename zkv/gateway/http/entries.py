@@ -18,15 +18,15 @@ from zkv.core.client.operations import VersionedValue
 from zkv.core.client.request import KeyRequest
 from zkv.core.shard.large_values.messages import LargeValue, StoredValue
 from zkv.errors import ConditionFailed, Unavailable, ValueReplaced, ZkvError
-from zkv.gateway.connections.incoming import Incoming, discard_later, transfer_charge, upload_parts
+from zkv.gateway.connections.incoming_values import Incoming, discard_later, transfer_charge, upload_parts
 from zkv.gateway.http import arguments as a
 from zkv.gateway.http import limits
 from zkv.gateway.http.call import Call
 from zkv.gateway.http.conditions import ANY, TAG_HEADERS, UNCONDITIONAL, Conditions, conditions_of, unmet
 from zkv.gateway.http.connection import Answer, Later
-from zkv.gateway.http.guard import finished
+from zkv.gateway.http.error_responses import problem, simple_problem
 from zkv.gateway.http.messages import JSON, Response, to_json
-from zkv.gateway.http.problems import problem, simple_problem
+from zkv.gateway.http.request_checks import finished
 from zkv.gateway.http.router import table_name
 from zkv.gateway.http.rows import Condition, Increment, row_of
 from zkv.gateway.http.transactions import TransactionBody, once_of, run

@@ -14,12 +14,12 @@ import msgspec
 from zkv.budget import Charge
 from zkv.core.client.transactions.transaction import require_transaction_size
 from zkv.errors import InvalidRequest, TooLarge
-from zkv.gateway.connections.incoming import Incoming
+from zkv.gateway.connections.incoming_values import Incoming
 from zkv.gateway.http import arguments as a
 from zkv.gateway.http import limits, rows
 from zkv.gateway.http.transactions import TransactionBody
 
-SLICE_BYTES: Final = 256 * 1024
+CHUNK_BYTES: Final = 256 * 1024
 ITEM_BYTES: Final = 500  # the memory of an item with its result, beside its key and value; also its share of a slice
 _CHARACTER_BYTES_MAX: Final = 4  # in a str
 _SPACES: Final = re.compile(rb"[ \t\r\n]*+")
@@ -69,7 +69,7 @@ class _Reader:
         self._text = text
         self._charge = charge
         self._at = 0
-        self._pause_at = SLICE_BYTES
+        self._pause_at = CHUNK_BYTES
 
     async def peek(self) -> bytes:
         """The next byte that is no space; b"": there is none."""
@@ -153,8 +153,8 @@ class _Reader:
         """Skip what matches, but at most one slice. Returns the next byte."""
         if self._at >= self._pause_at:
             await asyncio.sleep(0)
-            self._pause_at = self._at + SLICE_BYTES
-        match = pattern.match(self._text, self._at, self._at + SLICE_BYTES)
+            self._pause_at = self._at + CHUNK_BYTES
+        match = pattern.match(self._text, self._at, self._at + CHUNK_BYTES)
         assert match is not None
         self._at = match.end()
         return bytes(self._text[self._at : self._at + 1])

@@ -8,7 +8,7 @@ from urllib.parse import parse_qsl
 import msgspec
 
 from zkv.errors import InvalidRequest
-from zkv.gateway.connections.incoming import Incoming
+from zkv.gateway.connections.incoming_values import Incoming
 
 JSON: Final = "application/json"
 NDJSON: Final = "application/x-ndjson"

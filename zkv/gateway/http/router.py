@@ -4,8 +4,8 @@ from collections.abc import Iterable
 from urllib.parse import unquote_to_bytes
 
 from zkv.errors import InvalidRequest
+from zkv.gateway.http.error_responses import simple_problem
 from zkv.gateway.http.messages import Request, Response
-from zkv.gateway.http.problems import simple_problem
 from zkv.gateway.http.routes import Route
 
 

@@ -6,7 +6,7 @@ import msgspec
 
 from zkv.core.shard.large_values.messages import LargeValue, StoredValue
 from zkv.errors import InvalidRequest, TooLarge
-from zkv.gateway.http.budget import Budget
+from zkv.gateway.http.reply_budget import Budget
 
 T = TypeVar("T")
 Row = dict[str, object]

@@ -10,7 +10,7 @@ from zkv.gateway.access.access import Access
 from zkv.gateway.background import until_multiple_s
 from zkv.gateway.http.connection import Handler, HttpConnection
 from zkv.gateway.http.messages import Response
-from zkv.gateway.http.reader import Refused
+from zkv.gateway.http.request_reader import Refused
 
 _TICK_S: Final = 1.0
 

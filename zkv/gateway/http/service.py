@@ -10,9 +10,9 @@ from zkv.gateway.dashboard.console import Console
 from zkv.gateway.dashboard.dashboard import Dashboard
 from zkv.gateway.http import batches, changes, entries, locks, tables
 from zkv.gateway.http.connection import HttpConnection
-from zkv.gateway.http.guard import Guard
-from zkv.gateway.http.overview import Overview
-from zkv.gateway.http.problems import problem, refusal
+from zkv.gateway.http.error_responses import problem, refusal
+from zkv.gateway.http.monitoring import Overview
+from zkv.gateway.http.request_checks import Guard
 from zkv.gateway.http.router import Router
 from zkv.gateway.http.routes import Needs, Route
 from zkv.gateway.http.server import HttpServer

@@ -16,8 +16,8 @@ from zkv.core.shardmap.shard_map import ShardMap
 from zkv.errors import InvalidRequest, NoSuchTable, Timeout, ZkvError
 from zkv.gateway.http import arguments as a
 from zkv.gateway.http.call import Call
+from zkv.gateway.http.error_responses import members, status_of
 from zkv.gateway.http.messages import NDJSON, Response, to_json
-from zkv.gateway.http.problems import members, status_of
 from zkv.gateway.http.router import table_name
 from zkv.gateway.http.rows import Row, encoded, row_of
 

@@ -22,8 +22,8 @@ from zkv.gateway.http import limits, rows
 from zkv.gateway.http.call import Call
 from zkv.gateway.http.caller_client import uses_in
 from zkv.gateway.http.conditions import TAG_HEADERS
+from zkv.gateway.http.error_responses import KeyReused
 from zkv.gateway.http.messages import Request
-from zkv.gateway.http.problems import KeyReused
 from zkv.limits import BATCH_OPERATIONS_MAX, VALUE_BYTES_MAX
 
 REQUESTS_TABLE: Final = "http-requests"  # by Idempotency-Key

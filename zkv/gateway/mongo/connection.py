@@ -149,7 +149,7 @@ class Connection(AnyConnection):
                 self._running, self._running_bytes = None, 0
                 if not self.can_write:
                     await self.writable()
-                if self._buffer and self.is_turn_over(machine.monotonic_s() - began_s):
+                if self._buffer and self.is_time_slice_over(machine.monotonic_s() - began_s):
                     await asyncio.sleep(0)
                 if not self._buffer or not self._has_frame():
                     break

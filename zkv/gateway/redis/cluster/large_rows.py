@@ -10,7 +10,7 @@ from zkv.client.runners import run_async
 from zkv.core.client.large_values.reads import read_range
 from zkv.core.client.large_values.uploads import Upload, end_upload
 from zkv.core.shard.large_values.messages import LargeValue, StoredValue
-from zkv.gateway.connections.incoming import upload_parts
+from zkv.gateway.connections.incoming_values import upload_parts
 from zkv.gateway.redis.cluster.events.first_changes import FirstChanges
 from zkv.gateway.redis.model.large_strings import LargeString, Part, Span
 from zkv.gateway.redis.model.row_store import RowAddress

@@ -9,7 +9,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from zkv.gateway.connections.incoming import Incoming
+from zkv.gateway.connections.incoming_values import Incoming
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.replies import RedisError
 

@@ -25,7 +25,7 @@ class TimeSlice:
     """The time for which a task may work before it lets other tasks run."""
 
     def __init__(self) -> None:
-        self._end_s = machine.monotonic_s() + limits.TURN_S
+        self._end_s = machine.monotonic_s() + limits.TIME_SLICE_S
 
     def is_over(self) -> bool:
         """Whether it is time for `pause`."""
@@ -34,7 +34,7 @@ class TimeSlice:
     async def pause(self) -> None:
         """Let other tasks run, and begin the next time slice."""
         await asyncio.sleep(0)
-        self._end_s = machine.monotonic_s() + limits.TURN_S
+        self._end_s = machine.monotonic_s() + limits.TIME_SLICE_S
 
 
 async def in_time_slices(items: Iterable[T]) -> AsyncIterator[T]:

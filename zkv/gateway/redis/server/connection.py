@@ -9,7 +9,7 @@ from zkv.gateway import client_log
 from zkv.gateway import limits as gateway_limits
 from zkv.gateway.client_log import UnexpectedError
 from zkv.gateway.connections.connection import UNCOUNTED_BYTES, Connection
-from zkv.gateway.connections.registry import ConnectionSet
+from zkv.gateway.connections.connection_limits import ConnectionSet
 from zkv.gateway.redis.engine.executor import error_reply
 from zkv.gateway.redis.engine.redelivery import Deliveries
 from zkv.gateway.redis.engine.shortcut.reads import is_get
@@ -87,7 +87,7 @@ class RedisConnection(Connection):
             self.evict(f"it has not read {limits.UNREAD_MESSAGES_BYTES_MAX} bytes of messages")
         self.write(message)
 
-    def _turn_away(self) -> None:
+    def _refuse_connection(self) -> None:
         self.write(b"-ERR max number of clients reached\r\n")
         self.close()
 
@@ -250,7 +250,7 @@ class RedisConnection(Connection):
                 self._deliveries.written(self.written_bytes)
             if self._pending:
                 self.advance()
-            if self._pending and self.is_turn_over(machine.monotonic_s() - began_s):
+            if self._pending and self.is_time_slice_over(machine.monotonic_s() - began_s):
                 await asyncio.sleep(0)
         self._task = None
         if session.is_closing:

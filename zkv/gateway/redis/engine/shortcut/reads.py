@@ -176,7 +176,7 @@ class Reads:
                 return None
             first, size = _first_rows([rows[key] for key in keys])
             if size > LARGE_BYTES and not reader.is_full:
-                await self._large_replies.turn(size)
+                await self._large_replies.wait_to_encode(size)
         except ZkvError as error:
             error.results = {}  # its traceback keeps it until a garbage collection
             if not reader.is_full:

@@ -329,7 +329,7 @@ class Session:
             await string_transfers.end_uploads(self, batch.calls)
         if batch.reply_bytes > LARGE_BYTES:
             self._replies.set(2 * batch.reply_bytes)  # it has taken effect, so it cannot be refused
-            await self.executor.large_replies.turn(batch.reply_bytes)
+            await self.executor.large_replies.wait_to_encode(batch.reply_bytes)
         return replies
 
     async def _streamed(self, replies: Sequence[Reply]) -> list[bytes]:

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 from zkv.budget import Charge
 from zkv.core.shard.large_values.messages import LargeValue
 from zkv.errors import ZkvError
-from zkv.gateway.connections.incoming import Incoming, transfer_charge
+from zkv.gateway.connections.incoming_values import Incoming, transfer_charge
 from zkv.gateway.redis.commands.registry import find_command
 from zkv.gateway.redis.engine.command_batch import Call
 from zkv.gateway.redis.engine.executor import error_reply

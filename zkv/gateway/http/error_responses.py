@@ -9,7 +9,7 @@ from zkv.documents.errors import DocumentError
 from zkv.errors import InvalidRequest, Overloaded, ZkvError
 from zkv.gateway.client_log import UnexpectedError
 from zkv.gateway.http.messages import Response, to_json
-from zkv.gateway.http.reader import Refused
+from zkv.gateway.http.request_reader import Refused
 
 
 class KeyReused(InvalidRequest):

@@ -5,7 +5,7 @@ from typing import Final
 
 import httptools
 
-from zkv.gateway.connections.incoming import Incoming
+from zkv.gateway.connections.incoming_values import Incoming
 from zkv.gateway.http import limits
 from zkv.gateway.http.messages import Request
 from zkv.limits import LARGE_VALUE_BYTES_MAX

@@ -12,13 +12,13 @@ from zkv.errors import InvalidRequest, TooLarge, ZkvError
 from zkv.gateway.access.access import Access
 from zkv.gateway.access.logins import Login
 from zkv.gateway.http import conditions, limits
-from zkv.gateway.http.budget import SharedBudget
 from zkv.gateway.http.call import Call, Failure, Shared
 from zkv.gateway.http.connection import Answer, Handler, Pending
 from zkv.gateway.http.credentials import Credentials
+from zkv.gateway.http.error_responses import members, status_of
 from zkv.gateway.http.messages import EVENTS, Request, Response, to_json
 from zkv.gateway.http.origins import require_local_name, require_own_page
-from zkv.gateway.http.problems import members, status_of
+from zkv.gateway.http.reply_budget import SharedBudget
 from zkv.gateway.http.router import Router
 from zkv.gateway.http.routes import Needs, Route
 from zkv.gateway.service import Listener

@@ -11,7 +11,7 @@ class SharedBudget:
 
     def __init__(self) -> None:
         self.charge = Charge()
-        self.turns = LargeReplies()
+        self.large_replies = LargeReplies()
 
 
 class Budget:
@@ -20,7 +20,7 @@ class Budget:
     def __init__(self, shared: SharedBudget) -> None:
         self._shared = shared
         self._size = 0
-        self._turn_bytes = 0  # since other clients were served
+        self._unpaused_bytes = 0  # since other clients were served
 
     def add(self, size: int) -> None:
         """Count more bytes."""
@@ -29,10 +29,10 @@ class Budget:
 
     async def before_work(self, size: int) -> None:
         """Call it before encoding so many bytes. If that makes much work in a row, other clients are served first."""
-        self._turn_bytes += size
-        if self._turn_bytes > LARGE_BYTES:
-            self._turn_bytes = 0
-            await self._shared.turns.turn(size)
+        self._unpaused_bytes += size
+        if self._unpaused_bytes > LARGE_BYTES:
+            self._unpaused_bytes = 0
+            await self._shared.large_replies.wait_to_encode(size)
 
     def release(self) -> None:
         """Count from zero again."""

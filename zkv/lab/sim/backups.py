@@ -1,8 +1,9 @@
-"""A simulated continuous backup into memory, whose writers are killed at any step (rule 70).
+"""A continuous backup of a simulated cluster into memory, whose writers are killed at any step (rule 70).
 
-Each point is restored. It must have whole transfers, all that was acknowledged before it began, and each row of a later
-snapshot that has not changed since. The last point must equal the cluster. The load adds rows with long TTLs, and a
-table that is dropped and created again.
+Each point of the backup is restored and checked. It must hold each transfer completely or not at all, and every write
+that was acknowledged before the point began. A later snapshot shows which rows have not changed since the point, and
+the point must have them too. The last point must equal the cluster. The load adds rows with long TTLs, and a table that
+is dropped and created again.
 """
 
 from collections.abc import Callable, Generator, Iterator, Sequence
@@ -36,13 +37,13 @@ _DAY_MS: Final = 86_400_000  # TTLs are multiples of it, so no fault of a clock 
 _POINT_US: Final = 250 * MS
 _WRITE_US: Final = 40 * MS
 _DEADLINE_MS: Final = 1_500
-_KILLED: Final = 0.01  # of the steps
+_KILLED: Final = 0.01  # the probability that a writer is killed before a step
 _FINAL_TRIES: Final = 20
 _FINAL_US: Final = 120_000 * MS
 
 
 class Row(NamedTuple):
-    """`ttl_ms` 0: it has no TTL."""
+    """A row of a snapshot or of a restored point. `ttl_ms` is 0 if the row has no TTL."""
 
     value: bytes
     version: int
@@ -53,25 +54,25 @@ State = dict[tuple[str, bytes], Row]
 
 
 class Files:
-    """A location in memory."""
+    """A backup location that keeps its files in memory."""
 
     def __init__(self) -> None:
         self.content: dict[str, bytes] = {}
 
     @contextmanager
     def writing(self, name: str) -> Iterator[BinaryIO]:
-        """See Location."""
+        """Open a new file for writing. The file exists only once the block has ended without an error."""
         file = BytesIO()
         yield file
         self.content[name] = file.getvalue()
 
     @contextmanager
     def reading(self, name: str) -> Iterator[BinaryIO]:
-        """See Location."""
+        """Open a file for reading."""
         yield BytesIO(self.content[name])
 
     def restored(self, point: Point) -> State:
-        """The rows of a point."""
+        """Return the rows that a restore of this point would write."""
         header, contents = read_point(self.reading, Timeline(self.content).chain(point.name), set())
         state: State = {}
         for content in contents:
@@ -85,7 +86,11 @@ class Files:
 
 
 class BackupLoad:
-    """Two writers of one location, and some writes. `transfers`: of all clients."""
+    """Takes backup points with two competing writers, and changes rows meanwhile.
+
+    `transfers` has the transfer loads of all clients. A point must contain the transfers that they have completed
+    before it.
+    """
 
     def __init__(self, world: World, client: SimClient, transfers: Sequence[Transfers | None]) -> None:
         self.files = Files()
@@ -101,10 +106,11 @@ class BackupLoad:
             self.files.writing,
             lambda header: header,
         )
-        self._last: dict[int, Point | None] = {}  # by writer; none after a kill
-        self._running: dict[int, SimOperation] = {}  # the writers, and the writes as number 2
+        self._last: dict[int, Point | None] = {}  # the last point of each writer; a killed writer has no entry
+        self._running: dict[int, SimOperation] = {}  # 0 and 1 are the writers of the backup; 2 changes rows
         self._written = 0
-        self._versions: dict[tuple[str, bytes], int] = {}  # of the acknowledged writes to keys that are never deleted
+        # The last acknowledged version of each key that is never deleted.
+        self._versions: dict[tuple[str, bytes], int] = {}
         self.schedules = [Schedule(world, rng, _POINT_US, self._next), Schedule(world, rng, _WRITE_US, self._write)]
 
     def _start(self, number: int, steps: Callable[[], Steps[object]]) -> None:
@@ -159,7 +165,10 @@ class BackupLoad:
         return checked_segment(self.files.reading, points[-1])[0] if points else None
 
     def _until_killed(self, steps: Steps[Point]) -> Steps[Point]:
-        """The connection of a killed writer no longer renews its snapshot."""
+        """Run the steps of a backup writer, and kill it at a random step.
+
+        Its snapshots are then closed, because the connection of a killed writer would no longer renew them.
+        """
         answer: Any = None
         snapshots: list[int] = []
         while self._rng.random() >= _KILLED:
@@ -187,7 +196,7 @@ class BackupLoad:
             raise InvariantViolation(f"the point {point.name.file} lacks the writes of {lost or markers - one}")
 
     def compare_last(self) -> Steps[str]:
-        """Take a point between two equal snapshots. Returns how it differs from them."""
+        """Take a point between two equal snapshots. Return how it differs from them, or "" if it is equal."""
         detail = "the rows keep changing"
         for _ in range(_FINAL_TRIES):
             try:
@@ -204,7 +213,7 @@ class BackupLoad:
 
 
 def check_backups(world: World, client: SimClient, load: BackupLoad) -> str:
-    """How a last point differs from the cluster."""
+    """Take a last backup point after the faults. Return how it differs from the cluster, or "" if it is equal."""
     operation = SimOperation(world, client, load.compare_last(), lambda: 10_000)
     has_ended = world.run(world.now_us + _FINAL_US, lambda: not operation.is_running)
     return str(operation.result) if has_ended else "the last point of the continuous backup does not end"
@@ -218,7 +227,7 @@ def _result_or_error(request: Request[Any]) -> Generator[Request[Any], Any, obje
 
 
 def read_cluster() -> Steps[tuple[OpenSnapshot, State]]:
-    """The rows of all tables at one moment."""
+    """Read the rows of all tables from one snapshot. Return the snapshot, which is closed by then, and the rows."""
     snapshot = yield from result_of(SnapshotRequest())
     state: State = {}
     try:

@@ -21,7 +21,10 @@ _MOVE_MS = 3_000  # duration of a move without its data transfer
 
 
 class BalanceScenario(Message, frozen=True, gc=False):
-    """The simulated scenario. Hours of load: `still` constant, then `moving` changing, then `rest` constant again."""
+    """The parameters of a simulation of the balancer.
+
+    The load is constant for `still` hours, changes for `moving` hours, and is constant again for `rest` hours.
+    """
 
     seed: int = 1
     nodes: int = 100
@@ -40,7 +43,10 @@ class BalanceScenario(Message, frozen=True, gc=False):
 
 
 class HourStats(Message, frozen=True, gc=False):
-    """Statistics of one hour. The loads are those at its end, relative to a fair share."""
+    """The statistics of one simulated hour.
+
+    The `most` and `least` fields are the highest and lowest load of a node at its end, as multiples of a fair share.
+    """
 
     hour: int
     load: str
@@ -56,9 +62,9 @@ class HourStats(Message, frozen=True, gc=False):
 class Outcome(Message, frozen=True, gc=False):
     """The result of a scenario.
 
-    `moved_hot`: shards that moved again within their cooling time. `back`: replicas that returned to a node they had
-    left. `last_move_s`: time of the last move after the load became constant. `largest`: the busiest shard, in fair
-    node shares.
+    `moved_hot` counts the moves of shards whose last move was less than the cooldown ago. `back` counts the replicas
+    that returned to a node which they had left. `last_move_s` is the time from the end of the changing load to the last
+    move. `largest` is the load of the busiest shard, as a multiple of a node's fair share.
     """
 
     day: BalanceScenario

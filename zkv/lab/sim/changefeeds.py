@@ -23,7 +23,11 @@ _WRITES: Final = (Verb.PUT, Verb.PUT_IF_VERSION, Verb.PUT_IF_ABSENT, Verb.INCREM
 
 
 class Consumer:
-    """Reads the changes of one table. `begun_ns`: writes that began later must arrive; None: the feed has not begun."""
+    """Reads the changefeed of one table, and keeps the changes for the final check.
+
+    `begun_ns` is the time at which the feed began, or None before that. Each write that begins later must be in
+    `changes`.
+    """
 
     def __init__(self, world: World, client: SimClient, table: str) -> None:
         self.table = table
@@ -92,7 +96,7 @@ class Consumer:
         self._cursor = batch.cursor
 
     def _restart(self) -> None:
-        """Lose the last changes, and continue after the one before them."""
+        """Simulate a restart of the consumer: forget the last few changes, and continue at the cursor before them."""
         kept = len(self.changes) - self._rng.randrange(min(20, len(self.changes)))
         del self.changes[kept:]
         self._cursor = self.changes[-1].cursor
@@ -105,7 +109,7 @@ class Consumer:
 def check_changefeeds(
     world: World, clients: Sequence[SimClient], consumers: Sequence[Consumer], calls: Sequence[Call]
 ) -> list[str]:
-    """The changes that consumers have missed, or got twice or out of order.
+    """Return a failure for each change that a consumer has missed, or has received twice or out of order.
 
     Another client reads the rest of each feed first. It connects to every node, if there is such a client.
     """

@@ -23,7 +23,7 @@ from zkv.lab.sim.schedule import Schedule
 
 _TABLES: Final = ("scattered", "ordered")
 _LOCK: Final = b"lock"
-_PROTECTED: Final = b"under lock"  # in the other table
+_PROTECTED: Final = b"under lock"  # the row that a holder writes; it is not in the table of the lock
 _PREFIXES: Final = (b"g/", b"x/")  # on both sides of the first split of the range table
 _TTLS_MS: Final = (30, 200, 700, 2_000)
 _DEADLINES_MS: Final = (20, 300, 3_000)
@@ -31,12 +31,12 @@ _ENDLESS_MS: Final = 600_000  # a wait that misses its change is still open when
 _FINAL_MS: Final = 10_000
 _PAUSE_US: Final = 100 * MS
 _OUTSTANDING: Final = 3
-_LOCKS: Final = 0.4  # of the scripts
+_LOCKS: Final = 0.4  # the share of the scripts that take a lock
 _COUNTERS: Final = 0.1
 _COUNTER_S: Final = 3_600
-_TRANSACTIONS: Final = 0.3  # of the rows
-_ENDLESS: Final = 0.1  # of the waits for the expiry of a row
-_READS_AT = (0.5, 0.95, 1.05, 1.3)  # times the time to live
+_TRANSACTIONS: Final = 0.3  # the share of the rows that a transaction writes
+_ENDLESS: Final = 0.1  # the share of the waits for an expiry that get `_ENDLESS_MS`
+_READS_AT = (0.5, 0.95, 1.05, 1.3)  # a row is read at these multiples of its TTL
 
 # A script yields a request with its deadline and gets the result or a ZkvError. Without a request, it pauses.
 Step = tuple[object, int]
@@ -44,16 +44,16 @@ Script = Generator[Step, object, None]
 
 
 class ExpiryLoad:
-    """The locks and rows of one client, with what their requests have returned.
+    """Takes locks and writes rows with a TTL on one client, and records the results for the final check.
 
-    `clock_rate_max`: how much faster than the simulated time the clock of a node may run. None: clocks may jump ahead,
-    so a row may expire at any time.
+    `clock_rate_max` is the highest rate of a node's clock, relative to the simulated time. It is None if clocks may
+    jump ahead, so that a row may expire at any time.
     """
 
     def __init__(self, world: World, client: SimClient, clock_rate_max: float | None) -> None:
         self.holds: list[Hold] = []
         self.rows: dict[tuple[str, bytes], ExpiringRow] = {}
-        self.running = 0  # scripts
+        self.running = 0  # the number of scripts in progress
         self._world = world
         self._client = client
         self._clock_rate_max = clock_rate_max
@@ -62,7 +62,7 @@ class ExpiryLoad:
         self.schedule = Schedule(world, self._rng, _PAUSE_US, self._next)
 
     def await_expiry(self, client: SimClient) -> None:
-        """Wait with another client until each row has expired, after the last fault."""
+        """After the last fault, use `client` to wait until each row has expired."""
         self._client = client
         for (table, key), row in self.rows.items():
             self._begin(self._await_end(table, key, row))
@@ -97,7 +97,7 @@ class ExpiryLoad:
         return request, self._rng.choice(_DEADLINES_MS)
 
     def _least_ms(self, ttl_ms: int) -> int:
-        """The simulated time for which a row exists at least."""
+        """Return the shortest simulated time after which a row with this TTL may expire."""
         return 0 if self._clock_rate_max is None else int(ttl_ms / self._clock_rate_max)
 
     def _use_lock(self) -> Script:
@@ -143,7 +143,7 @@ class ExpiryLoad:
             hold.confirmed_ns = asked_ns
 
     def _count(self) -> Script:
-        """Increment a new counter three times. Each counts once, and only the one that creates it sets the TTL."""
+        """Increment a new counter three times. Each increment must count once, and only the first may set the TTL."""
         self._written += 1
         table, key = self._rng.choice(_TABLES), f"g/{self._client.name}.{self._written}/counter".encode()
         for count in range(1, 4):
@@ -160,7 +160,7 @@ class ExpiryLoad:
             raise InvariantViolation(f"the counter {key!r} has the TTL {entry.ttl_s}, not that of its creation")
 
     def _use_row(self) -> Script:
-        """Write a row with a TTL, and read it before and after that."""
+        """Write a row with a TTL, and read it before and after its expiry."""
         rng, table, ttl_ms = self._rng, self._rng.choice(_TABLES), self._rng.choice(_TTLS_MS)
         self._written += 1
         key = rng.choice(_PREFIXES) + f"{self._client.name}.{self._written}/".encode()
@@ -176,7 +176,7 @@ class ExpiryLoad:
             operation = IncrementWithTtl(key, 1, ttl_ms) if write == "increment" else PutWithTtl(key, b"", ttl_ms)
             request = commit_request((), [(one, operation) for one in tables])
         result = yield self._step(request)
-        if isinstance(result, ZkvError) and result.results:  # of an mput
+        if isinstance(result, ZkvError) and result.results:  # an mput reports a result for each key
             result = result.results[key]
         effect: Effect = result.effect if isinstance(result, ZkvError) else "done"
         for one in tables:
@@ -224,7 +224,7 @@ class ExpiryLoad:
 
 
 def check_expiry(world: World, client: SimClient, loads: Sequence[ExpiryLoad], wait_us: int) -> list[str]:
-    """What is wrong in the locks and rows of all clients. Waits until each row has expired."""
+    """Wait until each row has expired. Return the violations in the locks and rows of all clients."""
 
     def run_scripts() -> bool:
         return world.run(world.now_us + wait_us, lambda: not any(load.running for load in loads))

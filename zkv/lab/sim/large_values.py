@@ -1,8 +1,8 @@
 """Simulated large values, in pieces of a few bytes (rule 56).
 
 Clients upload values to a few keys, and store them by puts and by transactions over two tables, or abandon them. They
-read them by gets and scans. Each value repeats its own name, so a reader can tell whether it is whole. One key
-continues another with a zero, so it sorts between that one's header and its pieces.
+read them by gets and scans. Each value repeats its own name, so a reader can tell whether it is whole. The key `l/0` is
+also used with a zero byte appended. That longer key sorts between the header and the pieces of `l/0`.
 """
 
 from collections.abc import Generator, Iterable, Iterator, Sequence
@@ -30,7 +30,7 @@ from zkv.lab.sim.schedule import Schedule
 _TABLES: Final = ("scattered", "ordered")
 _PREFIX: Final = b"l/"
 _KEYS: Final = (b"l/0", b"l/0\0", b"l/1")
-_PIECE_BYTES: Final = 40  # a name fits into one piece, and two are more than a header repeats
+_PIECE_BYTES: Final = 40  # a value's name fits into one piece; two names exceed the first bytes that a header repeats
 _DEADLINES_MS: Final = (50, 300, 3_000, 3_000)
 _PAUSES_MS: Final = (0, 0, 0, 0, 300, 2_500)  # between an upload and its write; the longest can lose the pieces
 _PAUSE_US: Final = 150 * MS
@@ -38,7 +38,7 @@ _OUTSTANDING: Final = 2
 
 
 class Seen(NamedTuple):
-    """A value that was read or written, between two moments."""
+    """A version of a row that a request has read or written, with the times at which the request began and ended."""
 
     row: tuple[str, bytes]
     version: int
@@ -48,10 +48,14 @@ class Seen(NamedTuple):
 
 
 class LargeValueLoad:
-    """The large values of one client. `refused`: values whose writes have had no effect."""
+    """Uploads, reads and deletes large values on one client.
+
+    `seen` has the values that it has read or written. `refused` has the values whose writes had no effect: no read may
+    return them.
+    """
 
     def __init__(self, world: World, client: SimClient) -> None:
-        self.running = 0  # scripts
+        self.running = 0  # the number of scripts in progress
         self.seen: list[Seen] = []
         self.refused: set[bytes] = set()
         self._world = world
@@ -158,7 +162,7 @@ class LargeValueLoad:
 def check_large_values(
     world: World, loads: Sequence[LargeValueLoad], nodes: Sequence[SimNode], wait_us: int
 ) -> list[str]:
-    """What is wrong in the values that clients have read, and in the pieces that remain."""
+    """Return the violations in the values that clients have read, and in the pieces that the nodes still store."""
     if not world.run(world.now_us + wait_us, lambda: not any(load.running for load in loads)):
         return ["requests for large values have not ended"]
     if not world.run(world.now_us + wait_us, lambda: not any(one.uploads.unnamed for one in _machines(nodes))):

@@ -1,4 +1,4 @@
-"""The final checks of those kinds of load that keep their own records."""
+"""Runs the final checks of the loads that do not record their calls in the common history, and of changefeeds."""
 
 from collections.abc import Sequence
 
@@ -25,7 +25,7 @@ def check_loads(
     *,
     nodes: Sequence[SimNode],
 ) -> list[str]:
-    """The failures of transfers, transactions, locks, queues and changefeeds. `clients` read the final state."""
+    """Run the final check of each kind of load, and return all failures. `clients` are used to read the final state."""
     failures: list[str] = []
     if transfers := [load.transfers for load in loads if load.transfers is not None]:
         failures += check_transfers(world, clients[0], transfers, wait_us)

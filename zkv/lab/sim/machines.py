@@ -9,12 +9,15 @@ from zkv.lab.sim.plan import Plan
 from zkv.lab.sim.processes.node import SimNode
 
 KIND: Final = "shared machines"
-_SHARE: Final = 0.4  # of the elastic seeds
-_BUSY_CORES, _IDLE_CORES = 0.3, 0.01  # of a node with requests, and without
+_SHARE: Final = 0.4  # the share of the elastic seeds whose nodes share machines
+_BUSY_CORES, _IDLE_CORES = 0.3, 0.01  # the cores that a node uses with and without requests
 
 
 class SharedMachines:
-    """One or two machines. `limits`: lower values, so that leaders gather and spread within a run."""
+    """Puts the nodes on one or two machines, and simulates the CPU times that they read.
+
+    `limits` has lower limits for the run, so that leaders gather and spread again within its short time.
+    """
 
     def __init__(self, world: World, rng: Random) -> None:
         self.limits = {
@@ -52,7 +55,10 @@ class SharedMachines:
 
 
 def draw_machines(world: World, plan: Plan) -> SharedMachines | None:
-    """None: each node has its own machine. Only elastic runs have the balancer on, which gathering needs."""
+    """Return the machines that the nodes of this seed share, or None if each node has its own.
+
+    Only elastic runs share machines, because leaders gather only while the balancer is on.
+    """
     rng = world.rng(KIND)
     is_shared = rng.random() < _SHARE or KIND in plan.include
     return SharedMachines(world, rng) if is_shared and plan.elastic and KIND not in plan.without else None

@@ -31,17 +31,17 @@ RANGES = (("ordered", b"n/", b"n0"), ("ordered", b"w/", b"w0"))
 _DEADLINES_MS = (20, 300, 3_000)
 _FINAL_MS = 10_000
 _OUTSTANDING = 3
-_PLAIN = 0.3  # of the operations are on a single key
-_READ_ONLY = 0.25  # of the transactions
-_PAIRS = 0.4  # of the others start with one that writes what they only read: write skew
-_RANGE = 0.3  # of the transactions read a range
-_NEW_ROW_READ = 0.5  # of these write a new row into it
-_NEW_ROW = 0.1  # of the others write one
-_CRASH = 0.02  # of the commits are interrupted by the end of the client
+_PLAIN = 0.3  # the share of the operations that use one key without a transaction
+_READ_ONLY = 0.25  # the share of the transactions that write nothing
+_PAIRS = 0.4  # the probability that a second transaction writes what the first only reads: write skew
+_RANGE = 0.3  # the share of the transactions that read a range
+_NEW_ROW_READ = 0.5  # the probability that a writing transaction adds a row to the range that it has read
+_NEW_ROW = 0.1  # the probability that a writing transaction without a range adds a row
+_CRASH = 0.02  # the share of the commits during which the client crashes
 
 
 class MixedTransactions:
-    """The transactions of one client, with what they have returned."""
+    """Runs random transactions on one client, and records their reads and writes in `history`."""
 
     def __init__(self, world: World, client: SimClient, pause_us: int) -> None:
         self.history: list[Transaction] = []
@@ -113,7 +113,7 @@ class MixedTransactions:
         written: Sequence[Key] | None,
         limit_ms: int,
     ) -> None:
-        """Read the registers and ranges at the same time, then write and commit. `written` None: write nothing."""
+        """Read the registers and ranges concurrently, then write and commit. If `written` is None, write nothing."""
         one, buffer = self._new(), TransactionBuffer()
         errors: list[object] = []
         unread = [*registers, *ranges]
@@ -190,7 +190,7 @@ class MixedTransactions:
 
 
 def check_transactions(world: World, loads: Sequence[MixedTransactions], wait_us: int) -> list[str]:
-    """Why the transactions of all clients are not strictly serializable. Waits until each client has read all rows."""
+    """Let each client read all rows once more. Then return the violations of strict serializability."""
     for load in loads:
         load.read_all()
     last = [load.history[-1] for load in loads]

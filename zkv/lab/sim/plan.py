@@ -8,9 +8,10 @@ _CACHE_BURST_MS = 3_000
 
 
 class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """A run: one or more fault bursts under load, each followed by a quiet period with little load.
+    """The size of a run, and the faults and loads that it adds or leaves out.
 
-    Leaving out fault kinds, single faults or clients does not change the random draws of the others.
+    A run has one or more bursts of faults under load, with a quiet period of little load between them. Leaving out
+    fault kinds, single faults or clients does not change the random draws of the others.
     """
 
     bursts: int = 1
@@ -25,11 +26,12 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_default
     without_clients: tuple[int, ...] = ()  # clients to leave out, numbered from 1
     operations: int = 0  # maximum per client; 0: no limit
     coordinators: int = 1
-    gateways: int = 0  # with these, the loads are those of Redis and MongoDB clients (zkv.lab.sim.gateways)
+    # The number of gateways; with any, Redis and MongoDB clients make the load (zkv.lab.sim.gateways).
+    gateways: int = 0
     elastic: bool = False  # also add, drain, replace and remove nodes (zkv.lab.sim.faults.cluster_changes)
     cache: bool = False  # all clients have read caches, and shards split and merge (zkv.lab.sim.faults.holders)
-    crossed: bool = False  # uses share tables, and events are aimed at them (zkv.lab.sim.crossed)
-    lone: bool = False  # callers send series of single requests, so many turns take a shortcut (`shortcut_callers`)
+    crossed: bool = False  # several features share tables while events hit them (zkv.lab.sim.crossed)
+    lone: bool = False  # callers send one request at a time, so many turns take a shortcut (`shortcut_callers`)
     twins: bool = False  # compare each node with a twin that runs only full turns (zkv.lab.sim.processes.twin)
     whims: bool = False  # also send conflicting admin commands (zkv.lab.sim.faults.conflicting_admin)
     # rounds of all availability tests at the end; 0: the seed selects the tests (zkv.lab.sim.faults.availability)
@@ -37,7 +39,7 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_default
 
 
 def for_caches(plan: Plan) -> Plan:
-    """The plan of `zkv sim --cache`: short runs, so that many seeds fit into a search."""
+    """Return the plan for `zkv sim --cache`. Its runs are short, so that a search covers many seeds."""
     return msgspec.structs.replace(
         plan, cache=True, burst_ms=min(plan.burst_ms, _CACHE_BURST_MS), clients=min(plan.clients, 3)
     )
@@ -52,5 +54,5 @@ def decode_plan(text: str) -> Plan:
 
 
 def encode_plan(plan: Plan) -> str:
-    """One line of JSON, without default values."""
+    """Return the plan as one line of JSON, without default values."""
     return msgspec.json.encode(plan).decode()

@@ -1,7 +1,8 @@
 """Simulated producers and workers of work queues, with the operations of the real clients (rule 52).
 
 Jobs are put alone or in transactions, at once or delayed. Workers renew, acknowledge, retry, release or abandon them.
-Each producer and worker can pause or die after any request. Pages, batches, leases and places in the line are tiny.
+Each producer and worker can pause or die after any request. The sizes and times of the queues are tiny, so that a short
+run reaches their limits.
 """
 
 from collections.abc import Sequence
@@ -27,7 +28,7 @@ from zkv.lab.sim.schedule import Schedule
 
 _TABLE: Final = "jobs"  # the first use creates it
 _QUEUES: Final = ("mail", "print")
-_OTHER_TABLE: Final = "scattered"  # has the other writes of transactions
+_OTHER_TABLE: Final = "scattered"  # transactions put their other rows into this table
 _MARKER: Final = b"queue/put/"
 _EFFECTS: Final = b"queue/effects/"
 _ATTEMPTS_MAX: Final = 3
@@ -38,13 +39,17 @@ _FINAL_MS: Final = 10_000
 _ROUNDING_MS: Final = 5  # clocks count milliseconds
 _PAUSE_US: Final = 70 * MS
 _OUTSTANDING: Final = 5
-_DEATHS: Final = 0.01  # of the steps
+_DEATHS: Final = 0.01  # the probability that a producer or worker dies after a step
 _STALLS: Final = 0.03
 _EXPECTED: Final = (Timeout, Unavailable, Overloaded, Conflict, LeaseLost)
 
 
 class QueueLoad:
-    """The producers and workers of one client. `jobs`: those that it has put. `attempts`: its claims, by job."""
+    """Runs producers and workers of work queues on one client.
+
+    `jobs` has the history of each job that this client has put. `attempts` has its claims, each with the name of the
+    job.
+    """
 
     def __init__(self, world: World, client: SimClient, swarm: Swarm) -> None:
         self.jobs: list[JobHistory] = []
@@ -64,7 +69,7 @@ class QueueLoad:
 
     @property
     def running(self) -> int:
-        """The number of its producers and workers."""
+        """The number of producers and workers that have not ended."""
         self._operations = [operation for operation in self._operations if operation.is_running]
         return len(self._operations)
 
@@ -81,7 +86,11 @@ class QueueLoad:
         return None if draw < _DEATHS else self._rng.randrange(1_000) if draw < _DEATHS + _STALLS else 0
 
     def _not_before_ns(self, length_ms: int, left_ms: int) -> int:
-        """The earliest end of a lease or delay of `length_ms`, of which the client's clock has `left_ms` to go."""
+        """Return the earliest simulated time at which a lease or delay of `length_ms` can end.
+
+        `left_ms` of it remain by the client's clock. The result allows for the drift of clocks, and is 0 if clocks may
+        jump.
+        """
         if self._swarm.clock_rate_max is None:
             return 0
         error_ms = int(3 * self._swarm.drift * length_ms) + _ROUNDING_MS
@@ -171,7 +180,7 @@ class QueueLoad:
             yield from queue.requeue(letter.id)
 
     def _reshard(self, queue: WorkQueue[str]) -> Steps[None]:
-        """Split the table between the queues, try to split it inside of one, or merge it."""
+        """Split the table between the queues, try to split it inside a queue, or merge its shards."""
         if "split shard" in self._swarm.kinds:
             yield from queue.counts()  # so the table exists
             order = self._rng.choice([admin.split_table, admin.split_table, admin.merge_shards])
@@ -180,7 +189,7 @@ class QueueLoad:
 
 
 def check_queues(world: World, client: SimClient, loads: Sequence[QueueLoad], wait_us: int) -> list[str]:
-    """What is wrong in the jobs of all clients. First acknowledges the remaining ones with `client`."""
+    """Acknowledge the remaining jobs with `client`. Then return the violations in the jobs of all clients."""
     if not world.run(world.now_us + wait_us, lambda: not any(load.running for load in loads)):
         return ["producers or workers of a queue have not ended"]
     jobs = {job.name: job for load in loads for job in load.jobs}

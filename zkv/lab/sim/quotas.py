@@ -1,8 +1,9 @@
-"""A simulated cache: a table with a tiny quota that one client writes far beyond it (rule 53).
+"""A simulated cache: one client writes far more rows to a table than its tiny quota allows (rule 53).
 
-During the faults, the table evicts all rows or only those with a TTL. No write of the first kind may be refused, and no
-row without a TTL of the second kind may vanish. Afterwards the size must be exact and near the quota. Then the table
-must refuse a put without an effect, and accept a deletion.
+During the faults, the table evicts either any rows or only rows with a TTL. In the first case, it may refuse no write.
+In the second, no row without a TTL may vanish. After the faults, the coordinator must know the exact size of the table,
+which must be near the quota. Finally, with a quota that it cannot meet, the table must refuse a put without an effect,
+and accept a deletion.
 """
 
 from collections.abc import Generator, Sequence
@@ -35,7 +36,10 @@ Script = Generator[object, object, None]
 
 
 class CacheLoad:
-    """`running`: the number of scripts. `goal`: what the final check waits for."""
+    """Writes to a table with a tiny quota, and checks the table after the last fault.
+
+    `running` counts the scripts in progress. `goal` is the failure to report if the final check does not end.
+    """
 
     def __init__(self, world: World, client: SimClient) -> None:
         self.running = 0
@@ -84,7 +88,7 @@ class CacheLoad:
             self._is_prepared = (yield admin.set_quota([TABLE], _QUOTA_BYTES, self._when_full)) is None
 
     def _new_row(self, kind: bytes) -> tuple[bytes, bytes]:
-        """The second byte of the key says whether the row has a TTL."""
+        """Return a new key and value. `kind` becomes the second byte of the key: "t" with a TTL, "n" without."""
         self._written += 1
         return b"%c%b%d" % (self._rng.choice(b"ax"), kind, self._written), bytes(self._rng.randrange(20, 100))
 
@@ -144,7 +148,8 @@ class CacheLoad:
 
     def _check_refusal(self, present: bytes) -> Script:
         self.goal = "a full table refuses no write"
-        when_full = WhenFull.REFUSE if self._when_full is WhenFull.EVICT else WhenFull.EVICT_TTL  # it finds no row
+        # No eviction can free space.
+        when_full = WhenFull.REFUSE if self._when_full is WhenFull.EVICT else WhenFull.EVICT_TTL
         while (yield admin.set_quota([TABLE], 1, when_full)) is not None:
             yield None
         while True:
@@ -160,7 +165,7 @@ class CacheLoad:
 
 
 def check_quotas(world: World, client: SimClient, loads: Sequence[CacheLoad], wait_us: int) -> list[str]:
-    """What is wrong with the cache after the last fault. Raises InvariantViolation."""
+    """Check the table with the quota after the last fault, and return the failures. May raise InvariantViolation."""
     (load,) = loads
     if not world.run(world.now_us + wait_us, lambda: not load.running):
         return ["writes to the cache have not ended"]

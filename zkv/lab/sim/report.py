@@ -8,7 +8,10 @@ Result = Literal["passed", "failed", "unknown"]
 
 @dataclass(slots=True)
 class Report:
-    """The result of one run. `unknown`: a checker exceeded its budget, which does not count as a pass."""
+    """The result and the statistics of one run.
+
+    The result is "unknown" if a checker has exceeded its budget. That does not count as a pass.
+    """
 
     seed: int
     result: Result = "passed"
@@ -23,14 +26,14 @@ class Report:
     healed_ms: int = 0  # from the last fault until the cluster had recovered
     events: int = 0
     frames: int = 0
-    turns: int = 0  # of the nodes
+    turns: int = 0  # the turns of all nodes; `steady_turns` of them took a shortcut
     steady_turns: int = 0
-    short_turns: int = 0  # the same, under its name in 0.3.0
+    short_turns: int = 0  # equals `steady_turns`; release 0.3.0 used this name
     leaders: int = 0
     operations: int = 0
     cache_hits: int = 0
     outcomes: dict[str, int] = field(default_factory=dict)
-    # of a crossed run: how often each event hit a use in progress, by use and event
+    # in a crossed run: how often each event hit a use in progress, by use and event
     coverage: dict[str, dict[str, int]] = field(default_factory=dict)
 
     def fail(self, why: str) -> None:
@@ -39,7 +42,7 @@ class Report:
         self.failures.append(why)
 
     def as_dict(self) -> dict[str, object]:
-        """As a JSON object."""
+        """Return the report as a JSON object."""
         return asdict(self)
 
     @property
@@ -48,7 +51,7 @@ class Report:
         return self.result == "passed"
 
     def lines(self) -> list[str]:
-        """As lines of text."""
+        """Return the report as lines of text."""
         faults = ", ".join(f"{kind} {count}" for kind, count in self.faults.items()) or "none"
         outcomes = ", ".join(f"{kind} {count}" for kind, count in sorted(self.outcomes.items()))
         return [

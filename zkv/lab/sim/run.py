@@ -47,7 +47,7 @@ from zkv.lab.sim.testbed import Testbed
 from zkv.lab.sim.workload import TABLES, TABLES_MAX, ClientWorkload, elements_of, final_reads, set_of
 
 SETTLE_US = 30 * SECOND  # recovery time after the last fault (stated in docs/internals/testing.md)
-CHANGES_COMPLETE_US = 180 * SECOND  # the same, where nodes are added and removed
+CHANGES_COMPLETE_US = 180 * SECOND  # the recovery time of runs in which nodes are added and removed
 _START_US = 20 * SECOND
 _NODES = 3
 _STEPS_MAX = 3_000_000  # half an hour of faults leaves many writes of unknown effect; this bound uses at most 900 MB
@@ -55,7 +55,7 @@ _LONG_PAUSES_MS = (100, 200, 400)  # between the requests of a client, so that c
 
 
 def simulate(seed: int, plan: Plan | None = None, *, story: Callable[[str], None] | None = None) -> Report:
-    """Run the seed. A failure of the simulated system is in the report, never raised."""
+    """Run the simulation of one seed. A failure of the simulated system is in the report, and is never raised."""
     plan = plan or Plan()
     run = CrossedRun(seed, plan, story) if plan.crossed else Run(seed, plan, story)
     try:
@@ -78,7 +78,14 @@ def _rare_garbage_collection() -> Iterator[None]:
 
 
 class Run:
-    """The steps of one run."""
+    """One simulated run: it builds the cluster, the loads and the faults of a seed, and leads them through all phases.
+
+    `go` starts the cluster, runs the bursts of faults, waits for the recovery, and checks the history. It must run
+    while `limits` are in force (`small_limits`). `finish` completes the report, also if `go` has raised an error.
+
+    `swarm` has the faults and conditions that the seed has drawn, and `injector` injects them. `loads` send the
+    requests of `clients`, and `recorder` keeps their history. `checkers` check the servers after each turn.
+    """
 
     def __init__(self, seed: int, plan: Plan, story: Callable[[str], None] | None) -> None:
         self.report = Report(seed)
@@ -214,7 +221,7 @@ class Run:
             coordinator.set_fast_balancing(on=on)
 
     def finish(self) -> Report:
-        """The report, also after a failure."""
+        """Complete the report and return it. This works after a failure too."""
         report = self.report
         report.kinds = [] if self._plan.quiet else list(self.swarm.kinds)
         report.faults = self.injector.counts()
@@ -260,7 +267,7 @@ class Run:
             create_table(scattered, rng.getrandbits(60), shards=rng.choice([1, 2, 3]), replicas=3),
             create_table(ordered, rng.getrandbits(60), partitioner="range", replicas=3, splits=(b"r",)),
         ]
-        if (rng.random() < 0.8 or self._plan.cache) and not self._alone_ms:  # its twelve shards only cost time
+        if (rng.random() < 0.8 or self._plan.cache) and not self._alone_ms:  # the default table only costs time
             orders.append(drop_table(DEFAULT_TABLE))
         if self._hot_shards is not None:
             orders.append(set_load_split(self._hot_shards.requests, self._hot_shards.ms / 1_000))
@@ -321,7 +328,7 @@ class Run:
         return self._testbed.has_recovered() and not self._unfinished_changes()
 
     def _unfinished_changes(self) -> list[str]:
-        """Cluster changes that are not complete."""
+        """Describe the cluster changes that are not complete."""
         return unconverged(self.cluster) if self._plan.elastic else []
 
     def _report_unrecovered(self) -> None:

@@ -14,7 +14,7 @@ class Schedule:
         self._rng = rng
         self._pause_us = pause_us
         self._action = action
-        self._period = 0  # counts starts and stops: calls that were scheduled in an earlier period are void
+        self._period = 0  # counts starts and stops, so that calls scheduled in an earlier period are skipped
 
     def start(self) -> None:
         """Call the action after each pause."""

@@ -1,6 +1,7 @@
-"""Shortcut callers: one caller at a time sends a series of single requests, so that many turns take a shortcut.
+"""Lone callers send one request at a time, so that many turns of the nodes take a shortcut (`zkv sim --lone`).
 
-A node runs its timers when a message arrives after 20 ms without any. So only such a series has many shortcut turns.
+A node runs its timers when a message arrives after 20 ms without any, and such a turn takes no shortcut. So one caller
+at a time sends a series of requests without pauses.
 """
 
 from dataclasses import replace
@@ -13,28 +14,32 @@ from zkv.lab.sim.processes.cluster import Cluster
 
 POLL_S: Final = 0.01  # how often a caller asks whether it may go on
 _SERIES_MS: Final = (25, 50, 100)
-_UNDISTURBED: Final = 0.7  # of the series
+_UNDISTURBED: Final = 0.7  # the share of the series during which the other callers wait
 _FIRST_MS: Final = 10  # before the first series, the other callers begin their work
-_PATIENCE_MS: Final = 1_500  # for the end of transactions
+_PATIENCE_MS: Final = 1_500  # how long the other callers wait while open transactions delay a series
 _PAUSE_MS: Final = 80  # between two series
 _FLUSH_US: Final = 100  # a flush takes 0.5 to 1.5 times as long
-_INLINE_US: Final = (100, 145, 150, 150, 150)  # so half of the flushes end within their turn, or most, or all
+# With these bounds, half, most or all of the flushes end within their turn.
+_INLINE_US: Final = (100, 145, 150, 150, 150)
 _LATENCY_US: Final = 60
 
 
 class ShortcutCallers:
-    """Selects the time and the caller of each series. For most series, the other callers begin nothing new."""
+    """Decides when a lone caller sends a series of requests. During most series, the other callers wait."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
         self._world = cluster.world
         self._rng = cluster.world.rng("series")
         self._caller: object = None
-        self._end_us = self._due_us = 0  # of the last series, and of the next one
+        self._end_us = self._due_us = 0  # the end of the last series, and when the next one is due
         self._is_undisturbed = True
 
     def continues(self, caller: object) -> bool:
-        """Whether this caller must send its next request without a pause. The first that asks gets a due series."""
+        """Whether this caller must send its next request without a pause.
+
+        When a new series is due, the first caller that asks gets it.
+        """
         now_us = self._world.now_us
         self._due_us = self._due_us or now_us + _FIRST_MS * MS
         if now_us >= self._due_us and not self._has_waiting_transactions():
@@ -57,12 +62,12 @@ class ShortcutCallers:
         world.run(limit_us, lambda: last_end_us < self._end_us <= world.now_us)
 
     def _has_waiting_transactions(self) -> bool:
-        """A node that has one runs its timers in each turn."""
+        """Whether a node has a waiting transaction. Such a node runs its timers in each turn, and takes no shortcut."""
         return any(node.node.transactions.is_waiting for node in self._cluster.alive())
 
 
 def with_short_delays(world: World, swarm: Swarm) -> Swarm:
-    """The swarm with a fast network and fast disks. Its faults still slow them down."""
+    """Return the swarm with a fast network and fast disks. Injected faults can still slow them down."""
     disk = DiskSpeed(_FLUSH_US, inline_us=world.rng("inline flushes").choice(_INLINE_US))
     jitter_us = _LATENCY_US if swarm.weather.ordered else 4 * _LATENCY_US
     return replace(swarm, disk=disk, weather=replace(swarm.weather, latency_us=_LATENCY_US, jitter_us=jitter_us))

@@ -15,13 +15,13 @@ from zkv.lab.sim.plan import Plan
 from zkv.lab.sim.report import Report
 from zkv.lab.sim.run import simulate
 
-_COMPARED_CHARACTERS = 40  # of a failure's text: enough to identify the invariant
+_COMPARED_CHARACTERS = 40  # so much of a failure's text is enough to identify the invariant
 
 T = TypeVar("T")
 
 
 class Shrinking:
-    """The state of one shrink. `tell` receives a line for each reduction."""
+    """Reduces the plan of one failing run. `tell` receives a line for each reduction."""
 
     def __init__(self, report: Report, plan: Plan, tell: Callable[[str], None]) -> None:
         assert report.failures, "only a failed run can be shrunk"
@@ -32,8 +32,9 @@ class Shrinking:
         self._failure = _kind_of(report)
 
     def shrink(self) -> None:
-        """Leave out all that the failure does not need. `plan` and `report` then describe the smallest failing run
-        found.
+        """Leave out all that the failure does not need.
+
+        Afterwards, `plan` and `report` describe the smallest failing run that was found.
         """
         while self.plan.bursts > 1 and self._still_fails(replace(self.plan, bursts=self.plan.bursts - 1)):
             self._report_line(f"{self.plan.bursts} bursts")
@@ -63,7 +64,7 @@ class Shrinking:
                 self._report_line(f"at most {most} operations of each client")
 
     def _fewer(self, items: Sequence[T], plan_with: Callable[[Sequence[T]], Plan], what: str) -> None:
-        """Keep as few of `items` as still fail. The groups that are left out become smaller with each round."""
+        """Remove as many of `items` as possible while the run still fails. Each pass tries chunks of half the size."""
         kept, size = list(items), len(items)
         while size:
             at = 0

@@ -21,7 +21,13 @@ _ORDER_MS = 5_000
 
 
 class Testbed:
-    """A cluster and its clients. `clients`: those whose requests must end, and whose maps must be the newest."""
+    """The cluster and the clients of a run, connected to the checkers. Ordinary and crossed runs both use it.
+
+    Each node and coordinator, also one that is added later, is checked after each of its turns.
+
+    `clients` are the clients that the check of the recovery covers: their requests must end, and their shard maps must
+    be the newest. `recorder` keeps the history of their calls.
+    """
 
     def __init__(self, world: World, swarm: Swarm, *, nodes: int, coordinators: int, has_twins: bool = False) -> None:
         self.world = world
@@ -96,12 +102,12 @@ class Testbed:
         return self._processes[name]
 
     def usable_clients(self) -> list[SimClient]:
-        """The clients that know an address of a remaining node. Some know only one node, which may be removed."""
+        """Return the clients that know a remaining server. A client may know only one node, which is now removed."""
         gone = {node.address for node in self.cluster.removed_nodes}
         return [client for client in self.clients if set(client.router.endpoints.seed_addresses) - gone] or self.clients
 
     def admin_client(self) -> SimClient:
-        """The client that sends admin requests."""
+        """Return the client that sends admin requests."""
         return self.usable_clients()[0]
 
     def order(self, request: object) -> None:
@@ -139,7 +145,7 @@ class Testbed:
 
     def _map_differences(self) -> list[str]:
         held = {node.name: node.node.follower.map for node in self.cluster.alive()}
-        usable = self.usable_clients()  # another one finds no cluster after its restart
+        usable = self.usable_clients()  # any other client finds no cluster after its restart
         reachable = [client for client in self.clients if client in usable or client.router.map_cache.map is not None]
         held |= {client.name: client.router.map_cache.map for client in reachable}
         return map_differences(self.cluster.coordinator.core.state.map, held)

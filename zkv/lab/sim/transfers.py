@@ -32,16 +32,19 @@ _TABLES = ("scattered", "ordered")
 _DEADLINES_MS = (20, 300, 3_000)
 _FINAL_MS = 10_000
 _OUTSTANDING = 3
-_ABANDONED = 0.1  # of the transfers
+_ABANDONED = 0.1  # the share of the actions that prepare a transfer and never commit it
 _AUDITS = 0.3
-_SNAPSHOTS = 0.1  # of them by a snapshot
+_SNAPSHOTS = 0.1  # the share of the actions that audit by a snapshot; they count towards `_AUDITS`
 
 Account = tuple[str, bytes]
 Operations = list[tuple[str, AtomicOperation]]
 
 
 class Transfers:
-    """The transfers of one client. `effects`: what its calls have returned, by marker: "done", "none" or "unknown"."""
+    """Transfers amounts between accounts on one client, and audits their sum.
+
+    `effects` maps the key of each marker row to the effect that its transfer has reported: "done", "none" or "unknown".
+    """
 
     def __init__(self, world: World, client: SimClient, pause_us: int) -> None:
         self.effects: dict[bytes, str] = {}
@@ -175,7 +178,7 @@ class Transfers:
         if shard_map is None or table == other_table or session.room() < 2:
             self._open -= 1
             return
-        never_sent, prepared = session.allot(1), session.allot(1)  # one session: the commit record is found by it
+        never_sent, prepared = session.allot(1), session.allot(1)  # one session, since it identifies the commit record
         write = (Put(key, b"1000000"),)
         request = AtomicRequest[object](WRITE, table, MAJORITY, write, lambda *_: None, 64, single=False)
         home = shard_map.tables_by_name[other_table]
@@ -190,7 +193,7 @@ class Transfers:
 
 
 def check_transfers(world: World, client: SimClient, loads: Sequence[Transfers], wait_us: int) -> list[str]:
-    """The transfers that took effect in part, or against their result. Waits until the marker rows are read."""
+    """Read the marker rows. Return the transfers that took effect in part, or whose reported effect is wrong."""
     found: dict[str, set[bytes]] = {table: set() for table in _TABLES}
     finished: list[str] = []
 

@@ -51,14 +51,21 @@ _REST_US = 300 * SECOND
 
 
 class ClientWorkload:
-    """Operations of one client on `tables`, which may grow. `operations_max`: their maximum number; 0: no limit.
+    """Sends the random operations of one client to `tables`, a list that may grow during the run.
 
-    `swarm` has the kinds of load that the seed draws. "batches" writes, deletes or reads several keys in one request.
-    "levels" uses other `w` and `r` levels. "haste" sets short deadlines. "pages" scans a set in small pages.
-    "transactions" transfers amounts between accounts, and reads and writes a few rows in many ways. "changefeeds" reads
-    the changes of a table. "expiry" takes locks, writes rows with a TTL, and waits for changes. "queue" puts and
-    claims the jobs of work queues. "quota" lets the first client write a cache. "large values" uploads and reads them.
-    "read cache" reads a few keys again and again.
+    `operations_max` limits the number of operations; 0 means no limit. `swarm` names the further kinds of load that the
+    seed has drawn:
+
+    - "batches" writes, deletes or reads several keys in one request.
+    - "levels" uses other `w` and `r` levels, and "haste" sets short deadlines.
+    - "pages" scans a set in small pages.
+    - "transactions" transfers amounts between accounts, and reads and writes a few rows in many ways.
+    - "changefeeds" reads the changes of a table.
+    - "expiry" takes locks, writes rows with a TTL, and waits for changes.
+    - "queue" puts and claims the jobs of work queues.
+    - "quota" lets the first client overfill a table with a quota.
+    - "large values" uploads and reads large values.
+    - "read cache" reads a few keys again and again.
     """
 
     def __init__(
@@ -111,7 +118,7 @@ class ClientWorkload:
         self._recorded = 0
 
     def start(self, *, rest: bool = False) -> None:
-        """Start to send requests; with `rest`, after long pauses."""
+        """Start to send requests. With `rest`, send only basic requests, minutes apart."""
         self._period += 1
         self._rest = rest
         self._later(self._rng.randrange(self._pause_us))
@@ -140,7 +147,7 @@ class ClientWorkload:
             return
         if self._client.alive and self._client.pending_calls < _OUTSTANDING:
             self._record_versions()
-            # operations sent together become one group for each shard
+            # Operations that are sent together become one request group for each shard.
             for _ in range(self._rng.choice([1, 1, 1, 2, 5])):
                 self.asked += 1
                 deadline_ms = self._rng.choice(_DEADLINES_MS)
@@ -160,7 +167,10 @@ class ClientWorkload:
         self._later(_SERIES_POLL_US)
 
     def _use_hot_key(self, rng: Random) -> None:
-        """A client whose requests get no replies still reads its cache."""
+        """Read, or rarely write, one of a few keys, so that the read cache has hits.
+
+        A client with too many open requests sends nothing, but still reads its cache.
+        """
         table, key = rng.choice(TABLES), rng.choice(REGISTERS[:2])
         call = recorded_call(table, key, Verb.GET, Args(), op.get(key, table=table))
         draw = rng.random() if self._client.pending_calls < _OUTSTANDING else 1
@@ -270,7 +280,7 @@ def set_level(request: KeyRequest[object], rng: Random) -> None:
 
 
 def batch(table: str, verb: Verb, values: Mapping[bytes, str], *, w: str) -> KeyRequest[object]:
-    """One request for all these keys. A put stores `values`."""
+    """Build one put, delete or get for all keys of `values`. Only a put uses the values."""
     match verb:
         case Verb.PUT:
             return op.mput(values, table=table, w=w)
@@ -281,12 +291,12 @@ def batch(table: str, verb: Verb, values: Mapping[bytes, str], *, w: str) -> Key
 
 
 def recorded_call(table: str, key: bytes, verb: Verb, args: Args, request: KeyRequest[object]) -> RecordedCall:
-    """A call that requests a receipt with the version. Its history key is unique over all tables."""
+    """Wrap a request for the history. The request then asks for a receipt, which shows the version of the row."""
     return RecordedCall(history_key(table, key), verb, args, op.with_receipt(request))
 
 
 def write(rng: Random, table: str, key: bytes, *, value: str, version: int) -> RecordedCall:
-    """One of the ways to change a register. `version` is used if there is a condition."""
+    """Draw a put or delete of a register. If the write has a condition on the version, it expects `version`."""
     match rng.choice([Verb.PUT, Verb.PUT, Verb.PUT_IF_VERSION, Verb.PUT_IF_ABSENT, Verb.DELETE]):
         case Verb.PUT_IF_VERSION as verb:
             request = op.put(key, value, table=table, if_version=version)
@@ -311,15 +321,15 @@ def final_reads(tables: Sequence[str]) -> list[RecordedCall]:
 
 
 def set_of(table: str) -> bytes:
-    """The history key of a table's set."""
+    """Return the key under which the history records the operations on a table's set."""
     return history_key(table, b"set")
 
 
 def elements_of(table: str) -> Scan:
-    """A scan of a table's set."""
+    """Return a scan of all elements of a table's set."""
     return Scan(table, prefix=ELEMENTS)
 
 
 def history_key(table: str, key: bytes) -> bytes:
-    """The history key of a table's key."""
+    """Return the key under which the history records a row. It begins with the name of the table."""
     return table.encode() + b"/" + key

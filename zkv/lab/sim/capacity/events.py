@@ -30,12 +30,15 @@ SHARDS_PER_NODE_MIN = 10  # with fewer, the hash table would split throughout th
 SHARDS_MAX = 50_000
 _STEP_MS = 50
 _EVENT_MS_MAX = 120_000
-_CLIENTS = 20  # that fetch the map at once
+_CLIENTS = 20  # so many clients fetch the map at once
 _CLIENT_PREFIX = b"client"
 
 
 class EventCost(Message, frozen=True, gc=False):
-    """The coordinator's turns during one event. `cpu_ms`: of all turns. `simulated_ms`: the duration of the event."""
+    """What one event has cost the coordinator: its longest turn, the number of its turns, and their total CPU time.
+
+    `simulated_ms` is the duration of the event.
+    """
 
     event: str
     longest_turn_ms: float
@@ -45,7 +48,10 @@ class EventCost(Message, frozen=True, gc=False):
 
 
 class CapacitySimulation:
-    """A cluster of about this size. One more node joins. `cpu_s` reads the CPU time of the process."""
+    """Runs the real coordinator with about `nodes` modelled nodes and `shards` shards, and times its turns.
+
+    One more node joins during the simulation. `cpu_s` returns the CPU time of the process.
+    """
 
     def __init__(self, nodes: int, shards: int, seed: int, cpu_s: Callable[[], float]) -> None:
         self._rng = rng = Random(seed)

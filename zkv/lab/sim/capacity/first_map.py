@@ -18,7 +18,7 @@ _SETTINGS = ClusterSettings(grace_ms=2_000, moves_per_node=16)
 
 
 def node_info(number: int, rng: Random) -> NodeInfo:
-    """Return a node with a name, address and incarnation of usual length."""
+    """Return a node whose name, address and incarnation have a realistic length."""
     return NodeInfo(NodeId(f"n{number}"), f"10.0.{number // 256}.{number % 256}:7411", rng.getrandbits(62) + 1)
 
 

@@ -23,7 +23,7 @@ _REQUESTS_MAX = 200  # per second and shard
 
 @dataclass(slots=True)
 class ModelNode:
-    """One node. `changed`: the replicas that it has not reported yet."""
+    """One modelled node. `changed` has the replicas whose changes it has not reported yet."""
 
     info: NodeInfo
     cluster: int
@@ -32,14 +32,14 @@ class ModelNode:
     replicas: dict[ReplicaId, ShardId] = field(default_factory=dict)
     changed: dict[ReplicaId, None] = field(default_factory=dict)
     deleted: list[Message] = field(default_factory=list)
-    stats_frame: bytes = b""  # empty: the shards that it leads have changed
+    stats_frame: bytes = b""  # the encoded statistics; empty when they must be encoded again
     heartbeat_at_ms: int = 0
     stats_at_ms: int = 0
     number: int = 0
 
 
 class ModelCluster:
-    """The nodes, and the true state of each shard. Shards hold between half of `shard_bytes` and all of it."""
+    """The modelled nodes, and the true state of each shard. A new shard has 50 to 100 % of `shard_bytes`."""
 
     def __init__(self, shard_bytes: int, rng: Random) -> None:
         self.nodes: dict[NodeId, ModelNode] = {}
@@ -49,11 +49,11 @@ class ModelCluster:
         self._rng = rng
 
     def add_node(self, info: NodeInfo, cluster: int) -> None:
-        """Start a node without replicas. `cluster` 0: its data directory is new."""
+        """Start a node without replicas. `cluster` is the cluster id in its data directory, or 0 if that is new."""
         self.nodes[info.node] = ModelNode(info, cluster)
 
     def put_shard(self, info: ShardDescriptor) -> None:
-        """Add or change a shard. Its members report that."""
+        """Add or change a shard. Its members report the change with their next heartbeats."""
         self.shards[info.shard] = info
         if info.shard not in self._loads:
             size = self._rng.randint(self._shard_bytes // 2, self._shard_bytes)

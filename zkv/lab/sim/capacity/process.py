@@ -28,7 +28,10 @@ _ME = CoordinatorInfo(NodeId("c1"), "c1:7400", "c1:7401")
 
 
 class MemoryCoordinator:
-    """The only coordinator of a cluster, and its `CoordinatorIo`. `inbox`, `outbox`: frames with their peers."""
+    """Runs the only coordinator of a cluster in memory, and serves as its `CoordinatorIo`.
+
+    `inbox` and `outbox` hold the received and the sent frames, each with the id of its peer.
+    """
 
     def __init__(self, rng: Random) -> None:
         self.clock_ms = 1_000_000
@@ -50,7 +53,7 @@ class MemoryCoordinator:
         self.is_flushing = False
 
     def restart_after(self, command: MapCommand) -> None:
-        """Start from a disk on which the command was applied."""
+        """Write the changes of the command directly into the stored rows, and start the coordinator again."""
         hosted = self.core.hosted
         assert hosted is not None
         assert hosted.machine is not None
@@ -60,7 +63,7 @@ class MemoryCoordinator:
 
     @property
     def store(self) -> "MemoryCoordinator":
-        """The disk."""
+        """The coordinator's storage, which this object also provides."""
         return self
 
     def write(self, effects: Effects, now_ms: int) -> None:
@@ -71,7 +74,7 @@ class MemoryCoordinator:
             self.is_flushing = True
 
     def apply(self, effects: Effects) -> None:
-        """Change the rows."""
+        """Apply the changes of a turn to the rows, and flush them at once."""
         self._rows.apply(effects.changes)
         self._rows.flush()
         if effects.flush_engine:
@@ -109,13 +112,13 @@ class MemoryCoordinator:
             codec.encode(message)
 
     def send_to_peers(self, messages: Mapping[PeerAddress, list[PeerMessage]], link: int) -> None:
-        """There is no other coordinator."""
+        """Send nothing, because the cluster has no other coordinator."""
 
     def send_to_group(self, messages: Sequence[tuple[NodeId, GroupMessage]]) -> None:
-        """There is no other coordinator."""
+        """Send nothing, because the cluster has no other coordinator."""
 
     def log(self, events: Sequence[str]) -> None:
         """Drop the log lines."""
 
     def run_background_work(self, now_ms: int) -> None:
-        """The disk needs none."""
+        """Do nothing, because the disk in memory needs no background work."""

@@ -18,7 +18,7 @@ from zkv.lab.sim.processes.node import SimNode
 
 
 def unconverged(cluster: Cluster) -> list[str]:
-    """Everything that is incomplete or left over."""
+    """Describe each unfinished cluster change, each leftover replica or row, and each node that is not ready."""
     state = cluster.coordinator.core.state
     errors = [f"operator {plan.id} of shard {plan.shard} is not complete" for plan in state.operators.values()]
     errors += [f"the split of shard {plan.shard} is not complete" for plan in state.splits.values()]
@@ -41,13 +41,16 @@ def unconverged(cluster: Cluster) -> list[str]:
 
 
 def _unready_nodes(cluster: Cluster) -> list[str]:
-    """A node that stays unready after all faults would block a rolling restart for ever (rule 68)."""
+    """Describe the nodes that are not ready after all faults. They would block a rolling restart for ever (rule 68)."""
     found = [(process.name, node_problems(process.node, None)) for process in cluster.alive()]
     return [f"{name} is not ready: {problems[min(problems)]}" for name, problems in found if problems]
 
 
 def leaked_bytes(nodes: Iterable[SimNode]) -> Iterator[str]:
-    """Bytes that still count against a limit although no request is open. A leak ends in rejecting all writes."""
+    """Describe the nodes that still count bytes of pending writes although no request is open.
+
+    Such a leak would in the end make a node reject all writes.
+    """
     for process in nodes:
         waiting = process.node.pending.waiting_bytes
         if waiting:
@@ -55,12 +58,12 @@ def leaked_bytes(nodes: Iterable[SimNode]) -> Iterator[str]:
 
 
 def replica_errors(nodes: Iterable[SimNode]) -> list[str]:
-    """Lost voters, transactions that have not ended, differences between replicas, and expired rows."""
+    """Describe voters on lost disks, open transactions, differences between replicas, and undeleted expired rows."""
     return _unreplaced_voters(nodes) + _open_transactions(nodes) + (replica_differences(nodes) or undeleted_rows(nodes))
 
 
 def _unreplaced_voters(nodes: Iterable[SimNode]) -> list[str]:
-    """Voters on lost data directories."""
+    """Describe the voters whose data directories are lost, and which have not been replaced."""
     now = {node.name: node.machine.data_dir.incarnation for node in nodes}
     return [
         f"shard {hosted.shard}: replica {voter.replica} of {voter.node}'s lost disk is still a voter"
@@ -73,7 +76,7 @@ def _unreplaced_voters(nodes: Iterable[SimNode]) -> list[str]:
 
 
 def _open_transactions(nodes: Iterable[SimNode]) -> list[str]:
-    """Locks and commit records that are left. Every transaction must end without its client (rule 26)."""
+    """Describe the replicas with leftover locks or commit records. Transactions must end without clients (rule 26)."""
     return [
         f"shard {hosted.shard}: {process.name} still has transactions"
         for process in nodes
@@ -83,7 +86,7 @@ def _open_transactions(nodes: Iterable[SimNode]) -> list[str]:
 
 
 def undeleted_rows(nodes: Iterable[SimNode]) -> list[str]:
-    """Rows that are gone, and still stored by a leader (rule 34)."""
+    """Describe the expired rows that a leader has not deleted (rule 34)."""
     return [
         f"shard {hosted.shard}: {process.name} has not deleted the expired row {key!r}"
         for process in nodes
@@ -115,7 +118,7 @@ def _can_be_empty(shard_map: ShardMap) -> bool:
 
 
 def _leftovers(process: SimNode, shard_map: ShardMap) -> Iterator[str]:
-    """Replicas on this node that are not members, and rows outside all replicas' ranges."""
+    """Describe the node's replicas that are not members of their shards, and a row outside all its replicas' ranges."""
     for hosted in process.node.host.hosted.values():
         info = shard_map.shards.get(hosted.shard)
         voters = info.membership.voters if info is not None else ()
@@ -123,7 +126,7 @@ def _leftovers(process: SimNode, shard_map: ShardMap) -> Iterator[str]:
             yield f"{process.name} still has replica {hosted.replica.id} of shard {hosted.shard}, which is not a member"
     machines = [hosted.machine for hosted in process.node.host.hosted.values() if hosted.machine is not None]
     ranges = [owned for machine in machines for owned in machine.owned_ranges()]
-    for _, partial in process.node.host.lifecycle.partial_snapshots.items():  # can be resumed for some minutes
+    for _, partial in process.node.host.lifecycle.partial_snapshots.items():  # they may be resumed
         ranges += [numbered_range(kind, partial.space) for kind in (b"r", b"s")]
     for start, end in uncovered_ranges(ranges, b"r", b"t"):
         for key, _ in process.store.engine.scan(start, end):
@@ -132,7 +135,10 @@ def _leftovers(process: SimNode, shard_map: ShardMap) -> Iterator[str]:
 
 
 def contents(hosted: LocalReplica[ShardStateMachine], process: SimNode) -> dict[bytes, bytes]:
-    """The whole state of a replica, without space numbers: rows, sessions, kept changes, counters and floor."""
+    """Return the rows, sessions, kept changes and counters of a replica, in a form that can be compared.
+
+    The keys omit the numbers of the engine's spaces, because those differ between nodes.
+    """
     machine = hosted.machine
     assert machine is not None
     engine = process.store.engine
@@ -144,7 +150,7 @@ def contents(hosted: LocalReplica[ShardStateMachine], process: SimNode) -> dict[
 
 
 def replica_differences(nodes: Iterable[SimNode]) -> list[str]:
-    """Replicas of one shard that have applied different entries, or differ although they have applied the same."""
+    """Describe the replicas of a shard that have applied up to different indexes, or whose contents differ."""
     first: dict[ShardId, tuple[str, int, dict[bytes, bytes]]] = {}
     found = []
     for process in nodes:
@@ -163,7 +169,7 @@ def replica_differences(nodes: Iterable[SimNode]) -> list[str]:
 
 
 def map_differences(expected: ShardMap, held: Mapping[str, ShardMap | None]) -> list[str]:
-    """Processes with a map that differs from the coordinator's after recovery: a change was missed (rule 25)."""
+    """Describe the processes whose shard map differs from the coordinator's: they have missed a change (rule 25)."""
     snapshot = expected.snapshot()
     found = []
     for name, shard_map in held.items():

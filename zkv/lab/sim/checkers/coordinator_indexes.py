@@ -1,4 +1,4 @@
-"""Checks the sets and sums that a coordinator updates with each change against a computation over all shards."""
+"""Checks the indexes and sums that a coordinator updates incrementally, by computing them again from all shards."""
 
 from collections.abc import Mapping
 
@@ -23,7 +23,7 @@ class IndexChecker:
 
 
 def check_indexes(name: str, driver: PlacementDriver) -> None:
-    """Raises InvariantViolation if an index of the coordinator is wrong."""
+    """Raise InvariantViolation if an index of the coordinator differs from its recomputed value."""
     shard_map, reports = driver.state.map, driver.reports
     _compare(name, shard_map.indexes(), IndexedMap(shard_map.snapshot()).indexes())
     members = {member.replica for info in shard_map.shards.values() for member in members_of(info)}

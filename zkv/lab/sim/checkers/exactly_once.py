@@ -16,7 +16,7 @@ from zkv.lab.sim.environment.world import InvariantViolation
 
 
 class AppliedOnce:
-    """The first result of each operation, over all shards."""
+    """Remembers the first result of each operation in any shard, and compares each later result with it."""
 
     def __init__(self) -> None:
         self._results: dict[tuple[bytes, int], tuple[ShardId, Result]] = {}

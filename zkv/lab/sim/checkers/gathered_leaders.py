@@ -1,4 +1,7 @@
-"""Checks that gathered leaders do not oscillate (rule 59)."""
+"""Checks the coordinator's gathering of leaders on one node of a machine (rule 59).
+
+Leaders gather only within a machine, they stay for the hold time, and the balancer does not work against that.
+"""
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -17,7 +20,7 @@ class _Term:
 
     homes: Homes = field(default_factory=dict)
     order: tuple[NodeId, TransferLeader] | None = None
-    since_ms: dict[int, int] = field(default_factory=dict)  # of each machine: when its leaders began to gather
+    since_ms: dict[int, int] = field(default_factory=dict)  # by machine: when its leaders began to gather
 
 
 class GatheringChecker:
@@ -28,7 +31,10 @@ class GatheringChecker:
         self._terms: dict[tuple[str, int, int], _Term] = {}
 
     def check(self, key: tuple[str, int, int], driver: PlacementDriver) -> None:
-        """`key`: name, start and term of the coordinator. Raises InvariantViolation."""
+        """Check a leading coordinator.
+
+        `key` has its name, its number of starts and its term. Raises InvariantViolation.
+        """
         term, homes = self._terms.get(key), driver.gathering.homes
         if term is None:
             term = self._terms[key] = _Term(order=driver.leader_scheduler.last_order)

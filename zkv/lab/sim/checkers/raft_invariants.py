@@ -10,7 +10,7 @@ After every turn:
 - At most one replica of a shard holds a lease, and no later term has committed an entry.
 - Each epoch means the same range and membership on all replicas.
 - Each operation is applied once (`exactly_once`).
-- A group never has fewer voters than at first, and removes no healthy replica too early (`replica_removal`).
+- A Raft group never has fewer voters than at first, and removes no healthy replica too early (`replica_removal`).
 - No follower misses a change of the shard map, and each key is in exactly one shard (`shard_map`).
 - Gathered leaders do not oscillate (`gathered_leaders`).
 
@@ -63,7 +63,7 @@ class _Seen:
 
 @dataclass(slots=True)
 class _ProcessRun:
-    """One start of one process."""
+    """What has been checked of one process since its latest start."""
 
     start: int
     checked_turn: int = 0  # all earlier turns of its host are checked
@@ -72,9 +72,9 @@ class _ProcessRun:
 
 @dataclass(slots=True)
 class _Group:
-    """What is known about one shard."""
+    """What the checker has seen of one Raft group, on all its replicas."""
 
-    voters: int  # at the start; the number may rise, but never falls below this (rule 11)
+    voters: int  # the number of voters at the start; it may rise, but never falls below this (rule 11)
     leaders: dict[int, ReplicaId] = field(default_factory=dict)  # by term
     entries: dict[tuple[int, int], tuple[int, int, int]] = field(default_factory=dict)  # index, term -> content
     applied: dict[int, int] = field(default_factory=dict)  # index -> term
@@ -92,7 +92,11 @@ class _Group:
 
 
 class RaftInvariants:
-    """All invariants of one run."""
+    """Checks the invariants of this module after each turn of each registered server.
+
+    It remembers what all replicas of each Raft group have done so far, and compares each change with that. A broken
+    invariant raises InvariantViolation, which ends the run. `leaders_elected` counts the elections that it has seen.
+    """
 
     def __init__(self, world: World, state: Callable[[], CoordinatorState]) -> None:
         """`state` returns the leading coordinator's state."""
@@ -120,7 +124,7 @@ class RaftInvariants:
         coordinator.published = partial(self._published, coordinator)
 
     def map_lost(self) -> None:
-        """All coordinators have lost their disks: their next group has nothing in common with the former one."""
+        """Forget the coordinator group, because all coordinators have lost their disks and will found a new one."""
         self._groups.pop(GROUP, None)
         self.maps.map_lost()
 
@@ -199,7 +203,10 @@ class RaftInvariants:
             self._check_epoch(process, hosted, group)
 
     def _check_lease(self, process: Server, hosted: LocalReplica[M]) -> None:
-        """A lease holder must be the only one, and no later term may have committed before its turn read the clock."""
+        """Check that no other replica holds a lease beside this leader.
+
+        Also, no later term may have committed an entry before the leader's turn read the clock.
+        """
         replica, group = hosted.replica, self._groups[hosted.shard]
         if (len(group.leading) == 1 and group.latest_commit <= replica.term) or not replica.holds_lease():
             return
@@ -217,7 +224,7 @@ class RaftInvariants:
             raise InvariantViolation(f"shard {hosted.shard}: {holds}, but later terms have committed: {later}")
 
     def _check_entries(self, process: Server, hosted: LocalReplica[M], group: _Group, first: int) -> None:
-        """Log matching. By induction, it is enough to compare each entry's content and its predecessor's term."""
+        """Check log matching. By induction, it is enough to compare each entry's content and its predecessor's term."""
         replica = hosted.replica
         first = max(min(first, replica.last.index), replica.start.index)
         before = replica.term_at(first) or 0
@@ -265,7 +272,10 @@ class RaftInvariants:
             raise InvariantViolation(f"shard {hosted.shard}: {process.name} committed {message}, {holders}")
 
     def _missing_majority(self, hosted: LocalReplica[M], group: _Group, seen: _Seen) -> list[str]:
-        """Record that a majority holds the committed entries. Else return the holders of each voter set."""
+        """If a majority has the committed entries on disk, record that and return an empty list.
+
+        Otherwise describe, for each possible set of voters, which of them have the entries.
+        """
         replica = hosted.replica
         index, term = replica.committed, replica.term_at(replica.committed)
         known = group.committed.get(index)

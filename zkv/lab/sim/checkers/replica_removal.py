@@ -1,4 +1,4 @@
-"""Checks that a group removes a healthy replica only when all remaining replicas are caught up (rule 11).
+"""Checks that a Raft group removes a healthy replica only when all remaining replicas are caught up (rule 11).
 
 The check runs when a leader first applies a removal, and uses the disks. A replica that was caught up when the removal
 was proposed has all earlier entries on its disk, except for at most one append. Removals of lost replicas, or of

@@ -1,4 +1,4 @@
-"""Checks that every follower's shard map equals the coordinator's map of the same version, so no change was missed.
+"""Checks that no node or client misses a change of the shard map. Both are called followers of the map here.
 
 At every version, each key of a table is in exactly one of its shards. The checker records the coordinator's map at each
 version. A follower may have a newer descriptor of a single shard, from a redirect. It may also know of splits and
@@ -49,7 +49,7 @@ class MapChecker:
             raise InvariantViolation(f"coordinators have two different maps of version {shard_map.version}")
 
     def map_lost(self) -> None:
-        """All coordinators have lost their disks, so their terms begin anew."""
+        """Forget the terms of the coordinators. They have all lost their disks, so their terms begin anew."""
         self._term_published_us.clear()
 
     def published(self, name: str, term: int, now_us: int, as_of_us: int) -> None:

@@ -1,1 +1,8 @@
-"""The crossed load: several uses share tables and keys, and events are aimed at them (`zkv sim --crossed`)."""
+"""Crossed runs find bugs between features: several features share tables while faults hit them (`zkv sim --crossed`).
+
+A use is the load of one feature, such as locks or queues. An event is a fault or an admin operation, such as an outage
+or a drop. A shot begins one or two events at a chosen moment, such as right after a commit entry.
+
+Begin with `run.py`. `matrix.py` names the uses and events, `events.py` implements the events, and `aiming.py` fires the
+shots. The uses and their models are in `native` and `gateways`. `coverage.py` counts which event has hit which use.
+"""

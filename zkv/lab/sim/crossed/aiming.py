@@ -17,14 +17,15 @@ from zkv.lab.sim.plan import Plan
 from zkv.lab.sim.processes.node import SimNode
 from zkv.lab.sim.processes.operation import SimOperation
 
-_SHOTS: Final = (2, 2, 3)  # of a burst
+_SHOTS: Final = (2, 2, 3)  # a burst has one of these numbers of shots
 _PAUSES_MS: Final = (50, 150, 400)  # before a shot is armed
 _PATIENCE_US: Final = 400 * MS  # if its moment does not come by then, a shot is fired at any time
-_OVERLAPS: Final = 0.3  # of the shots do not wait for the end of the earlier events
-_PAIRS: Final = 0.3  # of the shots have any two events
-_FAILED_DROPS: Final = 0.2  # of the shots let a shard fail, and drop the table of the first one
+_OVERLAPS: Final = 0.3  # the share of the shots that do not wait for the end of the earlier events
+_PAIRS: Final = 0.3  # the share of the shots that have any two events
+_FAILED_DROPS: Final = 0.2  # the share of the shots that make a shard fail, and drop the table of the first shard
 _FAILURES: Final = (matrix.LEADER_CHANGE, matrix.MAJORITY_OUTAGE)
-_CAUSES: Final = {Moment.FROZEN: matrix.MERGE, Moment.DROPPING: matrix.DROP}  # without these, a moment does not come
+# A moment that needs an event to come about.
+_CAUSES: Final = {Moment.FROZEN: matrix.MERGE, Moment.DROPPING: matrix.DROP}
 _MOMENTS: Final = (*Moment, Moment.ANY, Moment.ACKNOWLEDGED, Moment.COMMITTED)
 _OWN_MOMENTS: Final = {matrix.LARGE_VALUES: Moment.BETWEEN_PIECES, matrix.LARGE_TRANSACTIONS: Moment.BETWEEN_PARTS}
 _REFUSALS: Final = (Timeout, Unavailable, Overloaded, NotPossible, NoSuchTable, InvalidRequest)
@@ -32,7 +33,11 @@ _POLL_US: Final = 50 * MS
 
 
 class Shot(NamedTuple):
-    """`events`: each with the place of its shard among those of the moment. The first is that of a commit."""
+    """One or two events that begin together at a moment.
+
+    A moment concerns a list of shards, in which the commit shard of a transaction is first. `events` pairs the name of
+    each event with the index of its target in that list.
+    """
 
     name: str
     moment: Moment
@@ -41,7 +46,10 @@ class Shot(NamedTuple):
 
 
 class Aiming:
-    """Fires the shots of one burst after another. `fired`: their names. `counts`: the events and their moments."""
+    """Draws the shots of each burst, and fires each when its moment comes. At most one shot waits at a time.
+
+    `fired` has the names of the fired shots. `counts` says how often each event and each moment has occurred.
+    """
 
     def __init__(self, scene: Scene, uses: Sequence[str], events: Mapping[str, Event], plan: Plan) -> None:
         self.fired: list[str] = []
@@ -111,7 +119,7 @@ class Aiming:
             self._fire(shot, Moment.ANY, self._busy_shards(shot.rng))
 
     def _busy_shards(self, rng: Random) -> list[Shard]:
-        """The shards of any use in progress, or else of any table."""
+        """Return shards on which a random use is in progress. If no use is, return a shard of a random table."""
         scene = self._scene
         choices = [activity.places for activity in scene.coverage.activities] or [
             [Place(name)] for name in scene.tables

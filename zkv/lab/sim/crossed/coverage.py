@@ -11,7 +11,7 @@ from zkv.core.shardmap.partitioner import partition_key
 
 
 class Place(NamedTuple):
-    """What a use works on: a row, or without `key` a whole table."""
+    """The row on which a use works. Without `key`, the use works on the whole table."""
 
     table: str
     key: bytes | None = None
@@ -32,7 +32,7 @@ class Shard(NamedTuple):
 
 @dataclass(slots=True, eq=False)
 class Activity:
-    """A use in progress."""
+    """A use that is in progress, and the rows or tables on which it works."""
 
     use: str
     places: Sequence[Place]
@@ -40,7 +40,7 @@ class Activity:
 
 @dataclass(slots=True, eq=False)
 class Occurrence:
-    """An event in progress. It counts only if the event sets `took_effect`."""
+    """An event that is in progress on some shards, and the uses that it has met. It counts only with `took_effect`."""
 
     shards: Sequence[Shard]
     took_effect: bool = False
@@ -55,7 +55,7 @@ class Occurrence:
 
 
 class Coverage:
-    """The hits of one run, by use and event. One occurrence of an event counts at most once for each use."""
+    """Counts in `hits` how often each event has hit each use in a run. An occurrence counts at most once for a use."""
 
     def __init__(self) -> None:
         self.hits: dict[str, dict[str, int]] = {}
@@ -90,6 +90,6 @@ class Coverage:
                 row[event] = row.get(event, 0) + 1
 
     def strike(self, event: str, shards: Sequence[Shard]) -> None:
-        """An event takes effect on these shards at this instant."""
+        """Count an event that has no duration: it hits the uses that are in progress on these shards now."""
         with self.occurring(event, shards) as occurrence:
             occurrence.took_effect = True

@@ -1,4 +1,4 @@
-"""The events that can hit any table. Each one undoes what would keep the cluster from recovering."""
+"""The events of crossed runs that can hit any table. Each event repairs its own faults, so the cluster can recover."""
 
 from collections.abc import Sequence
 from contextlib import suppress
@@ -17,10 +17,10 @@ from zkv.lab.sim.crossed.coverage import Place, Shard
 from zkv.lab.sim.crossed.scene import Cause, Event, Scene, persist
 from zkv.lab.sim.processes.node import SimNode
 
-_SHARDS_MAX: Final = 4  # of a table
+_SHARDS_MAX: Final = 4  # a table with so many shards is not split
 _DOWN_S: Final = (0.05, 0.3, 1.0)
 _LONG_DOWN_S: Final = 7.0  # longer than the time-outs of transactions, leases and requests
-_LONG_SHARE: Final = 0.25  # of the outages
+_LONG_SHARE: Final = 0.25  # the share of the outages that last `_LONG_DOWN_S`
 _EFFECT_S: Final = 1.5  # an event that has not taken effect by then does not count
 _LAST_EVICTIONS_S: Final = 0.2
 
@@ -183,7 +183,7 @@ def _voters(scene: Scene, shard: Shard) -> list[SimNode]:
 
 
 def _leaders(scene: Scene, shard: Shard) -> list[SimNode]:
-    """The leader that the coordinator knows, if any."""
+    """Return the shard's leader as the coordinator knows it, in a list that is empty if there is none."""
     name = leader_of(scene.map.shards.get(shard.info.shard, shard.info))
     return [node for node in scene.cluster.nodes if node.name == name]
 

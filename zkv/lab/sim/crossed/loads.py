@@ -1,4 +1,4 @@
-"""The kinds of crossed load, and which one a seed has."""
+"""The kinds of crossed load, native or through gateways, and the choice among them for a seed."""
 
 from collections.abc import Callable, Sequence
 from random import Random
@@ -12,9 +12,10 @@ from zkv.lab.sim.plan import Plan
 
 
 class LoadKind(NamedTuple):
-    """A seed has one kind, by the shares, and `uses_at_once` of its uses; with shortcut callers, one.
+    """A kind of crossed load. A seed draws one kind, with the probability `share`.
 
-    `limits`: see `small_limits`.
+    The run then has `uses_at_once` of the kind's `uses`, or only one beside a lone caller. `limits` draws the lowered
+    limits for `small_limits`, and `create` builds the load.
     """
 
     uses: tuple[str, ...]
@@ -31,7 +32,7 @@ KINDS: Final = (
 
 
 def draw_load(rng: Random, plan: Plan) -> tuple[LoadKind, list[str]]:
-    """A kind of load and its uses. The uses that a plan includes select the kind, and replace those of the seed."""
+    """Draw a kind of load and its uses. If the plan includes uses, they select the kind and replace the drawn ones."""
     kinds = [kind for kind in KINDS if set(kind.uses) & set(plan.include)]
     kinds = kinds or [kind for kind in KINDS if set(kind.uses) - set(plan.without)] or list(KINDS)
     (kind,) = rng.choices(kinds, [kind.share for kind in kinds])

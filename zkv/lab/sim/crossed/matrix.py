@@ -80,11 +80,11 @@ class Matrix:
         self.hits: Counter[Cell] = Counter()
 
     def add(self, hits: Mapping[str, Mapping[str, int]]) -> None:
-        """Add `Report.coverage`."""
+        """Add the hits of one run, as `Report.coverage` has them."""
         self.hits.update({(use, event): count for use, row in hits.items() for event, count in row.items()})
 
     def empty_cells(self) -> list[Cell]:
-        """The cells that have neither a hit nor a reason."""
+        """Return the pairs of use and event that were never hit, and for which `REASONS` has no excuse."""
         return [
             (use, event)
             for use in USES
@@ -93,11 +93,11 @@ class Matrix:
         ]
 
     def as_dict(self) -> dict[str, dict[str, int | str]]:
-        """By use and event: the number of hits, or the reason why there is none."""
+        """Return, by use and event, the number of hits or the reason why there can be none."""
         return {use: {event: self.hits[use, event] or REASONS.get((use, event), 0) for event in EVENTS} for use in USES}
 
     def lines(self) -> list[str]:
-        """A table with a row for each use. A letter stands for a reason below the table."""
+        """Return the matrix as a text table with a row for each use. A letter refers to a reason below the table."""
         letters = {reason: chr(ord("a") + place) for place, reason in enumerate(dict.fromkeys(REASONS.values()))}
         words = [event.rpartition(" ") for event in EVENTS]
         rows = [["", *[first for first, _, _ in words]], ["", *[last for _, _, last in words]]]

@@ -1,4 +1,4 @@
-"""Finds the steps of protocols in the state of a node: what a leader has applied, and not yet completed."""
+"""Detects in a node's state that a transaction, merge or drop is between two steps, so that a shot can be fired."""
 
 from collections.abc import Callable, Iterable
 from typing import Final
@@ -46,7 +46,8 @@ def _dropping(machine: ShardStateMachine) -> list[PartitionKey]:
     return _committed(machine) or _prepared(machine) or [_own(machine)]
 
 
-# Each returns the keys that take part, that of a commit shard first; none if the shard is not at that step.
+# Each function returns a partition key of each shard that takes part, with that of the commit shard first. It returns
+# none if the shard is not at that step.
 STEPS: Final[dict[Moment, Callable[[ShardStateMachine], list[PartitionKey]]]] = {
     Moment.PREPARED: _prepared,
     Moment.COMMITTED: _committed,
@@ -57,7 +58,7 @@ STEPS: Final[dict[Moment, Callable[[ShardStateMachine], list[PartitionKey]]]] = 
 
 
 def shards_at(moment: Moment, node: SimNode, shard_map: ShardMap) -> list[Shard]:
-    """The shards that take part, if a shard that the node leads is at this step."""
+    """If a shard that the node leads is at this moment of an operation, return the shards that take part in it."""
     for hosted in node.node.host.hosted.values():
         is_led = hosted.replica.role is Role.LEADER
         if is_led and hosted.machine is not None and (keys := STEPS[moment](hosted.machine)):

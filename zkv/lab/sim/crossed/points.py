@@ -1,4 +1,4 @@
-"""The event that takes the next point of a continuous backup, and compares what a restore would write."""
+"""The event "backup point": it takes a point of a continuous backup, and compares a restore with the cluster."""
 
 from collections.abc import Callable, Iterator
 from contextlib import suppress
@@ -28,7 +28,10 @@ _EXPECTED: Final = (Timeout, Unavailable, Overloaded, NoSuchTable, SnapshotGone,
 
 
 class Points:
-    """`on_state` gets the rows of each point and snapshot, with a name and the times between which they were read."""
+    """Takes backup points during a crossed run, and compares each with a later snapshot.
+
+    `on_state` receives the rows of each point and snapshot, with a name and the times between which they were read.
+    """
 
     def __init__(self, scene: Scene, on_state: Callable[[str, State, int, int], None]) -> None:
         self._scene = scene
@@ -47,7 +50,7 @@ class Points:
         self._is_busy = False
 
     def take(self, scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
-        """The event. A point has all tables."""
+        """Take and check a point, unless one is being taken. A point covers all tables, so `shard` is ignored."""
         del scene, shard, rng
         if not self._is_busy:
             self._is_busy = True

@@ -1,4 +1,4 @@
-"""One crossed run: a load, shots at its uses, recovery, and then the checks of the load."""
+"""One crossed run: it starts the uses, fires shots at them, checks their results, and waits for the recovery."""
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
@@ -32,7 +32,7 @@ _LAST_US: Final = 150 * MS  # the uses go on after the last event
 
 
 class CrossedRun:
-    """The steps of one run."""
+    """Builds the cluster, the load and the faults of a crossed seed. It has the same interface as `sim.run.Run`."""
 
     def __init__(self, seed: int, plan: Plan, story: Callable[[str], None] | None) -> None:
         self.report = Report(seed)
@@ -82,7 +82,7 @@ class CrossedRun:
         self.report.healed_ms = (self.world.now_us - began_us) // MS
 
     def _start_cluster(self) -> None:
-        """The default table only costs time. It gets one shard, and is dropped."""
+        """Start the cluster. The default table only costs time, so it gets one shard and is then dropped."""
         scene, testbed = self._scene, self._testbed
         slack_us = self.world.rng("timer slack").choice(_TIMER_SLACKS_MS) * MS
         for node in testbed.cluster.nodes:
@@ -115,7 +115,7 @@ class CrossedRun:
                 self._load.end()
 
     def finish(self) -> Report:
-        """The report, also after a failure."""
+        """Complete the report and return it. This works after a failure too."""
         report, aiming = self.report, self._aiming
         report.kinds = self._kinds()
         report.faults = self._injector.counts() | (aiming.counts if aiming is not None else {})
@@ -126,7 +126,7 @@ class CrossedRun:
 
 
 def _draw_swarm(world: World, plan: Plan) -> Swarm:
-    """The network and disks of the seed, and a few rare faults that are not aimed."""
+    """Draw the network and disks of the seed, and a few rare faults that occur at random times beside the shots."""
     rng = world.rng("further faults")
     kinds = [kind for kind in _FURTHER_KINDS if rng.random() < 0.15 or kind in plan.include]
     kinds = [kind for kind in (*kinds, READ_CACHE) if kind not in plan.without]

@@ -27,7 +27,10 @@ _POLL_S: Final = 0.02
 
 
 class Moment(Enum):
-    """When an event begins. Uses announce ACKNOWLEDGED and BETWEEN_PIECES; the others are seen in the nodes."""
+    """The moment at which a shot begins its events.
+
+    The uses announce ACKNOWLEDGED and BETWEEN_PIECES. `moments.py` detects the later ones in the state of the nodes.
+    """
 
     ANY = "at any time"
     ACKNOWLEDGED = "after an acknowledgement"
@@ -59,10 +62,11 @@ class Loss:
 
 @dataclass(frozen=True, slots=True)
 class Table:
-    """A table of the load. `creation` gets a nonce; None: the table's users create it again after a drop.
+    """What the events need to know about a table of the load.
 
-    `split_keys`: where it may be split. `quota_bytes`: quotas that its rows soon exceed. `excluded`: events that must
-    not be aimed at it.
+    `creation` builds the request that creates the table from a nonce. It is None if the table's users create it again
+    after a drop. `split_keys` are the keys at which it may be split. `quota_bytes` are quotas that its rows soon
+    exceed. The events in `excluded` must not be aimed at it.
     """
 
     creation: Callable[[int], AdminRequest[None]] | None
@@ -89,7 +93,7 @@ class Load(Protocol):
         """Begin the uses."""
 
     def stop(self) -> None:
-        """Begin no further operation. All events have ended, and all processes run."""
+        """Begin no further operation. When this is called, all events have ended and all processes run."""
 
     def check(self) -> None:
         """Run the world until the operations have ended. Then compare the tables with the model."""
@@ -99,7 +103,13 @@ class Load(Protocol):
 
 
 class Scene:
-    """`losses`: of all tables, in the order of their beginnings. `on_moment` is set by what aims the events."""
+    """The state that the uses and events of a crossed run share.
+
+    An event that may remove rows records a `Loss` before it acts, so that the models can excuse the missing rows.
+
+    `tables` describes the tables of the load by name. `losses` has the losses of all tables, ordered by their
+    beginnings. A use calls `on_moment` when it reaches a moment, and `Aiming` sets that callback to fire its shots.
+    """
 
     def __init__(self, testbed: Testbed, report: Report, *, lone: bool = False, settings: Sequence[str] = ()) -> None:
         self.testbed = testbed
@@ -120,19 +130,19 @@ class Scene:
         return self.cluster.coordinator.core.state.map
 
     def now_ns(self) -> int:
-        """The simulated time. Each call returns a later one than the last."""
+        """Return the simulated time. Each call returns a higher value than the last, so that times give an order."""
         self._ticks = max(self._ticks + 1, self.world.now_us * 1_000)
         return self._ticks
 
     def shards(self, place: Place) -> list[Shard]:
-        """The shards that have the place now, and are not being dropped."""
+        """Return the shards that hold this row or table now, except those that are being dropped."""
         table = self.map.table(place.table)
         infos = self.map.shards_of(table.table) if table is not None else ()
         shards = [Shard(place.table, info) for info in infos if info.state is not ShardState.DROPPING]
         return [shard for shard in shards if shard.has(place)]
 
     def begin_loss(self, table: str, cause: Cause) -> Loss:
-        """From now on, the table may lose rows."""
+        """Record that the table may lose rows from now on. The caller sets `ended_ns` of the result later."""
         self.losses.append(Loss(table, cause, self.now_ns()))
         return self.losses[-1]
 
@@ -143,7 +153,7 @@ class Scene:
         )
 
     def is_dropped(self, table: str, since_ns: int) -> bool:
-        """Whether a drop of the table has been in progress at some time since then."""
+        """Whether a drop of the table has been in progress at any time since `since_ns`."""
         return any(
             loss.table == table and loss.cause is Cause.DROP and since_ns <= loss.ended_ns for loss in self.losses
         )
@@ -168,7 +178,7 @@ class Scene:
         return cast(T, operation.result)
 
     def wait(self, what: str, has_ended: Callable[[], bool]) -> None:
-        """Run the world until something has ended. Raises InvariantViolation."""
+        """Run the world until `has_ended` is true. After a minute, raise an InvariantViolation that names `what`."""
         if not has_ended() and not self.world.run(self.world.now_us + WAIT_US, has_ended):
             raise InvariantViolation(f"{what} has not ended within {WAIT_US // SECOND} s")
 

@@ -1,4 +1,4 @@
-"""Settings that some crossed runs with shortcut callers have: shortcut turns must serve those clusters too."""
+"""Users and quotas for some crossed runs with lone callers, because shortcuts must work in such clusters too."""
 
 from functools import partial
 from typing import Final
@@ -18,13 +18,13 @@ from zkv.lab.sim.plan import Plan
 LARGE_QUOTA: Final = "large quota"  # each table has a quota that it does not reach
 USERS: Final = "users"  # the native clients log in
 USER: Final = Credentials("worker", "password")
-_SHARE: Final = 0.3  # of the runs have each setting
+_SHARE: Final = 0.3  # the share of the runs with lone callers that have each setting
 _QUOTA_BYTES: Final = 1 << 30
 _ROLE: Final = "writers"
 
 
 def draw_settings(world: World, plan: Plan) -> list[str]:
-    """The settings of a run."""
+    """Draw which of the settings LARGE_QUOTA and USERS a run has."""
     drawn = [
         name for name in (LARGE_QUOTA, USERS) if name in plan.include or world.rng(name).random() < _SHARE * plan.lone
     ]

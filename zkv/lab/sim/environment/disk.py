@@ -14,7 +14,7 @@ from zkv.storage.errors import DiskFull, FlushFailed
 
 
 class PowerLoss(Exception):
-    """Power was lost before this call."""
+    """The simulated machine has lost power, so the call to the disk that raises this has no effect."""
 
 
 class _Write(NamedTuple):
@@ -32,14 +32,18 @@ class _File:
 
 
 class SimulatedDisk(Disk):
-    """The files of one process."""
+    """The files of one process, in memory.
+
+    Reads see all writes at once. The disk remembers which writes and names are not flushed, and `lose_power` damages
+    only those. Faults set `full` and `failing`.
+    """
 
     def __init__(self, rng: random.Random) -> None:
         self.full = False
         self.failing = False  # the next flush fails
         self._rng = rng
         self._names: dict[Path, _File] = {}
-        self._durable_names: dict[Path, _File] = {}  # the durable names
+        self._durable_names: dict[Path, _File] = {}  # the names as of the last flush of the directory
         self._unflushed_names: list[
             dict[Path, _File]
         ] = []  # the names after each change since the last directory flush

@@ -41,7 +41,11 @@ Cut = Literal["drop", "hold"]
 
 
 class Network:
-    """All links between named endpoints."""
+    """Carries frames between named endpoints. A link is one direction between two endpoints.
+
+    Each link has its own random generator, so traffic on one link does not change the delays of another. Each delivered
+    frame becomes part of the trace's hash. `weather` has the conditions of all links; `sent` and `lost` count frames.
+    """
 
     def __init__(self, world: World, weather: NetworkConditions) -> None:
         self.weather = weather
@@ -61,7 +65,7 @@ class Network:
         self._ends[name] = receive
 
     def send(self, source: str, target: str, arrival: ReceivedFrame, *, doubled: bool = True) -> None:
-        """Send one frame. `doubled` False: the network never duplicates it, as with a request on one connection."""
+        """Send one frame. With `doubled` False, the network never duplicates it, as for a request on one connection."""
         self.sent += 1
         rng, weather = self._rng(source, target), self.weather
         cut = self._cuts.get((source, target))

@@ -76,9 +76,11 @@ class _Job(NamedTuple):
 
 
 class SimulatedDataDir:
-    """The durable data of a process. `incarnation` identifies it (rule 1).
+    """The data directory of a process: its log files and its engine, which survive the end of the process.
 
-    `was_damaged`: a fault has damaged it, so a start may refuse it.
+    When the log is opened, its content must equal `expected_log`, or `possible_log` after an interrupted write.
+
+    `incarnation` identifies the directory (rule 1). `was_damaged` is set by faults; only then may a start refuse it.
     """
 
     def __init__(self, incarnation: int, rng: random.Random) -> None:
@@ -180,8 +182,8 @@ class Owner(Protocol):
 class SimulatedStore:
     """A running process's access to its data directory, like `zkv.server.store`: one flush at a time, in order.
 
-    The constructor raises the errors of the log. `failed` is called when a flush fails, which ends the process for
-    good.
+    The constructor raises the errors of the log. `wake` asks the process for a turn when a flush has ended. `failed` is
+    called when a flush fails, which ends the process for good.
     """
 
     def __init__(
@@ -230,7 +232,7 @@ class SimulatedStore:
 
     @property
     def has_flushed(self) -> bool:
-        """What `flushed` would return."""
+        """Whether a batch flush has finished that `flushed` has not reported yet. This does not reset it."""
         return self._finished
 
     def is_stalled(self, now_ms: int) -> bool:
@@ -286,14 +288,17 @@ class SimulatedStore:
             self._submit(Kind.BATCH, batch)
 
     def _flushes_inline(self) -> bool:
-        """A flush that fails ends the process, which the simulator can do only between turns."""
+        """Draw whether this batch is flushed within its turn.
+
+        A failing flush never is: it ends the process, which the simulator can do only between turns.
+        """
         speed = self._speed
         if not speed.inline_us or self._jobs or self.data_dir.disk.failing:
             return False
         return speed.draw_us(self._rng) < speed.inline_us
 
     def _is_log_due(self) -> bool:
-        """Whether a checkpoint is due. It needs that no batch is in flight, so the next batch waits for it."""
+        """Whether a checkpoint is due. No batch may be in flight during one, so the next batch waits for it."""
         if self._jobs:
             return False
         is_due = self.log.bytes_since_checkpoint >= self.checkpoint_bytes

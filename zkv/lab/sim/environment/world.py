@@ -18,11 +18,18 @@ MINUTE_MS = 60_000
 
 
 class InvariantViolation(Exception):
-    """An invariant does not hold."""
+    """The simulated system has broken one of its guarantees. This error ends the run as a failure."""
 
 
 class World:
-    """True time in microseconds, from 0. `story`, if given, receives the lines of the trace."""
+    """The time and the event queue of a run. Everything in a simulation happens in an action of this queue.
+
+    Actions run in the order of their times, and at equal times in the order of their scheduling. An action takes no
+    simulated time. All randomness comes from `rng`, so the seed determines the run.
+
+    `now_us` is the true time in microseconds from 0, of which each process has its own `Clock`. `events` counts the
+    actions that have run. `story`, if given, receives the lines of the trace.
+    """
 
     def __init__(self, seed: int, *, story: Callable[[str], None] | None = None) -> None:
         self.seed = seed
@@ -34,7 +41,7 @@ class World:
         self._hash = blake2b(digest_size=8)
 
     def rng(self, purpose: str) -> random.Random:
-        """A random generator for this purpose alone."""
+        """Return a new random generator that depends only on the seed and on `purpose`."""
         return random.Random(f"{self.seed} {purpose}")
 
     def after(self, delay_us: int, action: Action) -> None:
@@ -101,7 +108,7 @@ class Clock:
         self.jumped = True
 
     def until_us(self, moment_ms: int) -> int:
-        """True time until the clock shows `moment_ms`, at most a minute."""
+        """Return the true time, in microseconds, until this clock shows `moment_ms`. The result is at most a minute."""
         now_us = self._world.now_us
         shown_ms = moment_ms - self.offset_ms
         if shown_ms - int(now_us * self.rate) // MS > MINUTE_MS:

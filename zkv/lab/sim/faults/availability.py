@@ -1,9 +1,9 @@
 """Availability tests after the last fault: disks stall or nodes are down, and everything else is healthy.
 
 Requests that need none of the failed processes must succeed long before these return. During random faults it is
-unknown which requests must succeed; here it is known. A write needs a majority of the shard's voters with a working
-disk. A read needs only that a majority runs. In a group, a map change needs a majority of the coordinators. Other
-requests may wait and are not checked.
+unknown which requests must succeed; here it is known. In the first test, disks stall. A write needs a majority of the
+shard's voters with a working disk. A read needs only that a majority runs. In a coordinator group, a map change needs a
+majority of the coordinators. Other requests may wait and are not checked.
 
 In the second test, all nodes but one fail. That node must still serve stale reads of all its replicas.
 
@@ -31,7 +31,7 @@ from zkv.lab.sim.processes.node import SimNode
 # By then stopped nodes have stayed down and leadership is balanced. A leadership transfer to a node that fails, or
 # has a stalled disk, would need a new election and thus a majority of disks.
 STABLE_US = ALL_RESTARTED_US + STABLE_MS * MS + 5 * SECOND
-_SHARE = 0.3  # of the seeds run each test
+_SHARE = 0.3  # the share of the seeds that run each test
 _STALL_US = 40 * SECOND  # duration of a flush, plus or minus half: none ends within a test
 _DEADLINE_MS = 8_000  # request deadline: long enough to detect a stalled disk and elect another leader
 _DETECTED_MS = 3_000  # by then a node has detected its stalled disk and reacted
@@ -42,7 +42,10 @@ _GRACE_S = 120  # a value that no run starts with, so the map changes
 
 
 class AvailabilityTest:
-    """One availability test. `led`: whether every shard has a leader."""
+    """Injects one known failure, and checks that the requests succeed which the cluster can still serve.
+
+    `led` returns whether every shard has a leader.
+    """
 
     def __init__(self, cluster: Cluster, client: SimClient, rng: Random, led: Callable[[], bool]) -> None:
         self._cluster = cluster
@@ -184,7 +187,10 @@ _TESTS: Final[dict[str, AvailabilityScenario]] = {
 
 
 def draw_tests(rng: Callable[[str], Random], without: tuple[str, ...], rounds: int) -> list[AvailabilityScenario]:
-    """The tests of a seed, or so many rounds of all. A plan can leave out tests by name."""
+    """Return the availability tests that a seed draws, or with `rounds` all tests so many times.
+
+    The tests named in `without` are left out.
+    """
     wanted = {name: test for name, test in _TESTS.items() if name not in without}
     if rounds:
         return [*wanted.values()] * rounds

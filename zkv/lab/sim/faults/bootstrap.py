@@ -8,7 +8,7 @@ from zkv.lab.sim.environment.world import SECOND
 from zkv.lab.sim.processes.cluster import Cluster
 from zkv.lab.sim.processes.node import SimNode
 
-_SHARE = 0.6  # of the runs that start with a single node
+_SHARE = 0.6  # the share of the runs that start with a single node
 _REGISTER_US = 5 * SECOND  # by then all nodes have registered, and a failed one is marked down
 
 

@@ -12,7 +12,7 @@ JUMP_MS_MAX = limits.LEASE_DRIFT_MS // 2  # the largest clock jump under which a
 
 
 class ClockFaults:
-    """Makes the clock of a random node or coordinator jump. Each method describes the jump, or returns "" if none."""
+    """Makes the clock of a random server jump. Each method returns a description of the jump, or "" if it made none."""
 
     def __init__(self, cluster: Cluster, swarm: Swarm) -> None:
         self._cluster = cluster

@@ -44,8 +44,8 @@ CLUSTER_CHANGE_FAULTS = (
 RANGE_CHANGE_FAULTS = ("split shard", "merge shards", _SPLIT_HASH, _MERGE_HASH)
 _NODES_MAX = 6
 _NODES_MIN = 4  # serving nodes that must exist before one of them is drained or removed
-_ALONE_SHARE = 0.4  # of the seeds use no other faults: few replicas move while many other faults occur
-_SHARE = 0.6  # of the seeds use each kind
+_ALONE_SHARE = 0.4  # the share of the seeds without other faults: few replicas move while many other faults occur
+_SHARE = 0.6  # the share of the seeds that use each kind
 _EVERY_S = {
     "kill a mover": 0.3,
     _KILL_IN_SNAPSHOT: 0.5,
@@ -58,9 +58,9 @@ _EVERY_S = {
     _MERGE_HASH: 1.0,
 }  # mean seconds between faults of each kind
 _DEFAULT_EVERY_S = 4.0
-_FAST_BALANCING = 0.7  # of the seeds balance range tables every half second, with short load averages
-_HOT_SHARDS = 0.8  # of the seeds split shards for load
-_SINGLE_NODE = 0.1  # of the seeds start with one node
+_FAST_BALANCING = 0.7  # the share of the seeds that balance range tables every half second
+_HOT_SHARDS = 0.8  # the share of the seeds that split shards for load
+_SINGLE_NODE = 0.1  # the share of the seeds that start with one node
 _SINGLE_NODE_MS = 5_000
 _HASH_TABLE, _RANGE_TABLE = "scattered", "ordered"
 _SPLIT_KEYS = (b"c1", b"c2", b"e", b"eclient2", b"eclient4", b"r", b"r1", b"r2", b"r4", b"z")
@@ -92,7 +92,7 @@ def with_cluster_changes(rng: Callable[[str], Random], swarm: Swarm, without: tu
 
 
 def draw_snapshot_limits(rng: Random, kinds: Collection[str]) -> dict[str, int]:
-    """Small limits for snapshots, so that a crash can happen within one although the shards are small."""
+    """Draw tiny chunks for snapshots, so that a crash can interrupt a snapshot although the shards are small."""
     return {name: rng.choice(values) for name, values in _CHUNKS.items()} if _KILL_IN_SNAPSHOT in kinds else {}
 
 
@@ -113,7 +113,7 @@ def draw_fast_balancing(rng: Random, without: tuple[str, ...]) -> bool:
 
 
 def draw_single_node_ms(rng: Random, without: tuple[str, ...]) -> int:
-    """How long the cluster has a single node. Its default table begins with one replica and grows during the run.
+    """Draw how long the cluster has a single node. Its default table then begins with one replica and grows later.
 
     A plan can leave this out as "a lonely start".
     """
@@ -121,21 +121,24 @@ def draw_single_node_ms(rng: Random, without: tuple[str, ...]) -> int:
 
 
 class HotShardSettings(NamedTuple):
-    """When a shard is hot: above `requests` a second for `ms`."""
+    """A shard is split as hot if it gets more than `requests` requests a second for `ms` milliseconds."""
 
     requests: int
     ms: int
 
 
 def draw_hot_shard_settings(rng: Random, without: tuple[str, ...]) -> HotShardSettings | None:
-    """Whether hot shards are split, and when. A plan can leave this out as "hot shards"."""
+    """Draw when a shard is split for its load, or None if never. A plan can leave this out as "hot shards"."""
     if "hot shards" in without or rng.random() >= _HOT_SHARDS:
         return None
     return HotShardSettings(requests=rng.choice([1, 3, 10]), ms=rng.choice([0, 0, 2_000]))
 
 
 class ClusterChangeFaults:
-    """Injects these faults. `join` starts a new node; `order` sends an admin request through a client."""
+    """Changes the nodes and shards of the cluster, and kills processes during these changes.
+
+    `join` starts a new node, `order` sends an admin request through a client, and `later` schedules an action.
+    """
 
     def __init__(
         self,

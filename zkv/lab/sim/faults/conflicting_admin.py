@@ -39,8 +39,8 @@ CONFLICTING_ADMIN_FAULTS = (
     "deaf heir",
     "named target",
 )
-_ALONE_SHARE = 0.6  # of the seeds use no other faults: many sequences complete only without them
-_SHARE = 0.6  # of the seeds use each kind
+_ALONE_SHARE = 0.6  # the share of the seeds without other faults: many sequences complete only without them
+_SHARE = 0.6  # the share of the seeds that use each kind
 _EVERY_US = 2 * SECOND  # mean time between faults of each kind
 _TABLE = "fleeting"
 _KEYS = (b"b", b"f", b"k", b"p", b"t", b"x")
@@ -62,7 +62,7 @@ def with_conflicting_admin(rng: Callable[[str], Random], swarm: Swarm, without: 
 
 
 class ConflictingAdminFaults:
-    """Injects these faults. `order` sends an admin request through a client."""
+    """Sends admin commands that conflict with changes in progress. `order` sends a request through a client."""
 
     def __init__(
         self,

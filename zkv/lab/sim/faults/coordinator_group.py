@@ -18,13 +18,14 @@ from zkv.lab.sim.processes.coordinator import SimCoordinator
 COORDINATOR_GROUP_FAULTS = ("lost coordinator", "swap coordinator")
 _COORDINATORS_MAX = 6  # maximum number of coordinators, including removed ones
 _EVERY_US = 3 * SECOND  # mean time between faults of each kind
-_SHARE = 0.5  # of the seeds use each kind
+_SHARE = 0.5  # the share of the seeds that use each kind
 
 
 def coordinator_group_errors(cluster: Cluster) -> list[str]:
-    """Errors of a coordinator group after recovery.
+    """Describe what is wrong with the coordinator group after the recovery.
 
-    Each wanted coordinator must be a member once and know the latest map. Others must have no replica of the group.
+    Each configured coordinator must be a voter exactly once, and have the latest map. A removed one must have no
+    replica.
     """
     return [error for coordinator in cluster.coordinators for error in _member_errors(coordinator, cluster)]
 
@@ -64,7 +65,7 @@ class CoordinatorReplacement:
     def replace(self, rng: Random) -> str:
         """Add a coordinator. Later remove another one, if the new one has become a member.
 
-        Not while the shard map is lost: all coordinators must then start with the same group.
+        Nothing is done while the shard map is lost, because all coordinators must then start with the same members.
         """
         members = self._cluster.members()
         if len(self._cluster.coordinators) >= _COORDINATORS_MAX or not members or not self._cluster.has_map:

@@ -1,4 +1,4 @@
-"""The read caches of simulated clients: their tiny limits, and the faults of their holders."""
+"""The read caches of simulated clients: their tiny limits, and faults of the clients that hold their grants."""
 
 from collections.abc import Callable, Sequence
 from dataclasses import replace
@@ -15,7 +15,7 @@ from zkv.lab.sim.processes.client import SimClient
 from zkv.lab.sim.processes.cluster import Cluster
 
 HOLDER_FAULTS: Final = ("pause holder", "kill holder", "cut holder", "delay holder")
-_CAPACITIES: Final = (2_000, 5_000, 50_000, 50_000)  # from five rows on
+_CAPACITIES: Final = (2_000, 5_000, 50_000, 50_000)  # in bytes; the smallest cache holds five rows
 _LIMITS: Final = {
     "CACHE_BYPASS_MS": (0, 0, 300),
     "CACHE_BYPASSED_KEYS_MAX": (2, 100),
@@ -58,12 +58,15 @@ def with_caches(rng: Callable[[str], Random], swarm: Swarm, plan: Plan) -> Swarm
 
 
 def draw_capacity(rng: Random, swarm: Swarm) -> int:
-    """The bytes of the cache of one client; 0: it has none."""
+    """Draw the size of a client's read cache in bytes. It is 0 if the run has no caches."""
     return rng.choice(_CAPACITIES) if READ_CACHE in swarm.kinds else 0
 
 
 class HolderFaults:
-    """The load of a paused holder still reads its cache, as the threads of a program do while its I/O thread waits."""
+    """Pauses, kills, cuts off and delays clients that hold grants for their read caches.
+
+    The load of a paused client still reads its cache, as the threads of a program do while its I/O thread waits.
+    """
 
     def __init__(self, cluster: Cluster, injector: FaultInjector, clients: Sequence[SimClient]) -> None:
         self._cluster = cluster
@@ -90,7 +93,7 @@ class HolderFaults:
         return client.name
 
     def _cut(self, rng: Random) -> str:
-        """Cut both directions, or only the invalidations, or only the releases."""
+        """Cut a client off from the nodes: both ways, or so that only invalidations or only releases are lost."""
         name, network = rng.choice(self._clients).name, self._cluster.network
         nodes = [node.name for node in self._cluster.nodes]
         ways = {

@@ -28,7 +28,14 @@ ALL_RESTARTED_US = 10 * SECOND  # by then a stopping node has exited and restart
 
 
 class FaultInjector:
-    """Injects faults between `start` and `stop`, which may be repeated. `skip`: single faults to leave out."""
+    """Injects the faults of a swarm at random times between `start` and `stop`, which may be called repeatedly.
+
+    Each fault has a name of kind and number, such as "kill 3", and a random generator of its own. `stop` cancels all
+    scheduled faults and repairs the cluster, so that the run can then demand a recovery.
+
+    `skip` names single faults to leave out. `join` starts a new node, `order` sends an admin request, and `make_table`
+    creates a table.
+    """
 
     def __init__(
         self,
@@ -47,7 +54,7 @@ class FaultInjector:
         self._skip = frozenset(skip)
         self._drawn: dict[str, int] = {}  # faults drawn so far, by kind
         self._times: dict[str, Random] = {}
-        self._rng = cluster.world.rng("trouble")  # of the current fault
+        self._rng = cluster.world.rng("trouble")  # the generator of the current fault
         self._restart_until_us = 0
         self._period = 0  # counts starts and stops: what an earlier period has scheduled is void
         self._join = join
@@ -91,7 +98,7 @@ class FaultInjector:
         self._actions |= {kind: lambda kind=kind: self._admin[kind].inject(kind, self._rng) for kind in self._admin}
 
     def add(self, kind: str, inject: Callable[[Random], str]) -> None:
-        """Add a kind of fault. `inject` returns what it has done; "": nothing."""
+        """Add a kind of fault. `inject` returns a description of what it has done, or "" if it has done nothing."""
         self._actions[kind] = lambda: inject(self._rng)
 
     def start(self) -> None:
@@ -237,7 +244,7 @@ class FaultInjector:
         return f"{coordinator.name} is killed {down}"
 
     def _lose_coordinator(self) -> str:
-        """Lose the disk of a member of a healthy group. In any other group, a majority might be lost."""
+        """Make a coordinator lose its disk if the coordinator group is healthy, so that a majority remains."""
         coordinator = self._random_coordinator()
         if not self._cluster.can_lose_coordinator() or coordinator not in self._cluster.members():
             return ""
@@ -253,7 +260,7 @@ class FaultInjector:
             self._later(_RESTART_INTERVAL_US, lambda: self._start_coordinator(coordinator))
 
     def _random_coordinator(self) -> SimCoordinator:
-        """Any coordinator; in a group, usually the leader."""
+        """Return a random coordinator. If there are several, the leader is the most likely."""
         group = self._cluster.coordinators
         if len(group) == 1:
             return group[0]
@@ -333,7 +340,7 @@ class FaultInjector:
         return self.undo_later(2_000, repair)
 
     def _impair_coordinator_disk(self) -> str:
-        """Slow down or fill its disk: no map change becomes durable, so none is published."""
+        """Slow down or fill the disk of a coordinator. A map change is not published before it is durable."""
         machine = self._random_coordinator().machine
         disk, speed = machine.data_dir.disk, machine.speed
         disk.full = self._rng.random() < 0.5
@@ -350,7 +357,7 @@ class FaultInjector:
         return f"{'full' if disk.full else 'slow'} {self.undo_later(3_000, repair)}"
 
     def _full_disk(self) -> str:
-        """Free space falls below the reserve, or to zero, which the log notices at its next segment."""
+        """Reduce a node's free space to below the reserve, or to zero. The log notices zero at its next segment."""
         folder = self._rng.choice(self._cluster.nodes).machine.data_dir
         folder.is_below_reserve = True
         folder.disk.full = self._rng.random() < 0.5

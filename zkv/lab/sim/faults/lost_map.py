@@ -1,7 +1,8 @@
 """The loss of the shard map: all coordinators lose their disks at once, and restart with empty data directories.
 
-A single coordinator recovers the map from the nodes by itself. A group waits for an operator: a coordinator that is
-missing could still have the map. The operator runs `zkv recover map` when all nodes have registered.
+A single coordinator recovers the map from the nodes by itself. A coordinator group waits for an administrator, because
+a coordinator that is missing could still have the map. The administrator runs `zkv recover map` when all nodes have
+registered.
 """
 
 from collections.abc import Callable
@@ -50,7 +51,7 @@ class MapLoss:
         return "all coordinators lose their disks"
 
     def _check(self) -> None:
-        """As an operator, recover the map if the coordinators wait for one."""
+        """Act as the administrator: recover the map if the coordinators wait for that."""
         cluster = self._cluster
         if cluster.has_map:
             return

@@ -21,7 +21,10 @@ _POLL_MS = 2  # how often a scenario checks whether its moment has come
 
 
 class RaftFaultScenarios:
-    """Runs one scenario at a time. A step that no longer fits the state is skipped."""
+    """Runs scripted sequences of faults against the leader of a shard, one at a time.
+
+    A step that no longer fits the state of the cluster is skipped.
+    """
 
     def __init__(self, cluster: Cluster, later: Callable[[int, Callable[[], object]], None]) -> None:
         """`later` schedules an action after so many microseconds, unless fault injection stops before."""

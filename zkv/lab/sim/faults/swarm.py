@@ -32,7 +32,7 @@ TIMED_FAULTS = (
     "bad disk",  # a flipped bit in the log, or lost state rows
     "failed flush",  # a node exits for good, and rejoins empty
     "coordinator",  # a coordinator fails
-    "coordinator disk",  # its disk is slow or full
+    "coordinator disk",  # a coordinator's disk is slow or full
     "lost map",  # all coordinators lose their disks
     "clock jump",
     "clock leap",
@@ -59,14 +59,15 @@ CONDITIONS = (
     "changefeeds",
     "expiry",  # locks, rows with a TTL, and waits
     "quota",  # a cache with a tiny quota
-    "large values",  # in tiny pieces
+    "large values",  # large values are uploaded in tiny pieces
     "queue",  # workers of work queues that pause and fail
     READ_CACHE,  # clients have tiny caches, and faults of their own
     BACKUPS,  # a continuous backup; only if a plan includes it
 )
 FAULT_KINDS = TIMED_FAULTS + CONDITIONS
 _TIMINGS = ((limits.HEARTBEAT_MS, limits.ELECTION_MS_MIN, limits.LEASE_MS), (300, 1_800, 1_500))
-_SCENARIOS_ONLY = 0.3  # of the seeds use only scripted Raft scenarios, which need a cluster without other faults
+# The share of the seeds with only scripted Raft scenarios, which need a cluster without other faults.
+_SCENARIOS_ONLY = 0.3
 _FACTOR = {
     "kill all": 4,
     "lost disk": 3,
@@ -76,8 +77,8 @@ _FACTOR = {
 }  # factor on the time between faults
 # Factor on the probability of a kind that impairs most other cluster-wide faults, or that tests only clients.
 _RARE = {"lost map": 0.2, "queue": 0.4, "quota": 0.4, "large values": 0.4, READ_CACHE: 0.6, BACKUPS: 0}
-# Each time for which unnamed pieces are kept, well below the wait of the final check. A snapshot whose close is lost
-# keeps them until it expires.
+# These times decide how long pieces are kept that no row names. Each is well below the wait of the final check. A
+# snapshot whose close is lost keeps such pieces until it expires.
 _SHORT_UPLOADS = {
     "UPLOAD_IDLE_MS": 1_000,
     "REPLACED_PIECES_MS": 0,
@@ -107,7 +108,10 @@ _SMALL_LIMITS = {
 
 @dataclass(frozen=True, slots=True)
 class Swarm:
-    """The faults and conditions of one seed. `every_us`: mean time between faults of each kind."""
+    """The kinds of fault and the conditions that one seed has drawn.
+
+    `weather` describes the network. `every_us` has the mean time between two faults of each kind.
+    """
 
     kinds: tuple[str, ...]
     weather: NetworkConditions
@@ -119,11 +123,11 @@ class Swarm:
 
     @property
     def clock_rate_max(self) -> float | None:
-        """How much faster than the simulated time a clock may run. None: clocks may jump."""
+        """The highest rate of a clock relative to the simulated time, or None if clocks may jump."""
         return None if {"clock jump", "clock leap"} & set(self.kinds) else 1 + self.drift
 
     def describe(self) -> str:
-        """As one line of text."""
+        """Describe the network, clocks, timing and limits in one line of text."""
         weather = self.weather
         order = "in order" if weather.ordered else "reordered"
         network = f"{weather.latency_us} us + {weather.jitter_us} us, {order}"
@@ -167,12 +171,12 @@ def draw(rng: Callable[[str], Random], without: tuple[str, ...], include: tuple[
 
 
 def draw_parts(rng: Callable[[str], Random], kinds: tuple[str, ...], sizes: tuple[int, ...]) -> dict[str, int]:
-    """The limits with which small transactions have several parts in a shard."""
+    """Draw a limit with which even small transactions are sent to a shard in several parts."""
     return {"PART_OPERATIONS_MAX": rng("parts").choice(sizes)} if "parts" in kinds else {}
 
 
 def _draw_history(rng: Callable[[str], Random], kinds: tuple[str, ...]) -> dict[str, int]:
-    """The limits with which the changes of a point need several pages, and are sometimes dropped before it."""
+    """Draw limits with which the changes for a backup point need several pages, and are sometimes dropped too early."""
     if BACKUPS not in kinds:
         return {}
     draws = rng("history")
@@ -181,7 +185,7 @@ def _draw_history(rng: Callable[[str], Random], kinds: tuple[str, ...]) -> dict[
 
 
 def _draw_timing(rng: Callable[[str], Random], kinds: tuple[str, ...]) -> Timing:
-    """With "doze", shards hibernate between requests."""
+    """Draw the Raft timing. With the kind "doze", shards hibernate even in the short pauses between requests."""
     sleep_after_ms = rng("doze").choice([1, 200, 600]) if "doze" in kinds else limits.HIBERNATE_AFTER_MS
     return Timing(*rng("timing").choice(_TIMINGS), sleep_after_ms)
 

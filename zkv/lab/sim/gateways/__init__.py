@@ -1,1 +1,6 @@
-"""The shipped Redis and MongoDB gateways in a simulated cluster, with the loads of `zkv.lab.loads`."""
+"""Runs the shipped Redis and MongoDB gateways in a simulated cluster, with the loads of `zkv.lab.loads`.
+
+Begin with `part.py`, which adds gateways, their faults and their loads to a run. Gateways are asyncio programs, so
+`program.py`, `event_loop.py` and `transport.py` provide asyncio on simulated time. `drivers.py` takes the place of the
+client libraries, and `swarm.py` draws the loads and limits of a seed.
+"""

@@ -29,7 +29,8 @@ from zkv.lab.sim.gateways.gateway import SimGateway
 from zkv.lab.sim.gateways.program import Program
 
 _LATENCIES_US: Final = (50, 50, 200, 1_000, 3_000)
-_LATE_US: Final = (10_000, 100_000)  # of some first attempts, which then arrive during or after their retries
+# The latency of some first attempts, which then arrive during or after their retries.
+_LATE_US: Final = (10_000, 100_000)
 _HASTY_S: Final = (0.0001, 0.001, 0.003, 0.01, 0.03)
 _ATTEMPTS: Final = 3
 _BODY_AT: Final = HEADER.size + 5  # after the flags and the kind of the section
@@ -107,7 +108,7 @@ class _Mongo(_Connection):
         self._unread = b""
 
     def data_received(self, data: bytes) -> None:
-        """A large reply arrives in parts."""
+        """Collect the bytes and decode each complete reply. A large reply arrives in parts."""
         self._unread += data
         while len(self._unread) >= HEADER.size and len(self._unread) >= (size := HEADER.unpack_from(self._unread)[0]):
             self._replies.append(bson.decode(self._unread[_BODY_AT:size]))
@@ -121,7 +122,7 @@ class _Mongo(_Connection):
 
 
 class _Session:
-    """See MongoSession. As with drivers, a later session can have the same id, with higher transaction numbers."""
+    """A simulated `MongoSession`. As in real drivers, a later session may reuse its id and continue its numbers."""
 
     def __init__(self, driver: "SimDriver", gateway: int, *, is_hasty: bool) -> None:
         self._driver = driver
@@ -185,7 +186,7 @@ def _continued(fields: Document) -> Document:
 
 
 class SimDriver:
-    """See Driver. `program`: the process of the loads."""
+    """The `Driver` that connects the loads to simulated gateways. `program` is the process in which the loads run."""
 
     def __init__(self, program: Program, gateways: Sequence[SimGateway], rng: Random) -> None:
         self.rng = rng
@@ -197,11 +198,11 @@ class SimDriver:
 
     @property
     def client(self) -> AsyncClient:
-        """See Driver.client."""
+        """The native client of the loads' process."""
         return self._program.client
 
     def now_ns(self) -> int:
-        """Simulated time, extended so that it differs between calls."""
+        """Return the simulated time. Each call returns a higher value than the last, so that times give an order."""
         self._moment_ns = max(self._moment_ns + 1, self._program.process.world.now_us * 1_000)
         return self._moment_ns
 
@@ -211,10 +212,10 @@ class SimDriver:
         self._gateways[gateway].accept(name, self._program.loop, connection, latency_us)
 
     async def redis(self, gateway: int, mode: str = "") -> RedisConnection:
-        """See Driver.redis."""
+        """Open a Redis connection to this gateway. `mode` selects the listener, as in `Driver.redis`."""
         self.connect(f"redis {mode}", gateway, connection := _Redis())
         return connection
 
     async def mongo(self, gateway: int, *, is_hasty: bool) -> MongoSession:
-        """See Driver.mongo."""
+        """Open a MongoDB session on this gateway. With `is_hasty`, it retries writes after a very short wait."""
         return _Session(self, gateway, is_hasty=is_hasty)

@@ -15,7 +15,9 @@ _FUTURES_PRUNED = 1_000
 
 
 class SimulatedLoop:
-    """`wake` asks the process to call `run_ready`. `failed` receives the exceptions that no caller handles.
+    """An asyncio event loop whose timers are events of the simulated world.
+
+    `wake` asks the process to call `run_ready`. `failed` receives the exceptions that no caller handles.
 
     Methods without a docstring are those of AbstractEventLoop, as far as tasks, futures and timeouts use them.
     """
@@ -63,7 +65,7 @@ class SimulatedLoop:
             self.run_ready()
 
     def forget_finished(self) -> None:
-        """Release finished tasks. One whose exception was not retrieved then reports it."""
+        """Release the finished tasks. A task whose exception was never retrieved reports it at that moment."""
         self._futures = [future for future in self._futures if not future.done()]
         self._prune_at = 2 * len(self._futures) + _FUTURES_PRUNED
 
@@ -91,7 +93,7 @@ class SimulatedLoop:
                 self._wake()
 
     def _timer_handle_cancelled(self, handle: asyncio.TimerHandle) -> None:
-        """Its event stays, and does nothing."""
+        """Do nothing. The event of a cancelled timer stays in the world's queue, and has no effect."""
 
     def create_future(self) -> "asyncio.Future[Any]":
         future: asyncio.Future[Any] = asyncio.Future(loop=self._as_loop)

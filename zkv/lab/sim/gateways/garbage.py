@@ -27,13 +27,13 @@ async def delete_documents(load: MongoLoad) -> None:
     for name in [
         collection["name"] for collection in await load.read({"listCollections": 1, "filter": {"type": "collection"}})
     ]:
-        if not name.startswith("tmp."):  # of a command that is not finished or rolled back yet
+        if not name.startswith("tmp."):  # "tmp." collections belong to commands that have not finished or rolled back
             await check_indexes(load, name)
             await load.command(load.rng.choice([{"delete": name, "deletes": [{"q": {}, "limit": 0}]}, {"drop": name}]))
 
 
 async def remaining_rows(client: AsyncClient) -> list[bytes]:
-    """The keys of pages, documents, index entries and pieces, but not of those with a TTL."""
+    """Return the keys of all remaining pages, documents, index entries and pieces. Rows with a TTL do not count."""
     found: list[bytes] = []
     for table in [info.name for info in (await client.shard_map()).tables]:
         with suppress(NoSuchTable):

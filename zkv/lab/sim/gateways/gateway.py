@@ -19,7 +19,10 @@ _MODES = ("", "cluster", "sentinel", "by shard")  # see Driver.redis
 
 
 class SimGateway(Program):
-    """`protocols`: the names of those that it serves. `has_modes`: it is also a Sentinel and a Redis Cluster node."""
+    """A gateway process that runs the shipped services of `protocols` ("redis", "mongo").
+
+    With `has_modes`, it also has the roles of a Sentinel and of a Redis Cluster node.
+    """
 
     def __init__(
         self, process: SimClient, fail: Callable[[str], None], protocols: Sequence[str], *, has_modes: bool = False
@@ -51,7 +54,7 @@ class SimGateway(Program):
                     await asyncio.sleep(_RESTART_S)
 
     def accept(self, name: str, loop: SimulatedLoop, protocol: asyncio.Protocol, latency_us: int) -> None:
-        """Accept a client of the protocol with this name, or with "name mode". Raises Unanswered."""
+        """Accept a connection. `name` is a protocol, optionally followed by a space and a mode. Raises Unanswered."""
         name, _, mode = name.partition(" ")
         if (service := self._services.get(name)) is None:
             raise Unanswered(f"{self.name} refuses the connection", "none")
@@ -60,14 +63,14 @@ class SimGateway(Program):
         self._transports.append(connect(self.process.world, (loop, protocol), server, latency_us))
 
     def kill(self) -> None:
-        """See Program.kill. Its connections are closed."""
+        """End the process at once, and close its connections."""
         super().kill()
         self._services = {}
         for transport in self._transports:
             transport.close()
 
     def start(self) -> None:
-        """See Program.start."""
+        """Start the process and its services again, without any state."""
         super().start()
         self.loop.create_task(self._start_services())
 

@@ -20,12 +20,15 @@ from zkv.lab.sim.gateways.processes import GatewayProcesses
 from zkv.lab.sim.processes.client import SimClient
 from zkv.lab.sim.report import Report
 
-_GARBAGE_S = 120  # until gateways have deleted what no key or collection uses
+_GARBAGE_S = 120  # how long gateways may take to delete the rows that no key or collection uses
 _GARBAGE_POLL_S = 2
 
 
 class Gateways:
-    """`new_process` creates a process with a native client."""
+    """Runs `count` gateways and the loads of their clients within a run, and checks them at its end.
+
+    `new_process` creates a simulated process with a native client.
+    """
 
     def __init__(
         self, world: World, swarm: Swarm, count: int, new_process: Callable[[str], SimClient], report: Report

@@ -18,7 +18,10 @@ _STEP_US = 300 * SECOND  # longer than any wait of a load
 
 
 class GatewayProcesses:
-    """`new_process` creates a process with a native client. `protocols`, `has_modes`: see SimGateway."""
+    """Creates `count` gateways and the process of their clients, and runs coroutines in the latter.
+
+    `new_process` creates a simulated process with a native client. `protocols` and `has_modes` go to each `SimGateway`.
+    """
 
     def __init__(
         self,
@@ -52,7 +55,7 @@ class GatewayProcesses:
         return self.program.loop.create_task(coroutine)
 
     def complete(self, coroutine: Coroutine[Any, Any, T]) -> T:
-        """`begin`, and `wait_for`."""
+        """Run a coroutine in the program of the clients, and return its result when it has ended."""
         return self.wait_for(self.begin(coroutine))
 
     def wait_for(self, task: "asyncio.Task[T]") -> T:

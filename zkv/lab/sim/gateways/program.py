@@ -21,7 +21,11 @@ _TIMEOUT_MS = 5_000
 
 
 class Program:
-    """`process` sends the requests of `client`, and runs `loop` after each turn. `fail` receives unhandled errors."""
+    """An asyncio program in a simulated process, such as a gateway or the clients of gateways.
+
+    `client` is the shipped AsyncClient, whose requests `process` sends. The process runs `loop` after each of its
+    turns. `fail` receives a description of each unhandled error.
+    """
 
     def __init__(self, process: SimClient, fail: Callable[[str], None]) -> None:
         self.process = process
@@ -60,7 +64,7 @@ class Program:
 
 
 class _Io:
-    """Takes the place of AsyncIo."""
+    """Takes the place of AsyncIo: it passes the requests of an AsyncClient to a simulated process."""
 
     def __init__(self, process: SimClient, loop: SimulatedLoop) -> None:
         self._process = process
@@ -69,10 +73,10 @@ class _Io:
         self.shard_starts = process.router.shard_starts
 
     def check_caller(self) -> None:
-        """There is no other thread or process."""
+        """Accept any caller, because a simulation has no other thread or process."""
 
     def yields_after_hit(self) -> bool:
-        """Always, so that more tasks interleave."""
+        """Let a task yield after each cache hit, so that more tasks interleave."""
         return True
 
     def ask(self, request: Request[Any], deadline_ms: int, now_ms: int) -> "asyncio.Future[Any]":

@@ -11,12 +11,13 @@ from zkv.lab.sim.faults.swarm import CONDITIONS, TIMED_FAULTS, Swarm, draw_parts
 
 GATEWAY_FAULTS: Final = ("kill gateway", "pause gateway", "stop gateway")
 _CLIENT_LOADS: Final = tuple(name for name in LOADS if name != "resharding")
-_CALM_SHARE: Final = 0.5  # of the seeds have no faults of nodes or links, so that more commands succeed
+_CALM_SHARE: Final = 0.5  # the share of the seeds without faults of nodes or links, so that more commands succeed
 _CONDITIONS: Final = ("squeeze", "loss", "doubles", "reorder", "doze", "parts")
-# The other conditions are loads of the native client. Fast clocks let rows expire early, which no gateway can prevent.
+# Runs with gateways omit these kinds. The conditions outside `_CONDITIONS` are loads of the native client. Clock jumps
+# let rows expire early, which no gateway can prevent.
 _UNUSED: Final = ("clock jump", "clock leap", "creation", *(kind for kind in CONDITIONS if kind not in _CONDITIONS))
 
-# The other small limits of the core refuse a transaction of a gateway for ever.
+# Only these limits of the core are lowered. The others would refuse a transaction of a gateway for ever.
 _SQUEEZED: Final = (
     "APPEND_BYTES_MAX",
     "LOG_CACHE_BYTES_PER_NODE_MAX",
@@ -89,7 +90,7 @@ _SOMETIMES: Final[dict[str, tuple[int, ...]]] = {
 
 
 def draw_limits(rng: Random, share: float) -> dict[str, int]:
-    """Tiny pages and short intervals for the gateways. `share`: the probability of each further tiny limit."""
+    """Draw tiny pages and short intervals for the gateways. `share` is the probability of each optional tiny limit."""
     limits = {name: rng.choice(values) for name, values in _ALWAYS.items()}
     limits |= {name: rng.choice(values) for name, values in _SOMETIMES.items() if rng.random() < share}
     rows = limits.get(_STORE + "FIRST_PAGE_ROWS")  # the trial of a plan is about a first page

@@ -11,7 +11,7 @@ from zkv.lab.sim.gateways.event_loop import SimulatedLoop
 
 
 class SimulatedTransport(asyncio.Transport):
-    """One end. What it writes, and its close, reach the other end in order after `latency_us`.
+    """One end of a connection. Its writes and its close reach the other end in order, after `latency_us`.
 
     The network takes all bytes at once. Methods without a docstring are those of asyncio.
     """

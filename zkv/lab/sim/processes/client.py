@@ -54,7 +54,7 @@ class PagedScan:
         self._page = self._scan(cursor=cursor) if cursor is not None else None
 
 
-_WALL_MS = 1_700_000_000_000  # in 2023; the client adds its operation_result clock
+_WALL_MS = 1_700_000_000_000  # in 2023; the client adds its own clock
 _CONNECT_US = 5 * MS
 
 
@@ -68,7 +68,15 @@ class RecordedCall(NamedTuple):
 
 
 class SimClient(Process):
-    """A simulated client. `process_at` returns the process with an address, to show whether it accepts connections."""
+    """A process that runs the product's client core, and records its calls in the history.
+
+    Each call of `submit` ends with exactly one result in `recorder`, also if the process crashes. Requests of
+    `send_admin` are not recorded; they pass their results to a callback.
+
+    `addresses` are the servers that the client knows at first. `process_at` returns the process behind an address,
+    which shows whether it accepts connections. `cache` is the size of the read cache in bytes. `outcomes` counts the
+    results by kind.
+    """
 
     def __init__(  # noqa: PLR0913  those of a process, and those of `connect`
         self,
@@ -96,7 +104,7 @@ class SimClient(Process):
         self._new_router = partial(
             Router, addresses, direct=direct, rng=world.rng(f"core {name}"), cache=cache, credentials=user
         )
-        self._earlier_hits = 0  # of ended processes
+        self._earlier_hits = 0  # the cache hits before the last crash
         self._lanes_rng = world.rng(f"lanes {name}")
         self.start()
 
@@ -147,7 +155,7 @@ class SimClient(Process):
         self.wake()
 
     def try_cache(self, call: RecordedCall) -> bool:
-        """Record the whole operation if it is a hit. Returns whether it is."""
+        """Try to answer a read from the cache. On a hit, record the whole operation and return True."""
         found = self._from_cache(call.request)
         if found is not MISS:
             token = self._recorder.invoke(self.name, call.key, call.verb, call.args, self.moment_ns())
@@ -156,7 +164,10 @@ class SimClient(Process):
         return found is not MISS
 
     def _from_cache(self, request: object) -> object:
-        """Here all reads of keys use the cache, also those of transactions and locks: their checkers see the hits."""
+        """Return the cached answer to a read, or MISS.
+
+        Unlike in the product, reads of transactions and locks use the cache too, so that their checkers also test it.
+        """
         cache = self.router.cache
         if cache.capacity and self.has_lanes and type(request) is KeyRequest and request.kind == READ:
             return cache.answer(request, self.clock.now_ms())
@@ -187,7 +198,10 @@ class SimClient(Process):
     def send_shortcut(
         self, request: KeyRequest[object], deadline_ms: int, on_result: Callable[[object], None], open_max: int
     ) -> bool:
-        """As `send_admin`, but at once, as the asyncio client sends a single request. False: it needs the router."""
+        """Send a single request at once by the shortcut of the asyncio client, without recording it.
+
+        Returns False if the request needs the router. Otherwise `on_result` receives its result or ZkvError.
+        """
         now_ms, shortcuts = self.clock.now_ms(), self._shortcuts
         message = shortcuts.begin(request, request, now_ms + deadline_ms, now_ms, open_max)
         if message is None:

@@ -17,7 +17,13 @@ _OFFSET_MS = 10_000_000_000  # the clocks of different machines start at random 
 
 
 class Cluster:
-    """All processes of a run. Creates, starts and removes them."""
+    """Creates, starts and removes the servers of a run, and tells the faults what the cluster can survive.
+
+    A fault asks `can_lose_disk`, `can_lose_coordinator` or `can_lose_map` before it destroys data, so that no run loses
+    more than zkv promises to survive.
+
+    `nodes` and `coordinators` include the processes that are down. `clients` has the names of the client processes.
+    """
 
     def __init__(
         self,
@@ -47,7 +53,7 @@ class Cluster:
         for number in range(1, coordinators + 1):
             self._add_coordinator(COORDINATOR if number == 1 else f"{COORDINATOR}{number}")
         self.nodes: list[SimNode] = []
-        self.removed_nodes: list[SimNode] = []  # permanently
+        self.removed_nodes: list[SimNode] = []  # these nodes never start again
         for _ in range(nodes):
             self.add_node()
 
@@ -84,7 +90,7 @@ class Cluster:
         return [coordinator.address for coordinator in self.coordinators]
 
     def members(self) -> list[SimCoordinator]:
-        """Return the coordinators that the shard map of the leader has as members of the group."""
+        """Return the members of the coordinator group, as the leading coordinator has them."""
         wanted = self.coordinator.core.state.coordinators
         return [coordinator for coordinator in self.coordinators if any(name == coordinator.name for name in wanted)]
 
@@ -204,8 +210,8 @@ class Cluster:
         """Whether each shard survives the loss of one more disk, and the shard map is known.
 
         Each replica must know at least three voters, none of them on a lost disk, and no membership change in progress.
-        During a replacement, a group of three has four voters and needs three of them. Losing another disk would then
-        stop the shard permanently, which is no violation. The replacement ends when all replicas have applied the
+        During a replacement, a Raft group of three has four voters and needs three of them. Losing another disk would
+        then stop the shard permanently, which is no violation. The replacement ends when all replicas have applied the
         removal (rule 11). A voter counts as lost if it was never created, or has no state yet.
         """
         incarnations = {node.name: node.machine.data_dir.incarnation for node in self.nodes}

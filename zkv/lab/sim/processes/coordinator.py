@@ -39,7 +39,10 @@ _FAST_BALANCE_MS = 500
 
 
 class SimCoordinator(StatefulProcess):
-    """A simulated coordinator. `given` returns the configured group, `subscribers` the receivers of its broadcast."""
+    """Runs the product's coordinator core in a simulated process.
+
+    `given` returns the names of the configured coordinators, and `subscribers` those of the receivers of its broadcast.
+    """
 
     core: Coordinator
 
@@ -58,7 +61,7 @@ class SimCoordinator(StatefulProcess):
         self.address = info_of(name).address
         self.published: Callable[[int], None] = lambda term: None  # called with the term of each broadcast
         self._given = given
-        self.initial_settings = ClusterSettings(balance=False)  # of a new cluster; some runs enable the balancer
+        self.initial_settings = ClusterSettings(balance=False)  # for a new cluster; some runs enable the balancer
         self.has_fast_balancing = False  # balance range tables every 500 ms
         self._subscribers = subscribers
 
@@ -96,7 +99,7 @@ class SimCoordinator(StatefulProcess):
 
     @property
     def host(self) -> MultiRaft[MapStateMachine]:
-        """The coordinator's replica."""
+        """The host of this coordinator's replica of the coordinator group."""
         return self.core.host
 
     @property

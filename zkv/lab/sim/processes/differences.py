@@ -1,6 +1,6 @@
 """Finds the first difference between the states of a node and its twin. It walks all fields, also those of new classes.
 
-Functions and running generators are not compared. Other fields reach the objects that they use.
+Functions and running generators are not compared. The objects that they use are compared through other fields.
 """
 
 from collections import deque
@@ -37,12 +37,16 @@ _fields: dict[type, _Fields] = {}
 
 
 def first_difference(one: object, other: object) -> str:
-    """The path of a field that differs and both values, like `.host.now_ms is 1, not 2`. Empty: there is none."""
+    """Return the path and both values of a field that differs, like `.host.now_ms is 1, not 2`, or "" if none does."""
     return _difference(one, other, set())
 
 
 def _difference(one: Any, other: Any, seen: set[int]) -> str:
-    """`!=` skips equal data at the speed of C. So this function sees only objects without it, and what holds them."""
+    """Compare two objects part by part, and describe the first difference.
+
+    Parts that `!=` finds equal are skipped at the speed of C. So the recursion reaches only data that differs, objects
+    without an equality of their own, and their containers.
+    """
     kind = type(one)
     if kind is not type(other):
         return _describe(one, other)
@@ -67,7 +71,7 @@ def _difference(one: Any, other: Any, seen: set[int]) -> str:
 
 
 def _difference_of_others(one: object, other: object, seen: set[int]) -> str:
-    """Values without parts, and the first object of a class."""
+    """Compare values that have no parts. For the first object of a class, find and remember its fields."""
     kind = type(one)
     if isinstance(one, Random) and isinstance(other, Random):
         seen.add(id(one))
@@ -81,7 +85,7 @@ def _difference_of_others(one: object, other: object, seen: set[int]) -> str:
 
 
 def _field_names(example: object) -> tuple[str, ...]:
-    """The fields of a class of zkv: those of its instances, its slots, and what the compiler has made of either."""
+    """Return the fields to compare in an object of a zkv class: attributes and slots, also of a compiled class."""
     own = [base for base in type(example).__mro__ if base.__module__.startswith("zkv.")]
     names = list(getattr(example, "__dict__", ())) if own else []
     for members in map(vars, own):

@@ -1,4 +1,4 @@
-"""The shortcuts of a simulated client. They take a share of its single requests."""
+"""The lanes of a simulated client. They send a share of its single requests by shortcuts, past the router."""
 
 from collections.abc import Callable
 from random import Random
@@ -18,7 +18,7 @@ _SHARES: Final = [0.0, 0.5, 1.0]  # compiled code cannot read a Final tuple of f
 
 
 class _Call:
-    """A call on a shortcut. `message`: None once it is sent."""
+    """A request that a shortcut has taken. `message` is its frame, or None once that is sent."""
 
     def __init__(self, path: Shortcut, request: KeyRequest[object], token: object, message: Message) -> None:
         self.path, self.request, self.token = path, request, token
@@ -27,14 +27,18 @@ class _Call:
 
 
 class SimLanes:
-    """Behaves as the lanes of the blocking client, or as the asyncio client, whose router gets late replies."""
+    """Sends some requests by shortcuts and the others by the router.
+
+    The seed decides which client it imitates. The lanes of the blocking client have their own sockets, so a late reply
+    is lost. In the asyncio client, a late reply reaches the router.
+    """
 
     def __init__(self, router: Router, rng: Random) -> None:
         self._router, self._rng = router, rng
         self._share = rng.choice(_SHARES)
         self._has_own_sockets = rng.random() < 0.7
         self._free = [router.new_shortcut(shares_thread=not self._has_own_sockets) for _ in range(_PATHS)]
-        self._calls: dict[int, _Call] = {}  # by group id
+        self._calls: dict[int, _Call] = {}  # by the id of the request group
         self._given_up: set[int] = set()  # ids whose replies do not reach the router
         self._handed_over: dict[object, Shortcut] = {}  # by token
         self._finished: list[tuple[object, object]] = []
@@ -65,7 +69,7 @@ class SimLanes:
         self._router.receive(address, message, now_ms)
 
     def advance(self, send: Callable[[str, Message], bool], now_ms: int) -> None:
-        """Send new calls, and hand over those that wait no longer."""
+        """Send the new calls. Hand those that have waited too long for their replies over to the router."""
         for call in list(self._calls.values()):
             path, message, call.message = call.path, call.message, None
             if message is not None and not send(path.address, message):
@@ -79,7 +83,7 @@ class SimLanes:
                     self._hand_over(call, path.hand_over(None, None, is_lost=self._has_own_sockets), now_ms)
 
     def finished(self) -> list[tuple[object, object]]:
-        """(token, result or ZkvError) of each request that has ended."""
+        """Return the token and the result or ZkvError of each request that has ended since the last call."""
         finished, self._finished = self._finished + self._router.finished(), []
         if self._handed_over:
             self._free += [self._handed_over.pop(token) for token, _ in finished if token in self._handed_over]

@@ -42,16 +42,23 @@ from zkv.storage.memory import MemoryEngine
 from zkv.wire import codec
 
 SAMPLED_EVERY = 1  # sample the key of each operation, since a run has few
-RATES_KNOWN_MS = 1_500  # and runs are short
+RATES_KNOWN_MS = 1_500  # request rates count as known after this time, since runs are short
 _TRANSFER_TIMEOUT_MS = 3_000
 _STOPPING_MS = 20
-_CONTINUING = 0.4  # of the runs
-_CONTINUED = 0.2  # of their turns with writes or messages of other nodes
+_CONTINUING = 0.4  # the share of the runs in which a turn can continue with further messages
+_CONTINUED = 0.2  # the probability, in such a run, that a turn with writes or messages of peers continues
 _CONTINUATIONS_MAX = 2
 
 
 class SimNode(StatefulProcess):
-    """A simulated node. `join` returns the coordinators that it gets at its start. `has_twin`: see `twin.py`."""
+    """Runs the product's node core in a simulated process, and serves as its `NodeIo`.
+
+    Each start builds a new `node` from the data directory, so only stored data survives a kill. Each message to a peer
+    is checked: a vote or acknowledgement in it must already be on disk.
+
+    `join` returns the addresses of the coordinators at a start. With `has_twin`, a second node repeats each turn
+    without shortcuts (`twin.py`). `steady_turns` counts the turns that took a shortcut.
+    """
 
     node: Node
     shortcuts: NodeShortcuts
@@ -82,11 +89,11 @@ class SimNode(StatefulProcess):
         self._io: NodeIo = self
         self._continues_turns = world.rng("continued turns").random() < _CONTINUING  # in this run
         self._more_rng = world.rng(f"continued turns {name}")
-        self._continuations = 0  # of the present turn
+        self._continuations = 0  # how often the present turn has continued
         self._has_more = False
 
     def start(self) -> None:
-        """Start with the data directory, unless it was permanently refused: then an operator must replace it."""
+        """Start from the data directory. A node that has refused its directory stays down until that is replaced."""
         if self.broken:
             return
         data_dir = self.machine.data_dir
@@ -196,7 +203,10 @@ class SimNode(StatefulProcess):
     # For `run_turn` --------------------------------------------------------------------------------------------------
 
     def receive(self) -> Received:
-        """Receive all frames, by socket. Whether more will follow is drawn here: a simulated turn takes no time."""
+        """Receive all frames, sorted by socket.
+
+        A simulated turn takes no time, so a random draw decides here whether more frames arrive during it.
+        """
         may_continue = self._continues_turns and self._continuations < _CONTINUATIONS_MAX
         self._has_more = may_continue and self._more_rng.random() < _CONTINUED
         requests: list[ReceivedFrame] = []
@@ -231,7 +241,7 @@ class SimNode(StatefulProcess):
         return True
 
     def conditions(self) -> NodeConditions:
-        """The state of the simulated process."""
+        """Return the conditions of the process that the core must know: here only whether the engine is backlogged."""
         return NodeConditions(engine_backlogged=self.store.backlogged)
 
     def reply(self, client: bytes, message: Message) -> None:

@@ -17,7 +17,7 @@ from zkv.lab.sim.environment.storage import DiskSpeed, SimulatedDataDir, Simulat
 from zkv.lab.sim.environment.world import Clock, World
 
 ROUTER, BULK, REPLIES, BROADCAST, WORDS = "router", "bulk", "replies", "broadcast", "words"
-_TURN_US = (30, 120)  # duration of a turn without messages
+_TURN_US = (30, 120)  # the least and greatest duration of a turn without messages
 _TURN_BITS = (_TURN_US[1] - _TURN_US[0]).bit_length()
 CHANNEL_OF_LINK = {RAFT_LINK: ROUTER, BULK_LINK: BULK}  # from the kind of a link to receiving socket
 COORDINATOR = "coordinator"

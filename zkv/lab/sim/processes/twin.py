@@ -35,7 +35,7 @@ class _Process(NodeIo, Protocol):
 
 
 class _Actions:
-    """A `NodeIo` and its store. It notes what a turn does, and passes that on to `process`, if there is one."""
+    """Records in `done` what a node sends and writes in a turn. If there is a `process`, it passes each call on."""
 
     def __init__(self, process: NodeIo | None) -> None:
         self.done: list[tuple[object, ...]] = []
@@ -81,7 +81,10 @@ class _Actions:
 
 
 class _Answers:
-    """What the process has told the node in one turn. The defaults are those of a shortcut turn, which does not ask."""
+    """The inputs that the node got from its process in one turn, kept for the twin.
+
+    A shortcut turn does not ask for all of them. The defaults are the answers that it assumes.
+    """
 
     def __init__(self, *, flushed: bool) -> None:
         self.received = Received((), (), ())
@@ -263,7 +266,7 @@ class Twin:
         store.on_drop = engine.delete_range
 
     def repeat_turn(self, *, stopping: bool, took_shortcut: bool) -> None:
-        """Run the turn that the node has just run. Raises InvariantViolation."""
+        """Let the twin repeat the turn that the node has just run. Raises InvariantViolation if the two differ."""
         run_turn(self.node, self._replay, stopping=stopping)
         own, twins = self.recorder.done, self._replay.done
         if own != twins:
@@ -275,7 +278,7 @@ class Twin:
             self._fail(f"node{difference}")
 
     def check_next_ms(self, next_ms: int) -> None:
-        """Raises InvariantViolation unless the twin asks for its next turn at this time too."""
+        """Raise InvariantViolation unless the twin also asks for its next turn at `next_ms`."""
         if (expected := self.node.next_ms()) != next_ms:
             self._fail(f"it asks for a turn at {next_ms} ms, not {expected} ms")
 
@@ -285,6 +288,6 @@ class Twin:
 
 
 def _twice(messages: Iterable[T]) -> tuple[Iterable[T], Iterable[T]]:
-    """Messages that are decoded while a turn iterates over them, for two turns."""
+    """Split an iterator of lazily decoded messages in two, so that the node and its twin can each read them all."""
     one, other = tee(messages) if messages else ((), ())
     return one, other

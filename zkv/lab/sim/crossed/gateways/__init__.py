@@ -1,1 +1,6 @@
-"""The crossed load through Redis and MongoDB gateways."""
+"""The uses of crossed runs that go through the Redis and MongoDB gateways.
+
+Begin with `load.py`, which starts the gateways and a use: `trees.py` for Redis, or `documents.py` for MongoDB. A use
+records each command with its effect on a model (`tree_model.py`, `document_model.py`). At the end, `history.py`
+searches for an order of the commands that explains all replies.
+"""

@@ -10,7 +10,7 @@ _IS_UNIQUE: Final = ""  # in a state, in place of an `_id`. Without it, the uniq
 
 
 class User(NamedTuple):
-    """A document. Each write has another `stamp`."""
+    """A document of the model. Each write gives it a new `stamp`, so a read shows which write it has returned."""
 
     id: str
     email: str
@@ -18,7 +18,7 @@ class User(NamedTuple):
 
 
 def users_of(documents: Sequence[Document]) -> list[User]:
-    """The documents of a reply, in the order of their ids."""
+    """Convert the documents of a reply to users, sorted by id."""
     return sorted([User(document["_id"], document["email"], document["stamp"]) for document in documents])
 
 
@@ -31,7 +31,7 @@ def _is_taken(state: State, collection: str, user: User) -> bool:
 
 
 def found(collection: str, where: Document, users: list[User]) -> Change:
-    """A query has found these users. `where`: an `_id`, an email, or nothing."""
+    """Model a query that has returned exactly these users. `where` selects by `_id` or email, or is empty."""
 
     def matches(user: User) -> bool:
         return where.items() <= {"_id": user.id, "email": user.email}.items()
@@ -40,7 +40,7 @@ def found(collection: str, where: Document, users: list[User]) -> Change:
 
 
 def written(collection: str, user: User) -> Change:
-    """An upsert has succeeded."""
+    """Model a successful upsert. It is possible unless the unique index exists and another user has the email."""
 
     def change(state: State) -> bool:
         state[collection, user.id] = user
@@ -50,12 +50,12 @@ def written(collection: str, user: User) -> Change:
 
 
 def refused(collection: str, user: User) -> Change:
-    """An upsert was refused as a duplicate."""
+    """Model an upsert that was refused as a duplicate. It is possible only if another user has the email."""
     return lambda state: _is_taken(state, collection, user)
 
 
 def deleted(collection: str, user_id: str) -> Change:
-    """A delete has succeeded, with or without a document."""
+    """Model a successful delete. It is possible whether or not the document exists."""
 
     def change(state: State) -> bool:
         state.pop((collection, user_id), None)
@@ -65,7 +65,7 @@ def deleted(collection: str, user_id: str) -> Change:
 
 
 def indexed(collection: str) -> Change:
-    """The unique index is ready."""
+    """Model the completed build of the unique index. It is possible only if all emails differ."""
 
     def change(state: State) -> bool:
         state[collection, _IS_UNIQUE] = True
@@ -75,7 +75,7 @@ def indexed(collection: str) -> Change:
 
 
 def renamed(source: str, target: str) -> Change:
-    """A collection has replaced another one."""
+    """Model a rename, by which the collection `source` replaces `target`."""
 
     def change(state: State) -> bool:
         emptying(target)(state)
@@ -86,5 +86,5 @@ def renamed(source: str, target: str) -> Change:
 
 
 def atomically(changes: Sequence[Change]) -> Change:
-    """The changes of a transaction."""
+    """Model a transaction: its changes take effect in their order, with no other change between them."""
     return lambda state: all(change(state) for change in changes)

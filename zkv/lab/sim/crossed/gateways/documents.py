@@ -1,7 +1,8 @@
 """The use "documents": a sharded and a plain collection with unique indexes, and transactions across both.
 
-A family has two ids and two emails. A third name takes part in renames. After a collection is gone, writes create it
-again, and one client shards and indexes it meanwhile. `Mirror` follows a collection of its own through the same events.
+Each family of keys (see `use.py`) has two ids and two emails. A third collection name takes part in renames. After a
+collection is gone, writes create it again, and one client shards and indexes it meanwhile. `Mirror` follows a
+collection of its own through the same events.
 """
 
 from collections.abc import Awaitable, Callable, Iterator, Sequence
@@ -42,7 +43,7 @@ _MOVES_BY_EMAIL: Final = 0.15  # few, because such a query scans all 16 buckets
 
 
 class Documents(Use, MongoLoad):
-    """See the module."""
+    """Writes, moves and reads documents in two collections, and records each command for the model."""
 
     name = matrix.DOCUMENTS
 
@@ -52,24 +53,24 @@ class Documents(Use, MongoLoad):
         self.hasty_share = MongoLoad.hasty_share if rng.random() < _HASTY_SEEDS else 0
         self._borders: list[bytes] = []  # between buckets of the sharded collection
         self._places: dict[str, list[Place]] = {}  # the first and the last bucket of each collection
-        self._indexed_ns: int | None = None  # since when both collections have been as they should be
+        self._indexed_ns: int | None = None  # since when the collections have their shards and indexes
         self._retryable: list[Operation] = []
         self._mirror = Mirror(self, scene)
 
     def tables(self) -> dict[str, Table]:
-        """See Use.tables. One shard is cheaper than the eight that a gateway creates."""
+        """Return the table of the documents. It begins with one shard, which is cheaper than the eight of a gateway."""
         creation = partial(admin.create_table, keys.TABLE, partitioner="range", delimiter=keys.DELIMITER)
         excluded = (matrix.EVICTION, matrix.DROP) if self.hasty_share else (matrix.EVICTION,)
         return {keys.TABLE: Table(creation, self._borders, _QUOTAS_BYTES, excluded)}
 
     async def prepare(self) -> None:
-        """See Load.prepare."""
+        """Shard and index the collections, split their table, and begin the mirror."""
         await self._index()
         await self.driver.client.split_table(keys.TABLE, self._borders[0])
         await self._mirror.begin()
 
     def steps(self) -> Sequence[Step]:
-        """See Load.steps."""
+        """Return the step that each client of this use repeats."""
         return [self._write, self._write, self._audit, self._move, self._index, self._change_mirrored]
 
     async def _change_mirrored(self) -> None:
@@ -92,7 +93,7 @@ class Documents(Use, MongoLoad):
             raise Unanswered(str(error)) from error
 
     async def _shard(self) -> None:
-        """A collection that already has documents needs an index on its shard key."""
+        """Shard the collection. If it already has documents, first create the index that its shard key needs."""
         with allowed(Code.InvalidOptions):
             await self.shard(_SHARDED)
             return
@@ -101,7 +102,7 @@ class Documents(Use, MongoLoad):
             await self.shard(_SHARDED)
 
     async def _create_index(self, collection: str) -> None:
-        """It fails if clients have written duplicates since the collection was gone."""
+        """Build the unique index on the emails. That fails if clients have written duplicates while it was missing."""
         began_ns = self.scene.now_ns()
         with allowed(Code.DuplicateKey):
             await self.command(create_indexes(collection, "email", unique="email"))
@@ -128,7 +129,7 @@ class Documents(Use, MongoLoad):
         return User(f"{family.number}-{first}", f"{family.number}-{second}@", self.padded(self.unique()))
 
     async def call_alone(self) -> None:
-        """See Use.call_alone."""
+        """Change one document of the unsharded collection, as a lone caller."""
         await self._write((_PLAIN,))
 
     async def _write(self, collections: Sequence[str] = (_SHARDED, _SHARDED, _SHARDED, _PLAIN)) -> None:
@@ -145,7 +146,7 @@ class Documents(Use, MongoLoad):
             operation.text, operation.change = f"{command} found a duplicate", model.refused(collection, user)
 
     async def _audit(self) -> None:
-        """A transaction without writes reads by the unique index, and by `_id`."""
+        """Read documents by the unique index and by `_id`, in a transaction without writes."""
         family, collection = self.family(), self.rng.choice((_SHARDED, _SHARDED, _SHARDED, _PLAIN))
         queries = [(collection, {"email": self._user(family).email})]
         queries += [(collection, {"_id": f"{family.number}-{letter}"}) for letter in "ab"]
@@ -162,7 +163,7 @@ class Documents(Use, MongoLoad):
             await self._transact(run)
 
     async def _move(self) -> None:
-        """A transaction finds a document, and moves it to the other collection with any email."""
+        """In one transaction, find a document and move it to the other collection, with a random email."""
         family, (source, target) = self.family(), self.rng.sample((_SHARDED, _PLAIN), 2)
         wanted = self._user(family)
         operation = Operation("", model.atomically([]), self.scene.now_ns())
@@ -195,7 +196,10 @@ class Documents(Use, MongoLoad):
             await self.transact(attempt)
 
     async def flush(self, shard: Shard, rng: Random) -> None:
-        """Drop one collection, or the database. That drops one collection after the other."""
+        """Drop one collection, or the database.
+
+        The model treats the drop of a database as separate drops of its collections.
+        """
         del shard
         names = rng.choice([[_SHARDED], [_PLAIN], _COLLECTIONS])
         with self._removing([self.begin(self.shared, f"{name} was dropped", emptying(name)) for name in names]):
@@ -224,7 +228,10 @@ class Documents(Use, MongoLoad):
             self._indexed_ns = None
 
     def operations_of(self, loss: Loss, family: Family) -> list[Operation]:
-        """See Use.operations_of. With the table, a drop removes the outcome of a write that is about to be retried."""
+        """Return the operations that model a drop of the table.
+
+        The drop also removes the stored outcome of a write that is being retried, so that write may take effect twice.
+        """
         retried = [
             Operation(operation.text, operation.change, operation.began_ns, operation.ended_ns)
             for operation in family.operations
@@ -235,7 +242,7 @@ class Documents(Use, MongoLoad):
         return [drop, *retried]
 
     async def check(self) -> None:
-        """See Load.check."""
+        """Check the mirror and the indexes, and add the final contents of all collections to the histories."""
         await self._mirror.check()
         began_ns = self.scene.now_ns()
         contents = await persist(self._contents)
@@ -243,7 +250,7 @@ class Documents(Use, MongoLoad):
             self._record({collection: users}, began_ns, self.scene.now_ns())
 
     async def check_restore(self, rows: Rows, began_ns: int, ended_ns: int) -> None:
-        """See Use.check_restore. It replaces the table."""
+        """Replace the table of the documents by the rows of a point, and add its contents to the histories as reads."""
         if self.is_left_out(keys.TABLE, rows, began_ns, ended_ns):
             return
         saved = [SavedRow(key, row.value, row.ttl_ms) for (name, key), row in rows.items() if name == keys.TABLE]
@@ -294,7 +301,7 @@ def _deletion(collection: str, user: User) -> tuple[Document, Change]:
 
 @contextmanager
 def _passing(effect: Effect) -> Iterator[None]:
-    """Turn the errors that events may cause into Unanswered. `effect`: of a command that one of them refuses."""
+    """Turn the errors that events may cause into Unanswered. `effect` is the effect of a command refused by them."""
     try:
         yield
     except Refused as error:

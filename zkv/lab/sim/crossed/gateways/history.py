@@ -1,4 +1,4 @@
-"""Checks that one order of some operations explains all their results, and agrees with their times.
+"""Checks linearizability against a model: one order of the operations must explain their results and fit their times.
 
 Flushes, drops and evictions are operations too. So the model says what must be gone, and what must still be there.
 """
@@ -18,7 +18,11 @@ _SHOWN_STATES: Final = 3
 
 @dataclass(slots=True, eq=False)
 class Operation:
-    """With the effect "unknown", it may take effect until `ended_ns`. `repeats`: it may take effect several times."""
+    """An operation of a history. `change` applies it to a state of the model, and `text` describes it in a failure.
+
+    With the effect "unknown", it takes effect before `ended_ns` or never. With `repeats`, it may take effect several
+    times.
+    """
 
     text: str
     change: Change
@@ -29,7 +33,7 @@ class Operation:
 
 
 def contradiction(operations: Iterable[Operation]) -> str:
-    """Describe the first operation that no order explains, beginning with an empty state. "": there is none."""
+    """Describe the first operation that no order explains, or return "". The model begins with an empty state."""
     possible = [operation for operation in operations if operation.effect != "none"]
     times = [(operation.began_ns, False, number) for number, operation in enumerate(possible)]
     times += [(operation.ended_ns, True, number) for number, operation in enumerate(possible)]
@@ -49,7 +53,7 @@ def contradiction(operations: Iterable[Operation]) -> str:
 
 
 def _reachable(options: set[_Option], running: set[int], operations: Sequence[Operation]) -> set[_Option]:
-    """The options, and those in which further running operations have taken effect."""
+    """Return the given options, and all that follow from them when further running operations take effect."""
     reached, waiting = set(options), list(options)
     while waiting:
         frozen, done = waiting.pop()

@@ -1,4 +1,4 @@
-"""The crossed load of a seed with gateways: their processes and limits, the uses, and the events of their own."""
+"""The crossed load of a seed with gateways: it starts them, runs the uses, and adds events such as flushes."""
 
 import asyncio
 from collections.abc import Callable, Coroutine, Mapping, Sequence
@@ -30,16 +30,16 @@ _USES: Final[dict[str, tuple[str, type[Use]]]] = {
 }
 _GATEWAYS: Final = 2
 _SCALE: Final = Scale(pause_s=0.28, padding=20, key_uses=0)
-_TINY_SHARE: Final = 0.1  # of the limits that only some seeds lower; each makes commands more expensive
-_CUT_SHARE: Final = 0.4  # of the splits
-_KILLED_SHARE: Final = 0.2  # of the flushes and renames meet the kill of a gateway
+_TINY_SHARE: Final = 0.1  # the probability of each optional tiny limit; each makes commands more expensive
+_CUT_SHARE: Final = 0.4  # the share of the splits that cut a key group
+_KILLED_SHARE: Final = 0.2  # the share of the flushes and renames during which a gateway is killed
 _KILL_AFTER_S: Final = (0.002, 0.01, 0.05)
 _POLL_S: Final = 0.02
 _REDIS: Final = "zkv.gateway.redis.protocol.limits."
 
 
 def gateway_limits(rng: Random, uses: Sequence[str]) -> dict[str, int]:
-    """See LoadKind.limits. Half of the seeds keep the sweeper's long intervals, so garbage stays until the end."""
+    """Draw tiny limits for the gateways. Half of the seeds keep the sweeper's long intervals, so garbage stays."""
     del uses
     limits = draw_limits(rng, _TINY_SHARE) | {_REDIS + "FLUSH_ROWS_MAX": rng.choice((2, 900))}
     if rng.random() < 0.5:
@@ -48,7 +48,7 @@ def gateway_limits(rng: Random, uses: Sequence[str]) -> dict[str, int]:
 
 
 class GatewayLoad:
-    """See Load."""
+    """Runs the uses of Redis or MongoDB clients through two gateways. It implements `scene.Load`."""
 
     def __init__(self, scene: Scene, uses: Sequence[str]) -> None:
         self._scene = scene
@@ -62,7 +62,7 @@ class GatewayLoad:
 
     @property
     def events(self) -> Mapping[str, Event]:
-        """See Load.events."""
+        """The events that this load adds or replaces: flushes, renames, splits that may cut, and backup points."""
         return {
             matrix.FLUSH: partial(self._command, matrix.FLUSH),
             matrix.RENAME: partial(self._command, matrix.RENAME),
@@ -71,7 +71,7 @@ class GatewayLoad:
         }
 
     def prepare(self) -> None:
-        """See Load.prepare."""
+        """Create the tables, wait until the gateways serve, and let the uses create their data."""
         scene = self._scene
         for use in self._uses:
             scene.tables |= use.tables()
@@ -81,15 +81,18 @@ class GatewayLoad:
         self._processes.complete(kinds.prepare(self._uses))
 
     def start(self) -> None:
-        """See Load.start."""
+        """Start the clients of all uses."""
         self._running = self._processes.begin(kinds.run(self._uses, self._stopping))
 
     def stop(self) -> None:
-        """See Load.stop."""
+        """Tell the clients to begin no further command."""
         self._processes.program.loop.call_soon(self._stopping.set)
 
     def check(self) -> None:
-        """See Load.check. One of the points is restored, and read through the gateways."""
+        """Wait for the clients, and check their histories.
+
+        One backup point is restored and read through the gateways.
+        """
         processes, scene = self._processes, self._scene
         assert self._running is not None, "the uses have begun"
         processes.wait_for(self._running)
@@ -107,7 +110,7 @@ class GatewayLoad:
         processes.report_unhandled_errors()
 
     def end(self) -> None:
-        """See Load.end."""
+        """End the processes of the gateways and clients."""
         self._processes.end(self._uses)
 
     def _on_state(self, name: str, rows: Rows, began_ns: int, ended_ns: int) -> None:
@@ -115,7 +118,10 @@ class GatewayLoad:
             self._restorable.append((rows, began_ns, ended_ns))
 
     def _command(self, event: str, scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
-        """A flush or a rename. Sometimes a gateway is killed meanwhile, which can be the one that executes it."""
+        """Run a flush or a rename.
+
+        Sometimes a gateway is killed meanwhile, which may be the one that executes the command.
+        """
         use = next(use for use in self._uses if shard.table in use.tables())
         with scene.coverage.occurring(event, scene.shards(Place(shard.table))) as occurrence:
             task = self._begin(partial(use.flush if event == matrix.FLUSH else use.rename, shard, rng))

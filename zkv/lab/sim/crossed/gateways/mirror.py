@@ -25,7 +25,7 @@ _EMPTY_WAITS_MAX: Final = 10
 
 
 class Mirror:
-    """See the module. Its methods raise Unanswered or Refused."""
+    """Writes a collection, and keeps a copy of it from its change stream. The methods raise Unanswered or Refused."""
 
     def __init__(self, load: MongoLoad, scene: Scene) -> None:
         self._load, self._scene, self._rng = load, scene, load.rng
@@ -80,7 +80,7 @@ class Mirror:
 
     @contextmanager
     def _unless_lost(self) -> Iterator[None]:
-        """A drop of the table excuses any error and any event."""
+        """Ignore refused commands and wrong events within the block if the table may have been dropped meanwhile."""
         try:
             yield
         except (Refused, WrongReply):
@@ -88,7 +88,7 @@ class Mirror:
                 raise
 
     def _updates(self) -> Document:
-        """Statements of one command, which often change the same document."""
+        """Return an update command with several statements, which often change the same document."""
         count, value = self._rng.randint(1, 4), self._rng.randrange(100)
         changes: list[Any] = [
             {"$inc": {"n": 1}, "$set": {"p": _PADDING}},

@@ -1,6 +1,7 @@
 """A model of the Redis commands that the use "Redis trees" sends.
 
-A field of a hash is also its value, and all scores are 0. So hashes and sorted sets are both sorted elements.
+The use stores each hash field with itself as its value, and gives all members the score 0. So the model can treat both
+a hash and a sorted set as a sorted list of elements.
 """
 
 from collections.abc import Callable, Sequence
@@ -16,7 +17,7 @@ NO_KEY: Final = ErrorReply("ERR no such key")
 
 
 class Command(NamedTuple):
-    """A command for one database."""
+    """A Redis command on one key, with the number of the database in which it runs."""
 
     database: int
     name: str
@@ -25,7 +26,7 @@ class Command(NamedTuple):
 
     @property
     def address(self) -> tuple[str, str]:
-        """The key of its value in a state."""
+        """The table and key under which the model stores the value of this command's key."""
         return table_name(self.database), self.key
 
     def __str__(self) -> str:
@@ -33,14 +34,14 @@ class Command(NamedTuple):
 
 
 class Value(NamedTuple):
-    """`elements` None: it is a string."""
+    """The value of a Redis key in the model. `elements` is None if the value is a string."""
 
     elements: tuple[str, ...] | None
     has_ttl: bool = False
 
 
 def execute(state: State, command: Command) -> Any:
-    """Change the state, and return the reply."""
+    """Apply the command to the state of the model, and return the reply that a gateway must give."""
     value: Value | None = state.get(command.address)
     if command.name in _ON_KEYS:
         return _ON_KEYS[command.name](state, command, value)
@@ -55,14 +56,14 @@ def execute(state: State, command: Command) -> Any:
 
 
 def comparable(command: Command, reply: Any) -> Any:
-    """A reply of a gateway, without the order of the fields of a hash."""
+    """Return a gateway's reply in the form of the model, which has the fields of a hash sorted."""
     if command.name == "HGETALL" and isinstance(reply, list):
         return [word for pair in sorted(zip(reply[::2], reply[1::2], strict=True)) for word in pair]
     return reply
 
 
 def _on_elements(command: Command, old: Sequence[str]) -> tuple[Sequence[str], Any]:
-    """The new elements, and the reply."""
+    """Apply a command to the elements of a list, hash or sorted set. Return the new elements and the reply."""
     name, arguments = command.name, command.arguments
     if name in READS:
         return old, [element for element in old for _ in range(2 if name == "HGETALL" else 1)]

@@ -1,6 +1,6 @@
 """The use "Redis trees": hashes, lists and sorted sets of many pages, which move between slots and databases.
 
-A family has one type, and two names in each of two databases. The names have different slots.
+Each family of keys (see `use.py`) has one type, and two names in each of two databases. The names have different slots.
 """
 
 import asyncio
@@ -30,26 +30,26 @@ from zkv.lab.sim.crossed.scene import Cause, Loss, Table
 _DATABASES: Final = (0, 1)
 _TABLES: Final = tuple(map(table_name, _DATABASES))
 _TAGS: Final = ("{b}", "{a}")  # in the order of their slots
-_ELEMENTS: Final = 16  # of a new key
+_ELEMENTS: Final = 16  # a new key gets so many elements
 _CLIENTS: Final = 3
 _TTL_S: Final = "3600"  # longer than a run
 _QUOTAS_BYTES: Final = (200, 1_000)  # less than one key, and less than all
-_EVICTION_S: Final = 20  # until a database is within its quota
+_EVICTION_S: Final = 20  # how long eviction may take to bring a database within its quota
 _POLL_S: Final = 0.25
 
 
 class Trees(Use, RedisLoad):
-    """See the module."""
+    """Changes, moves and reads Redis collections of many pages, and records each command for the model."""
 
     name = matrix.REDIS_TREES
 
     def tables(self) -> dict[str, Table]:
-        """See Use.tables. The gateways create them."""
+        """Return the tables of the two databases. The gateways create them, also after a drop."""
         slot = metadata_key(_TAGS[1].encode())[: SLOT_BYTES - 1]
         return dict.fromkeys(_TABLES, Table(None, [slot], _QUOTAS_BYTES))
 
     async def prepare(self) -> None:
-        """See Load.prepare."""
+        """Create a key in each database, and split one of the tables between the two slots."""
         self.is_patient = True
         for database in _DATABASES:
             family = self.family()
@@ -58,7 +58,7 @@ class Trees(Use, RedisLoad):
         await self.driver.client.split_table(table, spec.split_keys[0])
 
     def steps(self) -> Sequence[Step]:
-        """See Load.steps."""
+        """Return the step that each client of this use repeats."""
         return [self._step] * _CLIENTS
 
     async def _step(self) -> None:
@@ -69,7 +69,7 @@ class Trees(Use, RedisLoad):
             await self._send(family, self._writes(family))
 
     async def call_alone(self) -> None:
-        """See Use.call_alone. It reads a key, or adds or removes one element."""
+        """Read a key, or add or remove one element, as a lone caller."""
         family = self.family()
         command, draw = self._source(family), self.rng.random()
         elements = family.guess.get(command.address, Value(())).elements
@@ -79,7 +79,7 @@ class Trees(Use, RedisLoad):
         await self._send(family, [command])
 
     def _source(self, family: Family, tables: Sequence[str] = _TABLES) -> Command:
-        """A read of a key in these tables, if possible of one that is believed to exist."""
+        """Return a read of one of the family's keys in these tables. Prefer a key that is believed to exist."""
         reads = [read for read in _reads(family) if read.address[0] in tables]
         return self.rng.choice([read for read in reads if read.address in family.guess] or reads)
 
@@ -129,7 +129,10 @@ class Trees(Use, RedisLoad):
         return replies
 
     async def _replies(self, commands: Sequence[Command], offset: int = 0) -> list[Any]:
-        """Several commands are a transaction. `offset` is added to the numbers of their databases."""
+        """Send the commands, several as one transaction, and return their replies.
+
+        `offset` is added to the number of each database.
+        """
         lines: list[Words] = []
         for command in commands:
             lines += [("SELECT", command.database + offset), (command.name, command.key, *command.arguments)]
@@ -140,7 +143,10 @@ class Trees(Use, RedisLoad):
         return [*map(comparable, commands, replies[1::2])]
 
     async def flush(self, shard: Shard, rng: Random) -> None:
-        """FLUSHDB of the shard's database. Above FLUSH_ROWS_MAX, it drops the table."""
+        """Send FLUSHDB for the shard's database.
+
+        If that has more than FLUSH_ROWS_MAX rows, the gateway drops the table.
+        """
         del rng
         operation = self.begin(self.shared, f"FLUSHDB of {shard.table}", emptying(shard.table))
         self.flushes.setdefault(shard.table, []).append(operation)
@@ -150,13 +156,13 @@ class Trees(Use, RedisLoad):
             raise WrongReply(f"FLUSHDB returned {reply}")
 
     async def rename(self, shard: Shard, rng: Random) -> None:
-        """Give a key in the shard's database its name in the other slot."""
+        """Rename a key of the shard's database, so that it moves to the other hash slot."""
         del rng
         family = self.family()
         await self._send(family, [_rename(family, self._source(family, [shard.table]))])
 
     def operations_of(self, loss: Loss, family: Family) -> list[Operation]:
-        """See Use.operations_of. Each key is evicted alone."""
+        """Return the operations that model a loss: a drop empties the table, and an eviction may remove each key."""
         if loss.cause is Cause.DROP:
             return [Operation("a drop", emptying(loss.table), loss.began_ns, loss.ended_ns, "done", repeats=True)]
         changes = [_eviction((loss.table, name), loss.cause) for name in _names(family)]
@@ -197,7 +203,7 @@ class Trees(Use, RedisLoad):
         raise WrongReply(f"database {database} has no room {_EVICTION_S} s after a quota of {quota_bytes}: {outcome}")
 
     async def check_restore(self, rows: Rows, began_ns: int, ended_ns: int) -> None:
-        """See Use.check_restore. It restores into two further databases."""
+        """Restore a point into two further databases, and add their contents to the histories as reads."""
         offset = len(_DATABASES)
         for database, table in enumerate(_TABLES, offset):
             saved = [SavedRow(key, row.value, row.ttl_ms) for (name, key), row in rows.items() if name == table]
@@ -245,7 +251,7 @@ def _addresses(commands: Sequence[Command]) -> list[tuple[str, str]]:
 
 
 def _change(commands: Sequence[Command], replies: list[Any] | None) -> Change:
-    """`replies` None: they are not known."""
+    """Model commands that have returned `replies`. If `replies` is None, any replies are possible."""
     return lambda state: [execute(state, command) for command in commands] == replies or replies is None
 
 

@@ -1,4 +1,4 @@
-"""What the uses of gateways share: families of keys with their histories, and the events that only they have."""
+"""The base class of the uses of gateways. It records a separate history for each family of keys."""
 
 import asyncio
 from collections.abc import Iterator, Sequence
@@ -16,13 +16,17 @@ from zkv.lab.sim.crossed.gateways.history import Change, Operation, State, contr
 from zkv.lab.sim.crossed.scene import Cause, Loss, Moment, Scene, Table
 from zkv.lab.sim.shortcut_callers import POLL_S
 
-_FAMILIES: Final = 2  # in use at a time
-_UNKNOWN_MAX: Final = 2  # writes of a family; each further one would double the orders to check
+_FAMILIES: Final = 2  # so many families are in use at a time
+_UNKNOWN_MAX: Final = 2  # writes of unknown effect in a family; each further one would double the orders to check
 
 
 @dataclass(slots=True, eq=False)
 class Family:
-    """A few keys that operations use only with each other. `guess`: what its clients take for their state."""
+    """A few keys that commands use only with each other, so that their history can be checked separately.
+
+    `guess` is the state that the clients assume when they choose commands. `unknown` counts the writes of unknown
+    effect.
+    """
 
     number: int
     operations: list[Operation] = field(default_factory=list)
@@ -31,7 +35,10 @@ class Family:
 
 
 class Use(Load):
-    """A load whose replies are checked at the end, family by family. `shared`: the operations on all families."""
+    """A load whose replies are checked against a model at the end of the run, one family of keys at a time.
+
+    `shared` has the operations that affect all families, such as flushes.
+    """
 
     def __init__(self, driver: Driver, rng: Random, scale: Scale, scene: Scene) -> None:
         super().__init__(driver, rng, scale)
@@ -41,7 +48,7 @@ class Use(Load):
         self.flushes: dict[str, list[Operation]] = {}  # those of `shared` that can drop a table, by its name
 
     async def run(self, stopping: asyncio.Event) -> None:
-        """See Load.run. A run with shortcut callers has one more client."""
+        """Run the clients until `stopping` is set. With lone callers, one more client sends the series."""
         if (callers := self.scene.shortcut_callers) is None:
             await super().run(stopping)
             return
@@ -61,19 +68,19 @@ class Use(Load):
         await asyncio.gather(*[self._repeat(step, stopping) for step in steps])
 
     async def call_alone(self) -> None:
-        """One command that needs only one shard, if possible. Raises Unanswered."""
+        """As a lone caller, send one command that needs only one shard, if possible. Raises Unanswered."""
         raise NotImplementedError
 
     def tables(self) -> dict[str, Table]:
-        """Its tables."""
+        """Return the tables that this use writes, by name."""
         raise NotImplementedError
 
     async def flush(self, shard: Shard, rng: Random) -> None:
-        """The event. Raises Unanswered."""
+        """Run the event "flush": remove a database or collection in the shard's table. Raises Unanswered."""
         raise NotImplementedError
 
     async def rename(self, shard: Shard, rng: Random) -> None:
-        """The event. Raises Unanswered."""
+        """Run the event "rename": rename a key or collection in the shard's table. Raises Unanswered."""
         raise NotImplementedError
 
     async def check_restore(self, rows: Rows, began_ns: int, ended_ns: int) -> None:
@@ -81,11 +88,11 @@ class Use(Load):
         raise NotImplementedError
 
     def operations_of(self, loss: Loss, family: Family) -> list[Operation]:
-        """What the loss in one of its tables does to the family."""
+        """Return the operations that model the effect of a drop or eviction on the keys of the family."""
         raise NotImplementedError
 
     def family(self) -> Family:
-        """One of the families in use. A new one replaces a family with too many writes of unknown effect."""
+        """Return a random family in use. A new family replaces one that has too many writes of unknown effect."""
         while len(usable := [family for family in self.families if family.unknown < _UNKNOWN_MAX]) < _FAMILIES:
             self.families.append(Family(len(self.families)))
         return self.rng.choice(usable)
@@ -97,7 +104,7 @@ class Use(Load):
 
     @contextmanager
     def writing(self, family: Family, operation: Operation, places: Sequence[Place]) -> Iterator[None]:
-        """The block sends a write, and ends when it is acknowledged."""
+        """Wrap the sending of a write: record its outcome, and let a shot fire right after its acknowledgement."""
         try:
             with self.recorded(operation):
                 yield
@@ -106,7 +113,10 @@ class Use(Load):
             family.unknown += operation.effect == "unknown"
 
     def is_left_out(self, table: str, rows: Rows, began_ns: int, ended_ns: int) -> bool:
-        """Whether a point lacks the table during its drop. Its closed shards can serve reads until they are deleted."""
+        """Whether the rows of a point lack the table because it was being dropped when the point was taken.
+
+        The model must then ignore the point for this table: its closed shards can serve reads until they are deleted.
+        """
         drops = [loss for loss in self.scene.losses if loss.table == table and loss.cause is Cause.DROP]
         times = [(drop.began_ns, drop.ended_ns) for drop in drops]
         times += [(flush.began_ns, flush.ended_ns) for flush in self.flushes.get(table, ())]

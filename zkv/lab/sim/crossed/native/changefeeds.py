@@ -1,4 +1,4 @@
-"""The use of changefeeds. A feed has each write of its table once, in the order of each key, until a drop ends it."""
+"""The use "changefeeds". A feed must return each write of its table once, in order for each key, until a drop."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field
@@ -18,12 +18,15 @@ from zkv.lab.sim.crossed.scene import Scene
 from zkv.lab.sim.environment.world import InvariantViolation
 
 _KEEP_S: Final = 3_600
-_IDLE_READS_MAX: Final = 10  # at the end of a run
+_IDLE_READS_MAX: Final = 10  # so many reads without progress at the end of a run mean that a change is missing
 
 
 @dataclass(slots=True)
 class _Reading:
-    """One feed. It must return the writes that began after `begun_ns`. `versions`: the last of each key."""
+    """The progress of one feed. It must return each write that began after `begun_ns`.
+
+    `versions` has the last version that it has returned for each key.
+    """
 
     feed: Changefeed
     asked_ns: int
@@ -42,7 +45,7 @@ class Consumer:
         self._reading: _Reading | None = None
 
     def read(self, worker: Worker) -> Steps[None]:
-        """One round: begin the feed, or read its next changes."""
+        """Run one round: begin the feed if necessary, and read its next changes."""
         if self._reading is None:
             feed = Changefeed(self._table, prefix=None, keep_s=_KEEP_S, after=None)
             reading = _Reading(feed, self._scene.now_ns())

@@ -31,16 +31,16 @@ _SOMETIMES: Final = {
 
 
 def native_limits(rng: Random, uses: Sequence[str]) -> dict[str, int]:
-    """The small limits of a seed."""
+    """Draw the lowered limits of a seed with native uses."""
     limits = {name: rng.choice(values) for name, values in _SOMETIMES.items() if rng.random() < 0.2}
     return limits | ({"PART_OPERATIONS_MAX": transactions.PART_OPERATIONS} if matrix.LARGE_TRANSACTIONS in uses else {})
 
 
 class NativeLoad:
-    """See `Load`. Two clients share the workers. They have read caches if the run has that use.
+    """Runs the workers of the native uses, and checks them against one model. It implements `scene.Load`.
 
-    A shortcut caller has a third client, and works on the same rows as the uses. So does the holder of reservations
-    that is paused and killed.
+    Two clients share the workers, and have read caches if the run has the use "cached reads". A lone caller has a
+    client of its own, and so has the holder of reservations that is paused and killed. All work on the same rows.
     """
 
     def __init__(self, scene: Scene, uses: Sequence[str]) -> None:
@@ -52,7 +52,7 @@ class NativeLoad:
         self._has_queue = matrix.QUEUES in uses
         self._consumers = [Consumer(scene, model, table) for table in rng.sample(TABLES, 2)]
         self.events: dict[str, Event] = {matrix.BACKUP_POINT: self._points.take}
-        rounds: dict[str, Sequence[Round]] = {  # one for each worker
+        rounds: dict[str, Sequence[Round]] = {  # the round of each worker of a use
             matrix.PLAIN_WRITES: [rows.write_plainly] * 2,
             matrix.TRANSACTIONS: [transactions.transact] * 2,
             matrix.LARGE_TRANSACTIONS: [transactions.transact_in_parts],
@@ -91,7 +91,7 @@ class NativeLoad:
         return client
 
     def prepare(self) -> None:
-        """See `Load`."""
+        """Create the tables, and wait until all shards have leaders."""
         scene = self._scene
         scene.tables |= draw_tables(self._rng, lone=scene.shortcut_callers is not None)
         creations = [scene.start(scene.create_table(name, self._rng)) for name in scene.tables]
@@ -99,17 +99,17 @@ class NativeLoad:
         scene.wait("an election", scene.testbed.all_led)
 
     def start(self) -> None:
-        """See `Load`."""
+        """Start all workers."""
         for worker, one_round in self._workers:
             worker.start(one_round)
 
     def stop(self) -> None:
-        """See `Load`."""
+        """Tell the workers to begin no further round."""
         for worker, _ in self._workers:
             worker.is_stopping = True
 
     def check(self) -> None:
-        """See `Load`."""
+        """Wait for the workers, read all tables, and report what contradicts the models."""
         scene = self._scene
         scene.wait("a worker", lambda: not any(worker.is_running for worker, _ in self._workers))
         if self._holder is not None:
@@ -132,7 +132,7 @@ class NativeLoad:
             self._scene.report.fail(failure)
 
     def end(self) -> None:
-        """See `Load`."""
+        """Do nothing, because this load holds nothing to release."""
 
     def _add_state(self, name: str, state: State, began_ns: int, ended_ns: int) -> None:
         """Add a read of all rows at one moment. The rows of the queue have a model of their own.

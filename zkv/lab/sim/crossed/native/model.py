@@ -1,9 +1,9 @@
-"""What the tables must hold, by the operations of all uses and by the losses of the tables.
+"""The model of the native uses: it decides which values a read may return, given all writes, drops and evictions.
 
-Each written value is unique and begins with the name of its operation, so a read shows which write it has returned.
-A write is *settled* once it is acknowledged, or a read has returned one of its values. That holds for all its rows,
-also in other tables. A read must return a write that was not certainly replaced before the read began. It may return no
-row only after a deletion, a drop, an eviction or the end of a TTL.
+Each written value is unique and begins with the name of its operation, so a read shows which write it has returned. A
+write is *settled* once it is acknowledged, or a read has returned one of its values. That holds for all its rows, also
+in other tables. A read must return a write that was not certainly replaced before the read began. It may return no row
+only after a deletion, a drop, an eviction or the end of a TTL.
 """
 
 from collections.abc import Iterator, Sequence
@@ -20,7 +20,10 @@ _NAME_END: Final = b";"
 
 
 class Found(NamedTuple):
-    """A row that was read. `ttl_ms` 0: it has no TTL. None: the read does not show that number."""
+    """A row that a read has returned. `ttl_ms` is 0 for a row without a TTL.
+
+    `version` and `ttl_ms` are None if the read does not show them.
+    """
 
     value: bytes
     version: int | None
@@ -29,7 +32,11 @@ class Found(NamedTuple):
 
 @dataclass(slots=True, eq=False)
 class Operation:
-    """Reads and writes that take effect at one moment. None stands for no row. `ttls_ms`: of some written rows."""
+    """Reads and writes that take effect at one moment between `began_ns` and `ended_ns`.
+
+    In `reads`, None means that the row was absent; in `writes`, that it is deleted. `ttls_ms` has the rows written with
+    a TTL.
+    """
 
     name: str
     began_ns: int
@@ -40,7 +47,7 @@ class Operation:
     ttls_ms: dict[Key, int] = field(default_factory=dict)
 
     def value(self, size: int = 0) -> bytes:
-        """A value of at least this size that only this operation writes."""
+        """Return a value of at least this size that only this operation writes."""
         unit = self.name.encode() + _NAME_END
         return unit * (size // len(unit) + 1)
 
@@ -50,7 +57,9 @@ class Operation:
 
 
 class _Change(NamedTuple):
-    """Something that may have changed a row. `value` None: it removes the row. `is_certain`: it has taken effect.
+    """A write or loss that may have changed a row. `value` is None if it removes the row.
+
+    `is_certain` is true if it is known to have taken effect.
 
     The expiry of a value is a change of its own, which may take effect from `began_ns` until another write is settled.
     """
@@ -64,7 +73,7 @@ class _Change(NamedTuple):
 
 
 class Model:
-    """The operations of one run."""
+    """Records the operations of all workers of a run. After the run, `failures` checks each read against them."""
 
     def __init__(self, losses: Sequence[Loss]) -> None:
         self.operations: list[Operation] = []
@@ -79,7 +88,7 @@ class Model:
         return operation
 
     def writer_of(self, value: bytes) -> Operation | None:
-        """The operation that a value, or its first bytes, name."""
+        """Return the operation that has written this value. The first bytes of the value are enough."""
         return self._by_name.get(value.partition(_NAME_END)[0])
 
     def rows(self) -> list[Key]:
@@ -87,7 +96,7 @@ class Model:
         return list({row: None for operation in self.operations for row in operation.writes})
 
     def settled(self) -> dict[Operation, int]:
-        """The operations that have taken effect, and by when."""
+        """Return the operations that are known to have taken effect, each with the time by which it had."""
         settled = {operation: operation.ended_ns for operation in self.operations if operation.effect == "done"}
         for reader in list(settled):
             for writer in self._writers_seen(reader):
@@ -95,7 +104,7 @@ class Model:
         return settled
 
     def failures(self) -> list[str]:
-        """What is wrong in the reads: first in single rows, then in the order of the operations."""
+        """Describe the reads that no write explains. If there are none, describe the violations of serializability."""
         readers: dict[Key, list[Operation]] = {}
         writers: dict[Key, list[Operation]] = {}
         for operation in self.operations:
@@ -118,7 +127,10 @@ class Model:
         return failures or violations(list(self._transactions()))
 
     def _transactions(self) -> Iterator[Transaction]:
-        """The checker of serializability knows no deletions, so it gets only rows with a known version."""
+        """Convert the operations for the checker of serializability.
+
+        That checker knows no deletions, so it gets only the reads of rows with a known version.
+        """
         reads = [item for operation in self.operations for item in operation.reads.items()]
         versions = {(row, found.value): found.version for row, found in reads if found and found.version}
         for operation in self.operations:
@@ -163,7 +175,7 @@ class Model:
         )
 
     def _read_failure(self, row: Key, reader: Operation, current: Sequence[_Change]) -> str:
-        """Why none of the changes that were not replaced explains the read."""
+        """Return why none of the `current` changes of the row explains what `reader` has read, or "" if one does."""
         # A reader that sees one row of an operation comes after all its writes.
         seen_ns = max([writer.began_ns for writer in self._writers_seen(reader) if row in writer.writes], default=-1)
         possible = [
@@ -188,7 +200,7 @@ class Model:
 
 
 def _replaced_ns(row: Key, change: _Change, changes: Sequence[_Change], readers: Sequence[Operation]) -> int:
-    """By when a later change has certainly taken effect: it was settled, or a read has shown another value."""
+    """Return the time by which `change` was certainly replaced: a later change was settled, or a read showed that."""
     after_ns = change.settled_ns
     shown = (change.value,) if change.expiring is None else (None, change.expiring)
     times = [other.settled_ns for other in changes if other.is_certain and other.began_ns > after_ns]
@@ -216,5 +228,5 @@ def _history(changes: Sequence[_Change]) -> str:
 
 
 def version_of(found: Found | None) -> int:
-    """The version that a condition needs for a row that a get has returned; 0: there was no row."""
+    """Return the version that a condition must expect for this result of a get. It is 0 if there was no row."""
     return (found and found.version) or 0

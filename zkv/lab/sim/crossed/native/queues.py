@@ -30,16 +30,17 @@ _BACKLOG: Final = 4  # jobs that workers leave in the queue, so that an event fi
 
 
 class Queues:
-    """The jobs of one run. In most runs no job is delayed, and jobs fail only while puts meet a quota.
+    """Puts and works on the jobs of one queue, and checks their histories at the end.
 
-    Then a full table has to create the rows that only a retry needs.
+    In most runs no job is delayed, and jobs fail only while puts are refused for a quota. That tests whether a full
+    table can still create the rows that only a retry needs.
     """
 
     def __init__(self, scene: Scene) -> None:
         self._scene = scene
         self._jobs: dict[str, JobHistory] = {}
         self._puts: dict[str, Operation] = {}
-        self._acks: list[tuple[JobHistory, Attempt, Operation]] = []  # those of transactions
+        self._acks: list[tuple[JobHistory, Attempt, Operation]] = []  # acknowledgements in transactions
         self._queues: dict[str, WorkQueue[str]] = {}
         self._is_delaying = scene.world.rng("queue").random() < 0.3
         self._is_full = False  # the last put has met a quota
@@ -53,7 +54,7 @@ class Queues:
         return self._queues[client.name]
 
     def use(self, worker: Worker) -> Steps[None]:
-        """One round: put a job, or work on one."""
+        """Run one round: put a job, or work on one."""
         with worker.using([QUEUE_ROW]):
             share = 0.2 if self._is_full else 1 if self._waiting < _BACKLOG else 0.4
             if worker.rng.random() < share:
@@ -155,7 +156,7 @@ class Queues:
                 yield from held.ack()
 
     def failures(self, state: State) -> Iterator[str]:
-        """What is wrong in the jobs. `state`: all rows, after the queue was emptied."""
+        """Describe the violations in the histories of the jobs. `state` has all rows at the end of the run."""
         for job, attempt, operation in self._acks:
             if (row := self._lasting_row(operation)) is not None:
                 attempt.has_effects = True
@@ -175,7 +176,7 @@ class Queues:
 
 @contextmanager
 def _despite_quota(what: str) -> Iterator[None]:
-    """Workers must be able to empty a full queue."""
+    """Fail the run if a quota refuses a request of the block. Workers must be able to empty a full queue."""
     try:
         yield
     except QuotaExceeded as error:

@@ -27,16 +27,16 @@ from zkv.lab.sim.processes.node import SimNode
 from zkv.lab.sim.processes.operation import SimOperation
 
 _WORK_S: Final = (0, 0.02, 0.1)  # between the reads and the commit
-_PAUSES_S: Final = (0.3, 1.3)  # of a holder
+_PAUSES_S: Final = (0.3, 1.3)  # how long a holder is paused or down
 _TIMERS_MS: Final = 200  # by which a node may be late
-# After all events. A leader can still move, and that costs an attempt or a repeated request.
+# These bounds hold after all events. A leadership can still move, which costs an attempt or a repeated request.
 _ATTEMPTS_MAX: Final = 6
 _WRITE_MS_MAX: Final = 2 * limits.RESERVATION_MS
 _CALM_TIMEOUT_MS: Final = 10_000
 
 
 def contend(worker: Worker) -> Steps[None]:
-    """Read shared rows, work for a while, and write some of them. Repeat that after a conflict."""
+    """Read shared rows, work for a while, and write some of them. Repeat the transaction after a conflict."""
     rng = worker.rng
     rows = list(dict.fromkeys([worker.shared_row() for _ in range(rng.choice([1, 2, 3]))]))
     with worker.using(rows):
@@ -44,7 +44,7 @@ def contend(worker: Worker) -> Steps[None]:
 
 
 def fail_while_holding(worker: Worker) -> Steps[None]:
-    """Reserve rows with any age. Then the process is killed, or it is paused and commits afterwards."""
+    """Reserve rows for a transaction of a random age. Then kill the client, or pause it and commit afterwards."""
     rng, client = worker.rng, worker.client
     rows = list(dict.fromkeys([worker.shared_row(), worker.shared_row()]))
     reservation, operation = Reservation(rng.choice([0, 0.5, 60])), worker.begin("paused")
@@ -66,13 +66,17 @@ def fail_while_holding(worker: Worker) -> Steps[None]:
 
 
 def watch_waits(scene: Scene) -> None:
-    """End the run if a write waits too long for reservations, or one lasts too long."""
+    """Check after each turn of each node that no reservation, and no write that waits for one, lasts too long."""
     for node in scene.cluster.nodes:
         node.watch = partial(_check_waits, node, node.watch)
 
 
 def check_progress(scene: Scene, workers: Sequence[Worker], holder: Worker) -> None:
-    """Slow transactions on one row commit beside a killed holder and a busy writer, and the writer goes on."""
+    """Check that reservations starve neither transactions nor writes.
+
+    Slow transactions on one row must commit within a few attempts, beside the reservation of a killed client and a busy
+    writer. No write of that writer may wait too long.
+    """
     row, other = holder.shared_row(TABLES[0]), holder.shared_row(TABLES[1])
 
     def start(worker: Worker, steps: Steps[object]) -> SimOperation:
@@ -111,7 +115,7 @@ def _put(worker: Worker, row: Key) -> Steps[Operation]:
 
 
 def _until_written(worker: Worker, rows: list[Key]) -> Steps[None]:
-    """A leader refuses writes until it has learnt that a full disk has room again."""
+    """Write each row, and retry: a leader refuses writes until it has learnt that a full disk has room again."""
     while rows:
         try:
             yield from _put(worker, rows[-1])
@@ -121,7 +125,7 @@ def _until_written(worker: Worker, rows: list[Key]) -> Steps[None]:
 
 
 def _transact(worker: Worker, rows: list[Key], written: list[Key], work_s: float, timeout_s: float) -> Steps[int]:
-    """As `client.transact`. Returns the number of attempts."""
+    """Run a transaction and repeat it after conflicts, as `client.transact` does. Return the number of attempts."""
     attempts = Attempts(timeout_s, lambda: worker.client.clock.now_ms() / 1_000, worker.rng.random)
     last, scans = TransactionBuffer(), worker.rng.random() < 0.2
     for count, pause_s in enumerate(attempts.pauses(), 1):
@@ -156,7 +160,7 @@ def _read(buffer: TransactionBuffer, operation: Operation, rows: list[Key], *, s
 
 
 def _commit(worker: Worker, buffer: TransactionBuffer, operation: Operation) -> Steps[None]:
-    """A transaction that only reads can have its moment before its commit."""
+    """Commit and record a transaction. One that only reads may take effect at any time since its first read."""
     began_ns = operation.began_ns
     with worker.sending(operation):
         if not operation.writes:
@@ -165,7 +169,7 @@ def _commit(worker: Worker, buffer: TransactionBuffer, operation: Operation) -> 
 
 
 def _reserve(worker: Worker, reservation: Reservation, rows: list[Key], operation: Operation) -> Steps[None]:
-    """Each row of the replies is a read for the model, and a read of the operation."""
+    """Reserve the rows. Record each row of the replies as a read of its own, and as a read of `operation`."""
     to_write = worker.rng.random() < 0.5
     for table, key in rows:
         read = worker.begin("reserve")

@@ -15,7 +15,7 @@ from zkv.lab.sim.crossed.scene import Moment
 
 _TTLS_MS: Final = (50, 300, 4_000, 3_600_000)
 _PIECE_BYTES: Final = 40
-_CACHED_READS: Final = 8  # of one row in a round
+_CACHED_READS: Final = 8  # a round reads its row so many times
 _CACHED_PAUSE_S: Final = 0.025
 
 
@@ -39,7 +39,7 @@ def write_plainly(worker: Worker, *, reads_after: float = 0.3) -> Steps[None]:
 
 
 def call_alone(worker: Worker, *, has_ttls: bool) -> Steps[None]:
-    """Read a shared row or write a row, by requests that shortcut turns can serve."""
+    """As a lone caller, read a shared row or write a row, with requests that can take a shortcut."""
     draw = worker.rng.random()
     if draw < 0.3:
         yield from worker.read_value(worker.shared_row())

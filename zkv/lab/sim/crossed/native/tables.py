@@ -17,9 +17,9 @@ _SPLIT_KEYS: Final = (b"h/", b"mail/", b"t/")
 
 
 def draw_tables(rng: Random, *, lone: bool) -> dict[str, Table]:
-    """Each table begins with one shard or two, and a few have a single replica.
+    """Draw the three tables. Each begins with one shard or two, and sometimes has a single replica.
 
-    With `lone` callers, fewer do: the writes of such a table have no shortcut turns.
+    With `lone` callers that is rarer, because writes to a table with a single replica take no shortcut turns.
     """
     replicas = [3] * (15 if lone else 3) + [1]
     ordered, scattered, jobs = [partial(admin.create_table, name, replicas=rng.choice(replicas)) for name in TABLES]

@@ -68,7 +68,7 @@ class Locks:
         self._holds: list[tuple[Hold, int]] = []  # each with the end of its last request
 
     def hold(self, worker: Worker) -> Steps[None]:
-        """One round, with the requests of `client.lock`."""
+        """Run one round: take a lock as `client.lock` does, write under it, and perhaps renew or release it."""
         rng, operation = worker.rng, worker.begin("lock")
         (table, other), ttl_ms, value = rng.sample(TABLES, 2), rng.choice(_LOCK_TTLS_MS), operation.value()
         row = table, _LOCK
@@ -105,7 +105,7 @@ class Locks:
             hold.lost_ns = self._scene.now_ns()
 
     def failures(self) -> Iterator[str]:
-        """What is wrong in the locks that no drop or eviction can have removed."""
+        """Describe the violations among the locks, except for locks that a drop or eviction may have removed."""
         holds: Sequence[Hold] = [
             hold
             for hold, ended_ns in self._holds

@@ -27,10 +27,10 @@ _OUTAGE_PAUSES: Final = 10
 
 
 class Worker:
-    """Runs the rounds of one use on one client.
+    """Repeats the round of one use on one client, and records its reads and writes in the model.
 
-    With `is_stopping`, it begins no further round. With `is_shortcut_caller`, it runs its rounds in the series of
-    `ShortcutCallers`.
+    Once `is_stopping` is set, it begins no further round. With `is_shortcut_caller`, it is a lone caller: it runs its
+    rounds without pauses, in the series that `ShortcutCallers` grants.
     """
 
     def __init__(self, scene: Scene, model: Model, client: SimClient, use: str, number: int) -> None:
@@ -45,7 +45,7 @@ class Worker:
 
     @property
     def is_running(self) -> bool:
-        """Whether it has begun, and its last round has not ended."""
+        """Whether the worker has started, and has not finished its last round."""
         return self._operation is not None and self._operation.is_running
 
     def start(self, one_round: Callable[["Worker"], Steps[None]]) -> None:
@@ -87,15 +87,15 @@ class Worker:
         return self.scene.coverage.using(self._use, [Place(*row) for row in rows])
 
     def reached(self, moment: Moment, rows: Sequence[Key]) -> None:
-        """An event may be aimed at these rows now."""
+        """Announce that an operation on these rows has reached a moment, so that a shot that waits for it can fire."""
         self.scene.on_moment(moment, [Place(*row) for row in rows])
 
     def shared_row(self, table: str = "") -> Key:
-        """A row that all uses read and write."""
+        """Return one of the few rows that all uses read and write."""
         return table or self.rng.choice(TABLES), self.rng.choice(SHARED_KEYS)
 
     def own_row(self, operation: Operation, table: str = "", number: int = 0) -> Key:
-        """A row that no other operation writes, so that no later write hides its loss."""
+        """Return a row that no other operation writes, so that no later write hides its loss."""
         return table or self.rng.choice(TABLES), b"%s%s.%d" % (
             self.rng.choice(PREFIXES),
             operation.name.encode(),
@@ -108,7 +108,7 @@ class Worker:
 
     @contextmanager
     def sending(self, operation: Operation) -> Iterator[None]:
-        """The block sends the request with which the operation takes effect."""
+        """Wrap the request with which the operation takes effect, and record its times and its effect."""
         operation.began_ns, operation.effect = self.scene.now_ns(), "unknown"
         try:
             yield
@@ -118,7 +118,11 @@ class Worker:
         operation.ended_ns, operation.effect = self.scene.now_ns(), "done"
 
     def write(self, operation: Operation, request: Request[T], rows: Sequence[Key] = ()) -> Steps[T]:
-        """Send the request of an operation. `rows`: those of the request in their order, if not only its writes."""
+        """Send the request of an operation, and announce its acknowledgement.
+
+        `rows` are the rows at which a shot may then be aimed, in the order of the request. The default is the written
+        rows.
+        """
         with self.sending(operation):
             result = yield from result_of(request)
         self.reached(Moment.ACKNOWLEDGED, rows or list(operation.writes))

@@ -1,4 +1,7 @@
-"""Load through the public clients: asyncio with a task for each slot, sync with a thread for each slot."""
+"""Load through the public clients: asyncio with a task for each slot, sync with a thread for each slot.
+
+A slot is one place for a request in flight: it sends its next request when the last one has its reply.
+"""
 
 import asyncio
 import os

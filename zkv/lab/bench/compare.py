@@ -1,4 +1,4 @@
-"""Measures zkv and the ceiling in turns, so that both see the same state of the machine, and compares the medians."""
+"""Measures zkv and the ceiling in alternation, so that both see the same machine, and compares the medians."""
 
 from collections.abc import Callable
 from statistics import median
@@ -30,7 +30,7 @@ def median_result(results: list[Result]) -> Result:
 
 
 def in_turns(measure: Callable[[], Result], plan: Plan, turns: int) -> tuple[Result, dict[str, object]]:
-    """Measure the ceiling and zkv `turns` times. Returns the median result and the comparison."""
+    """Measure the ceiling and zkv once in each round. Returns the median result and the comparison."""
     kind, shape = ceiling_of(plan.workload), shape_of(plan)
     results: list[Result] = []
     ceilings: list[int] = []

@@ -1,7 +1,7 @@
 """The performance goals of zkv and their measurements, for `bin/bench`.
 
-Each measurement takes turns with its baseline. The ratio of a goal is the median of the one over the median of the
-other.
+Each round measures both a load and its baseline. The ratio of a goal is the median of the load over the median of the
+baseline.
 """
 
 from collections.abc import Callable, Iterator
@@ -24,8 +24,8 @@ class Effort(msgspec.Struct, frozen=True, kw_only=True):
     turns: int
     seconds: float
     warmup: float
-    few_keys: int  # of all tables except for growth and restart
-    many_keys: int  # of the table that is compared with a table of `few_keys`
+    few_keys: int  # the keys of each table, except in the measurements of growth and restart
+    many_keys: int  # the keys of the table that is compared with a table of `few_keys`
     sustained_s: float
     many_shards: int
     many_clients: int
@@ -48,7 +48,7 @@ FEW_SHARDS = 12
 
 
 class Goal(msgspec.Struct, frozen=True, kw_only=True):
-    """One line of the table.
+    """One performance goal and its measured value: a line in the table of `bin/bench`.
 
     `share` is `measured` divided by the baseline `over`. Without a baseline, `measured` is compared with `wanted`.
     """
@@ -75,17 +75,17 @@ def share_of(figure: str, measured: list[float], over: list[float], wanted: floa
 
 
 class Rates:
-    """Throughput by name, with one value for each turn."""
+    """The measured throughputs by name, with one value for each round."""
 
     def __init__(self) -> None:
         self._values: dict[str, list[float]] = {}
 
     def add(self, name: str, rate: float) -> None:
-        """Add the value of one turn."""
+        """Add the value of one round."""
         self._values.setdefault(name, []).append(rate)
 
     def of(self, name: str) -> list[float]:
-        """Return the values of all turns."""
+        """Return the values of all rounds."""
         return self._values[name]
 
 
@@ -109,7 +109,7 @@ SCAN_ROWS_WANTED = 300_000
 
 
 def rates(addresses: str, effort: Effort, report: Report) -> Iterator[Goal]:
-    """Yield the throughput goals. Each turn measures all of them and their ceilings."""
+    """Yield the throughput goals. Each round measures all of them and their ceilings."""
     values = Rates()
     plan = _puts(effort)
     with loaded_table(addresses, plan) as hashed, loaded_table(addresses, _of(plan, Workload.scan)) as ranged:
@@ -198,7 +198,7 @@ def sustained(addresses: str, effort: Effort, report: Report) -> Iterator[Goal]:
 
 
 def _in_turns(figure: str, addresses: str, plan: Plan, baseline: Plan, wanted: float, effort: Effort) -> Goal:
-    """Return the goal for the ratio of two plans. Each plan keeps its table for all turns."""
+    """Return the goal for the ratio of two plans. Each plan keeps its table for all rounds."""
     measured: list[float] = []
     over: list[float] = []
     with ExitStack() as stack:

@@ -35,7 +35,7 @@ class Result(msgspec.Struct, frozen=True, kw_only=True):
     rate: float
     w: str
     r: str
-    seconds: float  # of the measurement
+    seconds: float  # the measured duration
     keys: int
     value_bytes: int
     batch: int

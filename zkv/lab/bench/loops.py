@@ -1,7 +1,8 @@
 """Load loops over the callback client: a closed loop, an open loop, and many clients in one loop.
 
-The inner loop is a callback with one clock reading, one append and one new request. `LatencyRecorder` counts in bulk
-between the turns.
+A closed loop has a fixed number of slots, each of which sends its next request after a reply. An open loop sends at a
+fixed rate. Each reply costs only one clock reading, one append and one new request; `LatencyRecorder` counts the
+latencies in bulk between two passes of the loop.
 """
 
 import resource
@@ -28,7 +29,7 @@ TIMEOUT_S = 10.0
 Start = Callable[[], LatencyRecorder]  # reports that this process is ready and waits for the start and end time
 
 _BATCH_S = 0.0005  # shortest pause of an open loop; requests that are due in it are sent together
-_TICKS = 10  # a fleet is ticked in so many parts, one each _TICK_S
+_TICKS = 10  # the members of a fleet run their timers in so many parts, one part each _TICK_S
 _TICK_S = 0.02
 _FILES = 20  # file descriptors of one client, for its sockets, connections and context
 
@@ -179,18 +180,21 @@ def _wait(driver: LoadClient, left_s: float) -> None:
 
 
 class Member:
-    """One client of a fleet."""
+    """One client of a `ClientFleet`, with its own connections."""
 
     def __init__(self, addresses: tuple[str, ...], context: zmq.Context[zmq.Socket[bytes]]) -> None:
         self.turns = SocketLoop(addresses, direct=True, context=context)
 
     def submit(self, request: Request[object], done: Done) -> None:
-        """Queue a request for the next turn."""
+        """Queue a request. The next call of `turn` sends it."""
         now = now_ms()
         self.turns.router.submit(request, done, now + int(TIMEOUT_S * 1_000), now)
 
     def turn(self) -> None:
-        """Receive, run callbacks and send until no input is left. Otherwise the file descriptor would not wake us."""
+        """Receive, run callbacks and send until no input is left.
+
+        Input that was left would not make the file descriptor ready again.
+        """
         turns = self.turns
         while True:
             now = turns.receive(turns.poller.ready(0))
@@ -230,7 +234,7 @@ class ClientFleet:
             raise Unavailable(f"{len(failed)} of {len(self.members)} clients could not connect: {failed[0]}")
 
     def turn(self) -> None:
-        """Wait until a member has input, and run its turn."""
+        """Wait briefly for input, and run the members that have some. Run a part of the others for their timers."""
         for key, _ in self._selector.select(_TICK_S):
             key.data.turn()
         now = time.perf_counter()
@@ -241,7 +245,7 @@ class ClientFleet:
                 member.turn()
 
     def turn_all(self) -> None:
-        """Run a turn of every member, to send queued requests."""
+        """Run every member once, so that it sends its queued requests."""
         for member in self.members:
             member.turn()
 

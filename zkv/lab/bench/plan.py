@@ -36,9 +36,9 @@ class Workload(StrEnum):
 
 
 class Shell(StrEnum):
-    """The client: the callback client, the asyncio client with a task for each slot, or the sync client with a thread.
+    """The client that sends the load: the callback client (`driver`), the asyncio client, or the blocking client.
 
-    `bound` is `sync` in a process that is pinned to one processor (`clients.pin_to_one_processor`).
+    `bound` is the blocking client in a process that is pinned to one processor (`clients.pin_to_one_processor`).
     """
 
     driver = "driver"
@@ -48,7 +48,7 @@ class Shell(StrEnum):
 
 
 class Plan(msgspec.Struct, frozen=True, kw_only=True):
-    """One measurement. Checked by `check`."""
+    """The parameters of one measurement. `check` validates them."""
 
     workload: Workload
     outstanding: int = 64  # requests in flight per client; in an open loop the maximum per process
@@ -92,7 +92,7 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
 
     seconds: float
     requests: int  # successful ones
-    rows: int  # of the successful requests
+    rows: int  # the rows of the successful requests
     errors: dict[str, int]
     latencies: dict[int, int]  # counts of a Histogram
     timeline: list[Second]

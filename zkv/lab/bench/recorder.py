@@ -12,7 +12,7 @@ _BULK = 512  # latencies that are counted together; small enough not to delay th
 class LatencyRecorder:
     """Records from `begin` to `end`, in the time of `time.perf_counter`.
 
-    The loop appends seconds to `latencies` and names to `errors`, and calls `update` between its turns. Everything
+    The loop appends seconds to `latencies` and names to `errors`, and calls `update` between its passes. Everything
     before `begin` is discarded.
     """
 

@@ -29,7 +29,7 @@ class Sample(msgspec.Struct, frozen=True):
 
 
 class Usage(msgspec.Struct, frozen=True, kw_only=True):
-    """Resource use per operation, over all nodes. `ops_per_flush` is None without flushes.
+    """Resource use per operation, summed over all nodes. `ops_per_flush` is None without flushes.
 
     Messages and bytes include the traffic of clients and between nodes, as zkv passes it to ZeroMQ. Each replica
     flushes an operation: `flushed_bytes_per_op` is the sum over the replicas, `ops_per_flush` the mean.
@@ -55,7 +55,10 @@ def sample(client: Client) -> Sample:
 
 
 def usage(before: Sample, after: Sample, ops_per_s: float, load_cpu: float, replicas: int) -> Usage:
-    """Return the use between two samples, without processes that restarted. `load_cpu`: CPU cores of the load."""
+    """Return the resource use between two samples. Processes that have restarted are left out.
+
+    `load_cpu` is the number of cores that the load processes have used.
+    """
     seconds = after.at - before.at
     old, new = before.counters, after.counters
     both = [name for name in new if name in old and old[name].pid == new[name].pid]

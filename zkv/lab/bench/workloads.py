@@ -38,7 +38,7 @@ def zipfian(count: int, samples: int, rng: Random) -> list[int]:
 class Stream:
     """An endless sequence of requests. `part` is the number of the process; each process starts at another key.
 
-    `keys`: those of one server, for a store whose clients choose the server.
+    `keys` limits the stream to the keys of one server, for a store whose clients choose the server.
     """
 
     def __init__(self, plan: Plan, table: str, part: int = 0, *, keys: list[bytes] | None = None) -> None:

@@ -1,6 +1,6 @@
 """Checks transfers, locks and rows with a TTL, from the records of `application_load`.
 
-Each check is a pure function of the records. All times are of one clock. A record begins before its first request is
+Each check is a pure function of the records. All times come from one clock. A record begins before its first request is
 sent, and ends after the last reply.
 """
 
@@ -28,7 +28,7 @@ class Transfer(msgspec.Struct, frozen=True, tag=True):
 
 
 class Statement(msgspec.Struct, frozen=True, tag=True):
-    """The entries of all accounts of a bank, read by one transaction: name of the transfer -> amount."""
+    """All accounts of a bank, as one transaction has read them. Each maps the names of transfers to amounts."""
 
     bank: int
     began_ns: int
@@ -70,7 +70,10 @@ def _of_type(records: Iterable[Record], kind: type[R]) -> list[R]:
 
 
 def _verdict(checker: str, succeeded: Sequence[str], findings: Iterable[Evidence]) -> Verdict:
-    """`succeeded`: the key of each successful operation."""
+    """Combine the findings of one check. `succeeded` has the key of each successful operation.
+
+    Without any successful operation, the verdict is UNKNOWN.
+    """
     found = tuple(findings)
     if not succeeded:
         found += (Evidence("*", Status.UNKNOWN, "no operation has succeeded"),)
@@ -92,7 +95,7 @@ def _transfer_findings(transfers: Sequence[Transfer], statements: Sequence[State
 def _statement_faults(
     statement: Statement, transfers: Mapping[str, Transfer], others: Iterable[Statement]
 ) -> Iterator[str]:
-    """What is wrong in one statement. Its transfers must be whole, and include all that ended before it."""
+    """Describe the violations in one statement. It must have whole transfers, and all that ended before it began."""
     total = sum(sum(entries.values()) for entries in statement.accounts)
     if total:
         yield f"the accounts add up to {total}, not 0"

@@ -1,4 +1,4 @@
-"""What applications build on the store, as a small part of the load: transfers, locks and rows with a TTL.
+"""A small part of the load that uses the store as applications do: with transfers, locks and rows with a TTL.
 
 A bank has accounts in several shards of both tables, and is used for half a minute. An account is a row with its
 entries, so it shows which transfers have taken effect. `application_checks` has the records and the checks.
@@ -22,16 +22,16 @@ from zkv.lab.checkers.expiry import ExpiringRow, Hold, RowRead
 
 _BANK_NS = 30 * 10**9
 _ACCOUNTS = (b"a", b"r2", b"r5", b"t")  # prefixes of keys; each is in another shard of the range table
-_STATEMENTS = 0.25  # of the transactions
-_OPERATIONS = 150  # of the other load, for each step of a task here
+_STATEMENTS = 0.25  # the share of the transactions that only read all accounts
+_OPERATIONS = 150  # the main load sends so many operations for each step of a task here
 _TIMEOUTS_S = (0.5, 5.0)
 _LOCK = b"lock"
 _LOCK_TTL_S = (1.0, 3.0)
 _LOCK_WAIT_S = 1.5
-_ROWS = 8  # at a time
+_ROWS = 8  # so many rows with a TTL are in use at a time
 _ROW_PREFIXES = (b"b", b"d")  # a fault may split the range table between them
 _ROW_TTL_S = (0.5, 3.0)
-_READS_AT = (0.5, 0.95, 1.05, 1.5, 3.0, 6.0, 12.0)  # in parts of the time to live
+_READS_AT = (0.5, 0.95, 1.05, 1.5, 3.0, 6.0, 12.0)  # a row is read at these multiples of its TTL
 _FINAL_TIMEOUT_S = 30.0
 
 Account = tuple[str, bytes]  # table, key
@@ -45,7 +45,10 @@ def accounts_of(tables: Sequence[str], bank: int) -> list[Account]:
 
 
 class ApplicationLoad:
-    """The tasks of one load process. Each runs until `stopping` is set. `rate_per_s`: that of the other load."""
+    """The tasks that transfer, lock and write rows with a TTL in one load process, until `stopping` is set.
+
+    `rate_per_s` is the rate of the main load, from which their pace follows. `records` has their results.
+    """
 
     def __init__(
         self,
@@ -106,7 +109,7 @@ class ApplicationLoad:
         self.records.append(Transfer(name, bank, began_ns, now_ns(), effect))
 
     async def _use_lock(self) -> None:
-        """Take a lock, write under its protection, and release it, or leave it to its end."""
+        """Take a lock, write under its protection, and then release it or let it expire."""
         rng, table = self._rng, self._rng.choice(self._tables)
         ttl_s, began_ns = round(rng.uniform(*_LOCK_TTL_S), 3), now_ns()
         lock = self._client.lock(_LOCK, ttl_s=ttl_s, wait_s=_LOCK_WAIT_S, table=table)
@@ -144,7 +147,7 @@ class ApplicationLoad:
             return
 
     async def _use_row(self) -> None:
-        """Write a row with a TTL, and read it before and after that."""
+        """Write a row with a TTL, and read it before and after its expiry."""
         rng, table = self._rng, self._rng.choice(self._tables)
         key, ttl_s = rng.choice(_ROW_PREFIXES) + self._new_name().encode(), round(rng.uniform(*_ROW_TTL_S), 3)
         began_ns, reads = now_ns(), list[RowRead]()

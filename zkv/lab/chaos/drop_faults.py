@@ -20,7 +20,7 @@ HALVES: Final = ("a/", "z/")  # the prefixes of a move's rows in the target, whi
 _MOVERS: Final = 3
 _MOVE_PAUSE_S: Final = 0.02
 _REQUEST_S: Final = 5.0
-_DROP_S: Final = 8.0  # of the attempt during which a node is down
+_DROP_S: Final = 8.0  # the timeout of the first attempt to drop, during which a node may be down
 _WAIT_S: Final = 90.0
 
 
@@ -38,7 +38,10 @@ def drop_after_kill(context: FaultContext) -> None:
 
 
 def drop_while_down(context: FaultContext) -> None:
-    """The same with the only replica of a shard of the target, which cannot apply its moves during the drop."""
+    """Right after a move was acknowledged, a shard of the target loses its only node, and the source is dropped.
+
+    That shard cannot apply its moves until the node restarts.
+    """
     with _moving(context, target_replicas=1) as moves:
         _drop_without(context, moves, context.cluster.leader_of(context.rng.choice(HALVES), moves.target))
 
@@ -52,7 +55,7 @@ def _drop_without(context: FaultContext, moves: "_Moves", node: str) -> None:
 
 
 def wrong_moves(effects: Mapping[str, Effect], source: Collection[str], target: Collection[str]) -> list[str]:
-    """What contradicts the effects of the moves. `source`, `target`: the keys in these tables."""
+    """Describe the moves whose reported effects contradict the tables. `source` and `target` are their keys."""
     wrong = []
     for row, effect in effects.items():
         written = sum(half + row in target for half in HALVES)
@@ -66,7 +69,7 @@ def wrong_moves(effects: Mapping[str, Effect], source: Collection[str], target: 
 
 
 class _Moves:
-    """The two tables, and the effect of each move."""
+    """Moves rows from a source table to a target table, and records the effect of each move."""
 
     def __init__(self, context: FaultContext, client: zkv.Client) -> None:
         tag = f"chaos-{os.urandom(4).hex()}"

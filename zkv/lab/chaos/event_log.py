@@ -12,14 +12,17 @@ class Listener(Protocol):
     """Receives the events of a run while it is in progress."""
 
     def line(self, seconds: float, kind: str, text: str) -> None:
-        """An event, `seconds` after the start of the run. `kind`: the fault that it belongs to, or ""."""
+        """Report an event, `seconds` after the start of the run. `kind` is the fault that it belongs to, or ""."""
 
     def tick(self, seconds: float) -> None:
         """Called regularly while the run is in progress."""
 
 
 class FaultInterval(msgspec.Struct):
-    """One fault: when it started, when it was undone, and when the cluster was healthy again. 0: not yet."""
+    """The times of one fault: when it began, when it was undone, and when the cluster was healthy again.
+
+    A time is 0 until it has come. `told` has the lines that the fault has logged.
+    """
 
     kind: str
     begun_ns: int
@@ -64,4 +67,4 @@ class RunLog:
 
 
 class ChaosFailed(Exception):
-    """The cluster, or the run itself, misbehaved. The message is a sentence. The run has failed."""
+    """The cluster or the run itself has misbehaved, so the run fails. The message is a whole sentence."""

@@ -28,7 +28,8 @@ _LAG_MAX = 1_000  # replicas that differ by at most this many entries count as c
 class Target(NamedTuple):
     """The cluster under load.
 
-    `ports`: all listening addresses, including broadcasts. `range_table`: the range table of the load.
+    `ports` has all its listening addresses, including those of broadcasts. `range_table` is the range table of the
+    load.
     """
 
     addresses: list[str]
@@ -37,9 +38,12 @@ class Target(NamedTuple):
 
 
 class FaultContext:
-    """The interface between faults and the run. Faults act only through it.
+    """Gives a fault its access to the run. Faults act only through it.
 
-    `cluster` and `network` are None if the run uses an existing cluster.
+    One fault runs at a time, and begins on a healthy cluster. Each wait also watches the processes, and raises
+    ChaosFailed if one has ended unexpectedly.
+
+    If the run uses an existing cluster, `network` and `disk` are None, and `cluster` must not be used.
     """
 
     def __init__(
@@ -135,7 +139,7 @@ class FaultContext:
     def wait_with(
         self, client: zkv.Client, condition: Callable[[zkv.Client], bool], what: str, within_s: float
     ) -> None:
-        """`wait_until` with the caller's client, so that no time passes between the condition and the return."""
+        """Like `wait_until`, but with the caller's client, so that it returns as soon as the condition holds."""
         end = time.monotonic() + within_s
         while reason := _failure_reason(condition, client):
             self.check_processes()

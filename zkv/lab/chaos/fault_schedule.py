@@ -10,9 +10,9 @@ from zkv.lab.chaos.faults import FAULTS, Needs
 def select_kinds(
     kinds: Sequence[str], present: set[Needs], absent: dict[Needs, str]
 ) -> tuple[list[str], dict[str, str]]:
-    """The selected kinds that are possible here, and the reasons why others are not. No kinds: all.
+    """Return the wanted kinds of fault that are possible here, and the reason for each one that is not.
 
-    Raises InvalidRequest for unknown kinds.
+    An empty `kinds` means all kinds. Raises InvalidRequest for an unknown kind.
     """
     unknown = [kind for kind in kinds if kind not in FAULTS]
     if unknown:

@@ -32,7 +32,7 @@ class Needs(Enum):
 
 
 class Fault(NamedTuple):
-    """One kind of fault. `does`: injects it. `about`: its description."""
+    """One kind of fault. `does` injects it, `needs` says what it requires, and `about` describes it."""
 
     does: Callable[[FaultContext], None]
     needs: Needs

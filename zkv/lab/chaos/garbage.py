@@ -23,7 +23,7 @@ _FOREIGN_CLUSTER = 1 << 50
 
 
 class Garbage:
-    """Sends between `__enter__` and `__exit__`. `connections` and `bytes` count what was sent."""
+    """Sends garbage to the addresses from a thread, during a `with` block. `connections` and `bytes` count it."""
 
     def __init__(self, addresses: Sequence[str], seed: int) -> None:
         self.connections = 0

@@ -33,7 +33,7 @@ _SELECTION_MS: Final = 3_000
 
 
 class _Redis:
-    """See RedisConnection."""
+    """A `RedisConnection` of the loads, built on a connection of redis-py."""
 
     def __init__(self, connection: Any) -> None:
         self._connection = connection
@@ -92,7 +92,7 @@ def _mongo_errors() -> Iterator[None]:
 
 
 class _Session:
-    """See MongoSession."""
+    """A `MongoSession` of the loads, built on a session of pymongo."""
 
     def __init__(self, session: AsyncClientSession) -> None:
         self._session = session
@@ -105,7 +105,7 @@ class _Session:
             )
 
     async def write(self, command: Document) -> Document:
-        """Only the methods of a collection are retried by pymongo."""
+        """Send a retryable write. It goes through the methods of a collection, because pymongo retries only those."""
         collection: AsyncCollection[Document] = self._session.client[DATABASE][next(iter(command.values()))]
         with _mongo_errors():
             if "findAndModify" in command:
@@ -134,7 +134,10 @@ class _Session:
 
 
 class RealDriver:
-    """See Driver. Half of the MongoDB sessions use one gateway, the others all gateways as a replica set."""
+    """The `Driver` that connects the loads to real gateways.
+
+    Half of the MongoDB sessions use one gateway, and the others use all gateways as a replica set.
+    """
 
     def __init__(self, client: AsyncClient, gateways: Sequence[Gateway], rng: Random) -> None:
         self.client = client
@@ -144,11 +147,11 @@ class RealDriver:
         self._mongo: dict[tuple[str, bool], pymongo.AsyncMongoClient[Document]] = {}
 
     def now_ns(self) -> int:
-        """See Driver.now_ns."""
+        """Return the current time on the clock that all histories use."""
         return now_ns()
 
     async def redis(self, gateway: int, mode: str = "") -> RedisConnection:
-        """See Driver.redis."""
+        """Open a Redis connection to this gateway. Only the simulator supports a `mode`."""
         assert not mode, "only simulated gateways have these addresses"
         port = self._gateways[gateway].redis_port
         options = {"decode_responses": True, "protocol": 2, "socket_timeout": None}
@@ -157,7 +160,7 @@ class RealDriver:
         return connection
 
     async def mongo(self, gateway: int, *, is_hasty: bool) -> MongoSession:
-        """See Driver.mongo."""
+        """Open a MongoDB session. With `is_hasty`, its socket timeout is so short that pymongo often retries writes."""
         uri = self._rng.choice((self._gateways[gateway].mongo_uri, replica_set_uri(self._gateways)))
         if (uri, is_hasty) not in self._mongo:
             self._mongo[uri, is_hasty] = pymongo.AsyncMongoClient(

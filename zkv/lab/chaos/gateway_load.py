@@ -1,4 +1,4 @@
-"""The process that runs all loads of `zkv.lab.loads` on the gateways. It checks them when its stdin closes."""
+"""The process that runs the loads of `zkv.lab.loads` on real gateways. It checks them when its stdin closes."""
 
 import asyncio
 import sys
@@ -12,13 +12,17 @@ from zkv.lab.loads import kinds
 from zkv.lab.loads.load import Scale
 from zkv.testing.gateway import Gateway
 
-_OPERATIONS = 150  # of the native load, for each step of a client here
+_OPERATIONS = 150  # the native load sends so many operations for each step of a client here
 _PADDING = 1_000  # a page of a Redis collection then has few elements
 _KEY_USES = 40
 
 
 class GatewayLoadSettings(msgspec.Struct, frozen=True, kw_only=True):
-    """`rate_per_s`: that of the native load. `result`: the file for the GatewayResult."""
+    """The settings of the process that loads the gateways.
+
+    `rate_per_s` is the rate of the native load, from which its pace follows. It writes its GatewayResult to the file
+    `result`.
+    """
 
     name: str
     addresses: list[str]
@@ -29,14 +33,14 @@ class GatewayLoadSettings(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class GatewayResult(msgspec.Struct, frozen=True):
-    """By the name of each load: its steps by outcome, and its failures."""
+    """The result of the loads of gateways. By the name of each load, it has the steps by outcome, and the failures."""
 
     counts: dict[str, dict[str, int]]
     failures: dict[str, list[str]]
 
 
 def read_result(path: Path) -> GatewayResult | None:
-    """None: the process has not ended in order."""
+    """Read the result of the process. Returns None if the process has not written one."""
     return msgspec.json.decode(path.read_bytes(), type=GatewayResult) if path.exists() else None
 
 

@@ -27,7 +27,10 @@ class StartedCall(NamedTuple):
 
 
 class HistoryFile:
-    """Used by one thread. `close` writes operations that never ended, with an unknown outcome."""
+    """Writes the history of one process to a file. Only one thread may use it.
+
+    An operation is written when it ends. `close` writes those that never ended, with an unknown outcome.
+    """
 
     def __init__(self, path: Path) -> None:
         self._file = path.open("wb", buffering=1 << 16)

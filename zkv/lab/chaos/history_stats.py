@@ -91,7 +91,7 @@ def pauses(writes: Sequence[Call]) -> Iterator[tuple[int, int]]:
 
     A write is requested while one is in progress, and between a failed write and its retry.
     """
-    in_progress, since, failed_ns = 0, 0, 0  # 0: the last completed write succeeded
+    in_progress, since, failed_ns = 0, 0, 0  # `failed_ns` is 0 if the last completed write succeeded
     for moment, change, answered in sorted(edge for call in writes for edge in _edges(call)):
         if change > 0 and not in_progress and moment > failed_ns + _RETRY_NS * bool(failed_ns):
             if failed_ns:

@@ -25,12 +25,12 @@ class Keys(NamedTuple):
     set_prefix: bytes
 
     def named(self, key: bytes) -> bytes:
-        """The key with its table name, which is unique in a history."""
+        """Return the key under which the history records a row: the name of the table, and the key."""
         return history_key(self.table, key)
 
 
 def keys_of(table: str, generation: int) -> Keys:
-    """The keys of a generation. The first one is 0."""
+    """Return the keys of a generation in one table. Generations are numbered from 0."""
     tag = b"-%06d" % generation
     registers = tuple(b"r%d" % number + tag for number in range(REGISTERS))
     counters = tuple(b"c%d" % number + tag for number in range(COUNTERS))
@@ -43,6 +43,6 @@ def generation_at(now_ns: int, began_ns: int) -> int:
 
 
 def parse_name(name: str) -> tuple[str, bytes]:
-    """The inverse of `name_of`, for the text in a history."""
+    """Split a key of a history into its table and its key. This is the inverse of `Keys.named`."""
     table, _, key = name.partition("/")
     return table, key.encode("latin-1")

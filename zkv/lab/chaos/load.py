@@ -30,13 +30,13 @@ from zkv.lab.sim.workload import history_key, recorded_call, write
 from zkv.net.keys import PROCESS_KEYS
 
 _CONNECT_S = 60.0
-_TIMEOUT_S = 5.0  # of requests without a timeout of their own
+_TIMEOUT_S = 5.0  # for requests without a timeout of their own
 _BATCH = 4
-_CACHED_READS = 3  # in a row, so that a key has enough hits to stay in the cache
+_CACHED_READS = 3  # a key is read so often in a row, so that it has enough hits to stay in the cache
 
 
 class LoadSettings(msgspec.Struct, frozen=True):
-    """The settings of one load process. `began_ns`: the start of the first generation, by the clock of histories."""
+    """The settings of one load process. `began_ns` is the start of the first generation of keys."""
 
     name: str
     addresses: list[str]
@@ -194,7 +194,7 @@ class Load:
 
 
 def cache_hits_of(folder: Path) -> int:
-    """The hits of all load processes that have ended."""
+    """Return the total cache hits of the load processes that have ended."""
     return sum([int(path.read_text()) for path in folder.glob("cache-hits-*.txt")])
 
 

@@ -1,6 +1,6 @@
 """Planned membership changes under load: nodes join and leave, and the verdict expects no failures.
 
-Each begins and ends with the original nodes. One spare node exists only in between (docs/operate/cluster.md).
+Each fault begins and ends with the original nodes. One spare node exists only in between (docs/operate/cluster.md).
 """
 
 import time
@@ -15,7 +15,7 @@ from zkv.exit_codes import Exit
 from zkv.lab.chaos.event_log import ChaosFailed
 from zkv.lab.chaos.fault_context import FaultContext
 
-_MOVED_S = 180.0  # for a step of an operation; a drain has it for each replica, because a long run makes many shards
+_MOVED_S = 180.0  # the time limit of one step; a drain has it for each replica, because a long run makes many shards
 _MapCondition = Callable[[ShardMap], bool]
 
 
@@ -39,9 +39,9 @@ def drain_and_restart(context: FaultContext) -> None:
 
 
 def remove_dead(context: FaultContext) -> None:
-    """A spare node joins.
+    """A spare node joins, and another node is lost for good.
 
-    Another is lost for good, removed and rebuilt on others, and rejoins with an empty directory.
+    The lost node is removed, its replicas are rebuilt on the others, and it rejoins with an empty data directory.
     """
     _join(context)
     name = context.random_node(except_for=context.spare)
@@ -80,7 +80,7 @@ def _leave(context: FaultContext) -> None:
 
 def _drain(context: FaultContext, name: str) -> None:
     _change_node(context, name, "drain")
-    counts: list[int] = []  # of its replicas, each lower than the one before
+    counts: list[int] = []  # the node's replica counts so far, each lower than the one before
 
     def has_fewer(shard_map: ShardMap) -> bool:
         count = _replica_count(shard_map, name)

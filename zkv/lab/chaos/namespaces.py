@@ -20,7 +20,11 @@ _TBF = ("tbf", "rate", "512kbit", "burst", "8kb", "latency", "300ms")
 
 
 class Namespaces:
-    """The bridge, and a holder process for each namespace. Needs `isolation.enter`. Ends with this process."""
+    """Gives each process a network namespace, and connects them by a bridge. It implements `Network`.
+
+    An idle process keeps each namespace alive, and ends with this process at the latest. `isolation.enter` must be
+    called first.
+    """
 
     name = "network namespaces"
 

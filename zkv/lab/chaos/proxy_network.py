@@ -20,9 +20,10 @@ _HOST = "127.0.0.1"
 
 
 class Proxies:
-    """One process with a port for each process of the cluster.
+    """Starts and controls the proxy process, which has a port for each process of the cluster. It implements `Network`.
 
-    `data` contains the data directories. Used by one thread.
+    `data` contains the data directories, by which the proxy identifies the processes. Only one thread may use this
+    object.
     """
 
     name = "proxies between the processes"

@@ -41,8 +41,8 @@ from zkv.lab.checkers.history import Call, Verb, from_lines
 from zkv.testing.cluster import Cluster, coordinator_names
 
 _PROCESSES, _TASKS = 3, 8
-_LONE_SERIES = 30  # operations; only those that follow within 20 ms can have shortcut turns
-_CACHES = (0, 8_192, 1_048_576)  # of each process; the small one evicts
+_LONE_SERIES = 30  # a lone caller's requests in a series; only those within 20 ms of the last take a shortcut
+_CACHES = (0, 8_192, 1_048_576)  # the cache bytes of each load process; the small cache evicts
 _QUIET_S = (1.0, 3.0)  # time between two faults
 _REPLICAS = 3
 _MOVES_WITH_GATEWAYS = 6  # their loads make a hundred shards; with single moves, drains would fill most of a run
@@ -50,9 +50,10 @@ _GATEWAY_RESULT = "gateways.json"
 
 
 class RunSettings(msgspec.Struct, frozen=True, kw_only=True):
-    """The settings of a run. `address`: an existing cluster, or "" to start one.
+    """The settings of a chaos run. `address` is that of an existing cluster, or "" to start one.
 
-    `not_isolated`: why this process has no private network and mounts, or "" if it has them.
+    `not_isolated` says why this process has no private network and mounts, and is "" if it has them. With `lone`, each
+    load process is a lone caller: it sends one request at a time, so that shortcuts are taken.
     """
 
     seconds: float
@@ -142,7 +143,7 @@ class _Run:
         return result
 
     def _available_needs(self) -> tuple[set[Needs], dict[Needs, str]]:
-        """What faults can use here, and why the rest is not available."""
+        """Return what faults can use in this run, and the reason for each need that is not met."""
         settings = self._settings
         if settings.address:
             reason = "an existing cluster only gets faults that need no access to its processes"
@@ -258,7 +259,7 @@ class _Run:
         self._steady_turns.read(client)
 
     def _check_gateway_logs(self) -> None:
-        """A gateway survives an unexpected exception in a command, but logs it."""
+        """Fail the run if a gateway has logged a traceback. It survives such an exception, so only its log shows it."""
         if self._cluster is None:
             return
         for gateway in self._cluster.gateways:

@@ -12,7 +12,7 @@ _CHUNK = b"\0" * (1 << 20)
 
 
 class SmallDisk:
-    """Mounted at `path`, until `close` or the end of the run's namespace."""
+    """A small tmpfs for the data directory of `node`. It is mounted at `path` until `close` or the end of the run."""
 
     def __init__(self, path: Path, node: str) -> None:
         self.path = path

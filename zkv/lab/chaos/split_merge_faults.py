@@ -1,7 +1,7 @@
 """Shards of the load's range table are split and merged by command, also while processes are killed.
 
-Each begins and ends with the original split points of the table. A command must succeed even if a process is killed.
-After an error it is repeated, which has no effect if it had succeeded (docs/operate/cluster.md).
+Each fault begins and ends with the original split points of the table. A command must succeed even if a process is
+killed. After an error it is repeated, which has no effect if it had succeeded (docs/operate/cluster.md).
 """
 
 import threading

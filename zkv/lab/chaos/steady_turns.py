@@ -8,14 +8,17 @@ from zkv.errors import ZkvError
 
 
 class SteadyTurnCount:
-    """`total` is a lower bound: a node that restarts begins at 0, and its turns since the last reading are lost."""
+    """Sums the shortcut turns that the nodes report in their status.
+
+    `total` is a lower bound: a node that restarts counts from 0 again, and its turns since the last reading are lost.
+    """
 
     def __init__(self) -> None:
         self.total = 0
         self._last: dict[str, int] = {}
 
     def read(self, client: zkv.Client) -> None:
-        """Ask the nodes. If the cluster does not reply, a later reading has the turns."""
+        """Read the counters of the nodes. If the cluster does not reply, a later reading includes these turns."""
         with suppress(ZkvError):
             self.add(client.status())
 

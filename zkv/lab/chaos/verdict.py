@@ -23,7 +23,7 @@ _MS = 1_000_000
 
 
 class FaultFigures(msgspec.Struct, frozen=True):
-    """Statistics of one kind of fault. `whole_after_ms`: the longest recovery until all replicas were caught up."""
+    """Statistics of one kind of fault. `whole_after_ms` is the longest time from its end to a healthy cluster."""
 
     kind: str
     times: int
@@ -32,7 +32,7 @@ class FaultFigures(msgspec.Struct, frozen=True):
 
 
 class RunVerdict(msgspec.Struct, frozen=True, kw_only=True):
-    """The result of a run. `checks`: the result of each checker. `failures`: one sentence per problem."""
+    """The result of a chaos run. `checks` has the status of each checker, and `failures` a sentence per problem."""
 
     passed: bool
     seed: int
@@ -54,11 +54,12 @@ class RunVerdict(msgspec.Struct, frozen=True, kw_only=True):
 
 @dataclass(frozen=True, slots=True)
 class RunData:
-    """What the run itself recorded. `skipped`: the kinds of faults that were not possible, and why.
+    """What the run has recorded beside the history.
 
-    `is_recorded`: whether the history is complete. In an incomplete one, missing operations would look like faults.
-    `applications`: the records of transfers, locks and rows with a TTL. `gateways`: the result of the loads of
-    gateways. None: the run had none.
+    `skipped` has the kinds of fault that were not possible, with the reasons. `is_recorded` says whether the history is
+    complete; in an incomplete one, missing operations would look like violations. `applications` has the records of
+    transfers, locks and rows with a TTL. `gateways` is the result of the loads of gateways, or None if the run had
+    none.
     """
 
     seed: int

@@ -10,10 +10,10 @@ from zkv.lab.checkers.verdict import Verdict
 def check_all(
     calls: Sequence[Call], *, drift: float = 0.0, jump_ms: int = 0, steps_max: int = linearizability.STEPS_MAX
 ) -> tuple[Verdict, ...]:
-    """The verdict of each checker.
+    """Run all checkers of single keys on a history, and return the verdict of each.
 
-    `drift`: the relative rate by which clocks may differ. `jump_ms`: the largest single clock jump. `steps_max`: the
-    step limit for the linearizability search of one key; beyond it, the verdict is UNKNOWN.
+    `drift` is the relative rate by which clocks may differ, and `jump_ms` the largest single jump of a clock.
+    `steps_max` limits the search for a linearization of one key; beyond it, the verdict is UNKNOWN.
     """
     return (
         linearizability.check(calls, steps_max=steps_max),

@@ -14,7 +14,7 @@ _BEGAN = attrgetter("began_ns")
 
 @dataclass(slots=True)
 class Span:
-    """An operation. It takes effect between both times, or never. `elements`: what it appends or has read."""
+    """An operation that takes effect between its two times, or never. `elements` are what it appends or has read."""
 
     began_ns: int
     ended_ns: int = ENDLESS_NS
@@ -23,7 +23,10 @@ class Span:
 
 
 def violations(appends: Sequence[Span], clears: Sequence[Span], reads: Sequence[Span]) -> Iterator[str]:
-    """Why the history is wrong, in words. `appends`: in the order of their starts. `reads`: those with a reply."""
+    """Describe each violation in the history of the list.
+
+    `appends` must be in the order of their starts. `reads` are the reads that got a reply.
+    """
     append_of = {element: append for append in appends for element in append.elements}
     before: dict[str, str] = {}  # the element before each one; "": it is the first
     for read in reads:

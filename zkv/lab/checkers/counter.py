@@ -22,7 +22,7 @@ _Seen = tuple[Call, int]
 def check(calls: Iterable[Call]) -> Verdict:
     """Check every counter of a history. Each must start without a row.
 
-    UNKNOWN: no later read shows some acknowledged increments that returned no sum.
+    The verdict is UNKNOWN if acknowledged increments have returned no sum, and no later read shows them.
     """
     counters = {
         key: own

@@ -1,6 +1,6 @@
 """Checks locks and rows with a TTL (rule 34).
 
-All times are of one clock. A record begins before its first request is sent, and ends after the last reply.
+All times come from one clock. A record begins before its first request is sent, and ends after the last reply.
 """
 
 from collections.abc import Iterator, Sequence
@@ -15,11 +15,13 @@ _ROUNDING_NS = 5_000_000  # the clocks of shards count milliseconds
 
 
 class Hold(msgspec.Struct, tag=True):
-    """One holder of a lock, from `began_ns`, before its request, to `acquired_ns`, after the reply, and later.
+    """The record of one client that has held a lock.
 
-    `confirmed_ns`: the start of its last successful renewal or release. `lost_ns`: when a reply said that the lock was
-    lost. `replaced`: the token that it has replaced in the row that the lock protects. 0: none.
-    `is_abandoned`: the holder has sent no release, so the lock lasts for `ttl_ms` after the last renewal.
+    `began_ns` is the time before its request, and `acquired_ns` the time after the reply. `confirmed_ns` is the start
+    of its last successful renewal or release. `lost_ns` is when a reply said that the lock was lost. `replaced` is the
+    token that the holder has overwritten in the row that the lock protects. These three are 0 if that has not happened.
+
+    With `is_abandoned`, the holder has sent no release, so the lock lasts for `ttl_ms` after the last renewal.
     """
 
     lock: str
@@ -52,7 +54,7 @@ class ExpiringRow(msgspec.Struct, frozen=True, tag=True):
 
 
 def lock_findings(holds: Sequence[Hold]) -> Iterator[Evidence]:
-    """The locks that had two holders at a time, a token that did not rise, or an early expiry."""
+    """Find the locks that had two holders at a time, a token that did not rise, or an early expiry."""
     for lock, group in groupby(sorted(holds, key=lambda one: (one.lock, one.token)), lambda one: one.lock):
         tokens = set[int]()
         latest: Hold | None = None  # of the holders with lower tokens, the one that held the lock until the latest time
@@ -70,13 +72,13 @@ def lock_findings(holds: Sequence[Hold]) -> Iterator[Evidence]:
 
 
 def _held_until_ns(hold: Hold) -> int:
-    """A time at which the client certainly had the lock, or had not yet asked for it."""
+    """Return a time before which no later holder can have acquired the lock."""
     renewed_ns = max(hold.began_ns, hold.confirmed_ns)
     return renewed_ns + (max(0, hold.ttl_ms * 1_000_000 - _ROUNDING_NS) if hold.is_abandoned else 0)
 
 
 def row_findings(rows: Sequence[ExpiringRow]) -> Iterator[Evidence]:
-    """The rows that expired early, or existed again after their expiry."""
+    """Find the rows that expired early, or existed again after their expiry."""
     for row in rows:
         existed, expired = row.effect == "done", False
         for read in row.reads:

@@ -21,7 +21,7 @@ _LISTED_MAX = 5
 def check(calls: Iterable[Call]) -> Verdict:
     """Check every set of a history. Each must start empty.
 
-    UNKNOWN: some acknowledged elements are not followed by any read.
+    The verdict is UNKNOWN if some acknowledged elements are not followed by any read.
     """
     sets = by_key(call for call in calls if call.op in (Verb.ADD, Verb.MEMBERS))
     findings = [found for key, own in sets.items() if (found := _check_key(key, own)) is not None]

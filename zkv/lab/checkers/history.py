@@ -41,11 +41,11 @@ class Args(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class Outcome(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The result that the client received. None: the field was not returned.
+    """The result that the client has received. A field is None if the reply did not have it.
 
-    `version`: of the row after a write or of the row that a read found; 0: no row. With `failed`: of the row that
-    failed the condition. `value`: result of a get (with `found`) or an increment. `found`: whether a get or delete
-    found a row. `members`: elements of the set.
+    `version` is that of the row after a write, or of the row that a read has found; 0 means no row. With `failed`, it
+    is the version of the row that failed the condition. `value` is the result of a get or an increment. `found` says
+    whether a get or delete has found a row. `members` are the elements of a set.
     """
 
     version: int | None = None
@@ -56,11 +56,11 @@ class Outcome(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class Call(msgspec.Struct, frozen=True, omit_defaults=True):
-    """One operation.
+    """One operation of a client on one key, with its times and its result.
 
-    Without `completed_ns`, or with an unknown effect, it may take effect at any time after its start. Effect "done"
-    without `outcome`: it was applied, but its result is unknown. `stale_ms`: staleness bound in the reply to a get with
-    `r=any`; such a get is not linearizable.
+    Without `completed_ns`, or with an unknown effect, it may take effect at any time after its start. The effect "done"
+    without an `outcome` means that it was applied, but its result is unknown. `stale_ms` is the staleness bound in the
+    reply to a get with `r=any`; such a get is not linearizable.
     """
 
     client: str
@@ -75,7 +75,7 @@ class Call(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 def ended_ns(call: Call) -> int:
-    """When the client received the reply; later than everything else if it received none."""
+    """Return when the client received the reply. Without a reply, the result is later than all other times."""
     return ENDLESS_NS if call.completed_ns is None else call.completed_ns
 
 
@@ -94,7 +94,7 @@ Token = int
 
 
 def text(data: bytes) -> str:
-    """Bytes as text, as a history stores them."""
+    """Convert bytes to the Latin-1 text that a history stores."""
     return data.decode("latin-1")
 
 

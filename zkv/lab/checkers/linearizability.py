@@ -83,7 +83,7 @@ def search(
 
 @dataclass(slots=True)
 class _UnknownKind:
-    """Unknown operations that are equal except for their start. The earliest is used first."""
+    """Operations of unknown outcome that are equal except for their start. The search uses the earliest first."""
 
     step: Step
     members: list[tuple[int, int]] = field(default_factory=list)  # start, and bit in `_Point.used`
@@ -96,7 +96,10 @@ _Option = tuple[int, int, State]  # next known operation, unknown operations use
 
 
 class _Search:
-    """Depth-first search, in the order of versions where these were returned, otherwise of the ends."""
+    """A depth-first search for a linearization of one key.
+
+    It tries operations in the order of their versions where these were returned, and otherwise of their ends.
+    """
 
     def __init__(self, known: list[Known], unknown: list[Unknown], steps_max: int) -> None:
         self.known = known
@@ -139,7 +142,7 @@ class _Search:
         return Status.VIOLATION
 
     def _options(self, point: _Point) -> list[_Option]:
-        """All possible next steps, the most promising first."""
+        """Return the operations that can be placed next at this point, with the most promising first."""
         base, mask, used, state = point
         waiting, first_end = self._window(base, mask)
         options: list[tuple[float, _Option]] = []
@@ -163,7 +166,7 @@ class _Search:
         return [option for _, option in options]
 
     def _window(self, base: int, mask: int) -> tuple[list[int], float]:
-        """The known operations that can be next, and the earliest end of all unplaced ones."""
+        """Return the known operations that can be next, and the earliest end of all unplaced ones."""
         known = self.known
         waiting: list[int] = []
         first_end = math.inf
@@ -209,7 +212,10 @@ class _Search:
         return found
 
     def _first_candidates(self, step: Step) -> list[_UnknownKind]:
-        """Unknown operations that can be first before `step`. They are few if `step` returned the value it found."""
+        """Return the unknown operations that can begin a chain before `step`.
+
+        For most gets, the value selects a few.
+        """
         if step.verb is Verb.GET and not any(may_leave(kind.step, step.seen) for kind in self._conditional):
             return self._unconditional.get(step.seen, [])
         return list(self._unknown.values())

@@ -18,7 +18,7 @@ Elements = tuple[str, ...]
 
 @dataclass(slots=True)
 class ListTransaction:
-    """One command or transaction. `reads`: lists as they were before its own appends."""
+    """One command or transaction. `reads` has the lists as they were before its own appends."""
 
     name: str
     began_ns: int
@@ -29,7 +29,7 @@ class ListTransaction:
 
 
 def violations(history: Sequence[ListTransaction], final: Mapping[str, Elements]) -> list[str]:
-    """Why the history is wrong, in words. `final`: each list, read after all transactions."""
+    """Describe each violation in the history. `final` has each list as it was read after all transactions."""
     places = {(key, element): place for key, elements in final.items() for place, element in enumerate(elements, 1)}
     found = [*_wrong_elements(history, final)]
     for one in history:

@@ -24,10 +24,13 @@ EMPTY: State = (None, 0, True)
 
 
 class Step(msgspec.Struct, frozen=True, gc=False):
-    """An operation and its result, as far as the client received it. None: not returned."""
+    """An operation and its result, as far as the client has received it.
+
+    A result field is None if it was not returned.
+    """
 
     verb: Verb
-    value: str | None  # to be written
+    value: str | None  # the value to write
     by: int
     expects: int | None  # required version of the row; 0: no row; None: no condition
     failed: bool
@@ -94,7 +97,7 @@ def reveals_state(step: Step) -> bool:
 
 
 def applied(step: Step, state: State) -> State | None:
-    """The state after the step. None if its result is impossible in this state."""
+    """Return the state after the step, or None if the step's result is impossible in this state."""
     if step.failed:
         return _rejected(step, state)
     match step.verb:
@@ -120,7 +123,7 @@ def is_past(step: Step, state: State) -> bool:
 
 
 def may_leave(step: Step, value: str | None) -> bool:
-    """Whether the step leaves this value in some state."""
+    """Whether there is a state in which the step leaves this value in the row."""
     if step.verb is Verb.INCREMENT:
         return value is not None and _integer(value) is not None
     return step.value == value
@@ -139,7 +142,7 @@ def _read(step: Step, state: State) -> State | None:
 
 
 def _with_version(state: State, version: int) -> State | None:
-    """The state, given that its row has this version. None if that is impossible."""
+    """Refine the state with the fact that its row has this version. Return None if that is impossible."""
     value, bound, exact = state
     if value is None:
         return state if version == 0 else None
@@ -149,12 +152,12 @@ def _with_version(state: State, version: int) -> State | None:
 
 
 def _if_condition_holds(expects: int | None, state: State) -> State | None:
-    """The state, given that the condition holds. None if that is impossible."""
+    """Refine the state with the fact that the condition holds. Return None if that is impossible."""
     return state if expects is None else _with_version(state, expects)
 
 
 def _rejected(step: Step, state: State) -> State | None:
-    """A condition did not hold, or the value was not an integer that the increment could be added to.
+    """Apply a rejected write: its condition failed, or an increment found no integer or would overflow.
 
     A rejection without a version is always accepted if the row's exact version is unknown.
     """
@@ -190,7 +193,7 @@ def _incremented(step: Step, state: State) -> State | None:
 
 
 def _integer(value: str | None) -> int | None:
-    """The number that an increment finds in `value`. No row counts as 0. None: not an integer."""
+    """Return the number that an increment finds in `value`, or None if it is no integer. No row counts as 0."""
     if value is None:
         return 0
     if len(value) > _DIGITS_MAX or not _INTEGER.fullmatch(value):

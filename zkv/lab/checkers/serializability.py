@@ -27,7 +27,7 @@ Key = tuple[str, bytes]  # table, key
 
 
 class ReadRow(NamedTuple):
-    """A row that a transaction read. `version` 0: there was no row."""
+    """A row that a transaction has read. `version` is 0 if there was no row."""
 
     version: int
     value: bytes | None
@@ -44,10 +44,10 @@ class ReadRange(NamedTuple):
 
 @dataclass(slots=True, eq=False)
 class Transaction:
-    """One transaction of a client, or one request for a single key. No row is deleted.
+    """One transaction of a client, or one request for a single key. The checker does not support deletions.
 
-    `effect`: "done" if the commit succeeded. `versions`: those of `writes` that the reply had. `after`: those that
-    were sent before it in its pipeline, and must take effect before it.
+    `effect` is "done" if the commit has succeeded. `versions` has the versions that the reply gave for the written
+    rows. `after` has the transactions that were sent before this one in its pipeline, and must take effect before it.
     """
 
     name: str
@@ -62,14 +62,20 @@ class Transaction:
 
 
 class Write(NamedTuple):
-    """`version` is n + 0.5 if it is unknown, because no read has shown it, and the writer had read version n."""
+    """One write of a key.
+
+    If no reply has shown its version, and the writer had read version n, `version` is n + 0.5.
+    """
 
     version: float
     writer: Transaction
 
 
 class Moment(NamedTuple):
-    """A node of the graph between all transactions that ended until then, and those that began later."""
+    """A node of the graph that stands for a time.
+
+    It follows the transactions ended by then, and precedes later ones.
+    """
 
     time_ns: int
 
@@ -78,7 +84,7 @@ Node = Transaction | Moment
 
 
 class Dependency(NamedTuple):
-    """`later` must come after `earlier` in every order. `why` says it in words."""
+    """An edge of the graph: `later` must come after `earlier` in every order. `why` explains that in words."""
 
     earlier: Node
     later: Node
@@ -86,7 +92,7 @@ class Dependency(NamedTuple):
 
 
 def violations(history: Sequence[Transaction]) -> list[str]:
-    """Why the history is not strictly serializable, in words. Empty: it is."""
+    """Describe why the history is not strictly serializable. The list is empty if it is."""
     found = _Writes(history)
     if found.errors:
         return found.errors
@@ -139,7 +145,7 @@ class _Writes:
                 yield key, rows[key[1]].version if key[1] in rows else 0
 
     def _show(self, reader: Transaction, key: Key, row: ReadRow) -> Transaction | None:
-        """Note the version of a write. Returns its transaction."""
+        """Record the version that a read has shown for a write, and return the transaction of that write."""
         if row.value is None:
             return None
         writer = self._writers.get((key, row.value))
@@ -181,7 +187,7 @@ def _data_dependencies(found: _Writes) -> Iterator[Dependency]:
 
 
 def _time_dependencies(committed: Iterable[Transaction]) -> Iterator[Dependency]:
-    """A chain of moments, so that their number is that of the transactions, not its square."""
+    """Yield the edges for real time. They pass through a chain of moments, so their number is linear, not quadratic."""
     by_end = sorted((one for one in committed if one.ended_ns < ENDLESS_NS), key=lambda one: one.ended_ns)
     moments = [Moment(one.ended_ns) for one in by_end]
     for earlier, later in pairwise(moments):

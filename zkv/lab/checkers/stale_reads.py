@@ -23,9 +23,8 @@ _MS = 1_000_000
 def check(calls: Iterable[Call], *, drift: float = 0.0, jump_ms: int = 0) -> Verdict:
     """Check every stale read of a history.
 
-    `drift` 0.01: two clocks differ by up to 10 ms in a second. `jump_ms`: the largest single clock jump.
-
-    UNKNOWN: a read returned a value without its version.
+    With a `drift` of 0.01, two clocks differ by up to 10 ms in a second. `jump_ms` is the largest single jump of a
+    clock. The verdict is UNKNOWN if a read has returned a value without its version.
     """
     stale: dict[str, list[Call]] = {}
     findings: list[Evidence] = []

@@ -10,13 +10,13 @@ T = TypeVar("T")
 
 
 class Timeline(Generic[T]):
-    """Facts with the time from which they hold. Each is returned once."""
+    """Hands out facts in the order of the times from which they hold. Each fact is returned once."""
 
     def __init__(self, facts: Iterable[tuple[int, T]]) -> None:
         self._left = sorted(facts, key=itemgetter(0), reverse=True)
 
     def before(self, time_ns: int) -> Iterator[T]:
-        """Facts from before this time that were not yet returned. Calls need increasing times."""
+        """Yield the facts from before this time that were not yet returned. Successive calls need increasing times."""
         while self._left and self._left[-1][0] < time_ns:
             yield self._left.pop()[1]
 
@@ -26,7 +26,7 @@ class Timeline(Generic[T]):
 
 
 class Running(Generic[T]):
-    """A running sum or maximum of facts over time."""
+    """The running sum or maximum of values that each have a time. It can be queried for any time."""
 
     def __init__(self, facts: Iterable[tuple[int, T]], combine: Callable[[T, T], T], initial: T) -> None:
         in_order = sorted(facts, key=itemgetter(0))
@@ -34,5 +34,5 @@ class Running(Generic[T]):
         self._combined = list(accumulate((fact for _, fact in in_order), combine, initial=initial))
 
     def before(self, time_ns: int) -> T:
-        """The combined facts from before this time."""
+        """Return the sum or maximum of the values from before this time."""
         return self._combined[bisect_left(self._times, time_ns)]

@@ -9,7 +9,7 @@ from zkv.lab.checkers.history import Call
 
 
 class Status(Enum):
-    """UNKNOWN means that the budget was exceeded or data is missing. It is not a pass."""
+    """The outcome of a check. UNKNOWN means that its budget was exceeded or data is missing; that is not a pass."""
 
     PASSED = "passed"
     VIOLATION = "violation"
@@ -21,11 +21,11 @@ class Finding(Protocol):
 
     @property
     def key(self) -> str:
-        """The key of the history."""
+        """The key, as the history names it, that did not pass."""
 
     @property
     def status(self) -> Status:
-        """VIOLATION or UNKNOWN."""
+        """VIOLATION if the key's history is wrong, or UNKNOWN if it could not be checked."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,6 +64,6 @@ def verdict(checker: str, by_key: dict[str, list[Call]], findings: Sequence[Find
 
 
 def worst(statuses: Iterable[Status]) -> Status:
-    """VIOLATION before UNKNOWN before PASSED."""
+    """Return the worst status: VIOLATION is worse than UNKNOWN, and that is worse than PASSED."""
     found = set(statuses)
     return next((status for status in (Status.VIOLATION, Status.UNKNOWN) if status in found), Status.PASSED)

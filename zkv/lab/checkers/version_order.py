@@ -18,7 +18,7 @@ from zkv.lab.checkers.verdict import Evidence, Status
 
 
 def version_order_is_linearizable(known: list[Known], unknown: list[Unknown]) -> bool:
-    """Whether this order is a linearization. Both lists are sorted by start."""
+    """Whether the order of the versions is a linearization. Both lists are sorted by start."""
     versioned: list[tuple[int, int, Known]] = []
     absent: deque[Known] = deque()
     for number, op in enumerate(known):
@@ -87,7 +87,7 @@ class _Order:
             (self._increments if is_increment else self._by_value.setdefault(op.step.value, deque())).append(op)
 
     def place(self, op: Known) -> bool:
-        """Place the next operation. False: it cannot stand here."""
+        """Place the next operation. Returns False if it cannot stand here."""
         start, end, step, _ = op
         after = applied(step, self.state)
         if after is None:
@@ -100,7 +100,7 @@ class _Order:
         return True
 
     def _explain(self, step: Step) -> State | None:
-        """The state after the step, if unknown operations placed before it explain its result."""
+        """Place unknown operations until they explain the step's result. Return the state after the step, or None."""
         by_value = self._by_value.get(step.seen) if step.verb is Verb.GET else None
         candidates = by_value or self._increments
         state: State | None = self.state

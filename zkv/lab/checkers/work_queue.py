@@ -1,6 +1,6 @@
 """Checks the jobs of work queues (rule 52).
 
-All times are of one clock. It does not check the order of jobs, or how late a job is claimed.
+All times come from one clock. The checker does not check the order of jobs, or how late a job is claimed.
 """
 
 from collections.abc import Iterator
@@ -12,10 +12,10 @@ from zkv.errors import Effect
 
 @dataclass(slots=True)
 class Attempt:
-    """One claim of a job, whose reply arrived at `claimed_ns`. `token`: the version of its lease.
+    """One claim of a job. Its reply arrived at `claimed_ns`, and `token` is the version of its lease.
 
-    `exclusive_ns`: no other claim may succeed before this time. `ack`: the effect of its acknowledgements.
-    `has_effects`: they were part of transactions that count the job's effects.
+    No other claim may succeed before `exclusive_ns`. `ack` is the effect of its acknowledgements. With `has_effects`,
+    they were part of transactions that also count how often the job was done.
     """
 
     token: int
@@ -27,10 +27,11 @@ class Attempt:
 
 @dataclass(slots=True)
 class JobHistory:
-    """One job. `put`: the effect of its put. `due_ns`: when its delay ends at the earliest.
+    """The history of one job. `put` is the effect of its put, and `due_ns` the earliest end of its delay.
 
-    At the end of a run: `is_marked`: whether the other write of the put's transaction exists; None: it had none.
-    `effects`: how often transactions have counted the job. `is_dead`: it is a dead letter.
+    Three fields are set at the end of a run. `is_marked` says whether the other write of the put's transaction exists,
+    and is None if there was none. `effects` says how often transactions have counted the job. `is_dead` says whether it
+    is a dead letter.
     """
 
     name: str
@@ -43,7 +44,7 @@ class JobHistory:
 
 
 def job_findings(job: JobHistory) -> Iterator[str]:
-    """What is wrong in the history of a job, after its queue was emptied."""
+    """Describe each violation in the history of a job. Its queue must have been emptied."""
     attempts = sorted(job.attempts, key=lambda attempt: attempt.token)
     if attempts and attempts[0].claimed_ns < job.due_ns:
         yield "was claimed before its delay had passed"

@@ -12,7 +12,7 @@ from zkv.errors import NoSuchTable
 
 
 async def backup(client: AsyncClient, table: str) -> list[SavedRow]:
-    """All rows. Raises ZkvError."""
+    """Read all rows of the table. Raises ZkvError."""
     rows: list[SavedRow] = []
     with suppress(NoSuchTable):
         for key in [key async for key, _ in client.scan(table=table)]:
@@ -22,7 +22,7 @@ async def backup(client: AsyncClient, table: str) -> list[SavedRow]:
 
 
 async def restore(client: AsyncClient, table: str, rows: Sequence[SavedRow]) -> None:
-    """Replace the table. Raises ZkvError; a request can then still take effect."""
+    """Replace the table by these rows. Raises ZkvError; a request may then still take effect."""
     with suppress(NoSuchTable):
         await client.drop_table(table)
     await client.create_table(table, "range", delimiter=b"/", if_not_exists=True)

@@ -8,7 +8,7 @@ from zkv.errors import Effect
 
 Words = Sequence[str | int]
 Document = dict[str, Any]
-DATABASE: Final = "load"  # of all collections
+DATABASE: Final = "load"  # the database of all collections
 
 # MongoDB's codes for a gateway or cluster that is not available, and for a transaction or `$out` that was rolled back.
 _PASSING_CODES: Final = frozenset({6, 43, 89, 91, 112, 125, 189, 251, 262, 462, 10107, 11600, 11602})
@@ -29,7 +29,7 @@ class Unanswered(Exception):
 
 
 class Refused(Exception):
-    """A MongoDB command got an error that is its result, such as a duplicate key."""
+    """A MongoDB command got an error that is a definite result, such as a duplicate key."""
 
     def __init__(self, what: str, code: int) -> None:
         super().__init__(f"error {code}: {what}")
@@ -37,7 +37,10 @@ class Refused(Exception):
 
 
 def checked(reply: Mapping[str, Any]) -> Document:
-    """The reply to a MongoDB command, unless it is an error or has one. Raises Unanswered or Refused."""
+    """Return the reply to a MongoDB command if it has no error.
+
+    A temporary error raises Unanswered, and any other error raises Refused.
+    """
     error = next(iter(reply.get("writeErrors", ())), reply.get("writeConcernError")) if reply["ok"] else reply
     if error is None:
         return dict(reply)
@@ -48,7 +51,7 @@ def checked(reply: Mapping[str, Any]) -> Document:
 
 
 class RedisConnection(Protocol):
-    """A connection with protocol 2. Strings of replies are text. After Unanswered, it is closed."""
+    """A Redis connection with RESP2. Strings in replies are text. After Unanswered, the connection is closed."""
 
     async def send(self, commands: Sequence[Words], timeout_s: float) -> list[Any]:
         """Send a pipeline and return its replies. Raises Unanswered."""
@@ -80,18 +83,18 @@ class MongoSession(Protocol):
 
 
 class Driver(Protocol):
-    """The gateways of a cluster, numbered from 0."""
+    """Connects a load to the gateways of a cluster, simulated or real. The gateways are numbered from 0."""
 
     @property
     def gateways(self) -> int:
-        """Their number."""
+        """The number of gateways."""
 
     @property
     def client(self) -> AsyncClient:
         """A native client of the cluster."""
 
     def now_ns(self) -> int:
-        """The time of the histories."""
+        """Return the current time on the clock that all histories use."""
 
     async def redis(self, gateway: int, mode: str = "") -> RedisConnection:
         """Connect to a gateway. Raises Unanswered.
@@ -100,4 +103,7 @@ class Driver(Protocol):
         """
 
     async def mongo(self, gateway: int, *, is_hasty: bool) -> MongoSession:
-        """Begin a session at a gateway. A hasty one sends a write again before the first attempt can have ended."""
+        """Begin a session at a gateway.
+
+        With `is_hasty`, it soon repeats a write, often while the first attempt runs.
+        """

@@ -16,15 +16,15 @@ T = TypeVar("T")
 Step = Callable[[], Awaitable[None]]
 PATIENT_S: Final = 20.0  # the timeout of a client that waits for each reply
 _SPREAD_S: Final = 0.002
-_AT_ONCE: Final = 0.25  # of the steps follow the last one without a pause
+_AT_ONCE: Final = 0.25  # the share of the steps that follow the last one without a pause
 _RETRY_S: Final = 0.2
 _PERSIST_S: Final = 90.0
-_FAILURES_MAX: Final = 5  # of one load
+_FAILURES_MAX: Final = 5  # a load records at most so many failures
 _FAILURE_CHARACTERS: Final = 2_000
 
 
 class WrongReply(Exception):
-    """A reply contradicts a promise."""
+    """A reply contradicts a guarantee of zkv. The load records this as a failure."""
 
 
 class Outcome(Protocol):
@@ -36,11 +36,13 @@ class Outcome(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Scale:
-    """`pause_s`: the usual time between two steps of a client. `padding`: the most characters added to a value.
+    """The pace and size of the loads in one run.
 
-    `key_uses`: writes after which a load continues with new keys. `may_restore`: no other load uses the table
-    `documents`. `split_bytes`: the size above which resharding lets shards split; 0: the cluster's. `may_flush_all`: no
-    other load uses Redis.
+    `pause_s` is the usual time between two steps of a client. `padding` is the most characters that are added to a
+    value. After about `key_uses` writes, a load continues with new keys. Resharding lets shards split above
+    `split_bytes`; 0 keeps the cluster's size.
+
+    `may_restore` is true if no other load uses the table `documents`, and `may_flush_all` if no other load uses Redis.
     """
 
     pause_s: float
@@ -52,7 +54,14 @@ class Scale:
 
 
 class Load:
-    """One kind of load. Each of its `steps` is repeated by one client. `counts`: steps by outcome."""
+    """The base class of all loads. A load has several clients, each of which repeats one of its `steps`.
+
+    A run calls `prepare`, then `run` during the faults, and `finish` after them. A step that raises Unanswered is only
+    counted, because faults cause that. WrongReply and Refused are failures, and the first failure stops all clients of
+    the load.
+
+    `failures` has the failures as text, and `counts` the number of steps by outcome.
+    """
 
     name = ""
 
@@ -68,7 +77,7 @@ class Load:
         """Create what the steps need. It is repeated after Unanswered."""
 
     def steps(self) -> Sequence[Step]:
-        """One for each client."""
+        """Return one step for each client. The client repeats its step until the load stops."""
         raise NotImplementedError
 
     async def check(self) -> None:
@@ -90,12 +99,12 @@ class Load:
         self.failures += [f"{self.name}: {failure[:_FAILURE_CHARACTERS]}" for failure in failures[:room]]
 
     def unique(self) -> str:
-        """A name that this load has not used."""
+        """Return a name that this load has not used before."""
         self._names += 1
         return f"e{self._names}"
 
     def padded(self, name: str) -> str:
-        """A value from which `unpadded` gets the name."""
+        """Return the name with a random amount of padding, which `unpadded` removes again."""
         return name + "." * self.rng.choice((0, self.scale.padding // 4, self.scale.padding))
 
     def gateway(self) -> int:
@@ -104,7 +113,7 @@ class Load:
 
     @contextmanager
     def recorded(self, outcome: Outcome) -> Iterator[None]:
-        """Record how and when the block ends."""
+        """Record in `outcome` the effect and the end time of the command that the block sends."""
         try:
             yield
         except Unanswered as error:
@@ -151,7 +160,7 @@ class Load:
 
 
 def unpadded(value: str) -> str:
-    """See `Load.padded`."""
+    """Return the name in a value that `Load.padded` has made."""
     return value.rstrip(".")
 
 

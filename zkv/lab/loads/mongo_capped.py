@@ -20,23 +20,26 @@ _POSITION_LOST: Final = 136
 
 
 class CappedLog(MongoLoad):
-    """All readers see the same document after each document. So none misses one, and all have one order."""
+    """Writes a capped collection and reads it in several ways.
+
+    Each reader must see the same successor of each document. So no reader misses a document, and all see one order.
+    """
 
     name = "mongo capped log"
 
     async def prepare(self) -> None:
-        """See Load.prepare."""
+        """Create the capped collection with two geospatial indexes."""
         self._following: dict[str, str] = {}
         await self.command({"create": _LOG, "capped": True, "size": 10**6, "max": _MOST})
         indexes = [{"key": {"place": kind}, "name": kind} for kind in ("2d", "2dsphere")]
         await self.command({"createIndexes": _LOG, "indexes": indexes})
 
     def steps(self) -> Sequence[Step]:
-        """See Load.steps."""
+        """Return the steps of two writers, a tailing reader and a searcher."""
         return [self._insert, self._insert, self._follow, self._search]
 
     async def check(self) -> None:
-        """See Load.check."""
+        """Validate the collection, and check that both geospatial indexes find all documents."""
         await persist(partial(validate, self, _LOG))
         documents = await persist(self._scan)
         center = self._place()

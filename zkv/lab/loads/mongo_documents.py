@@ -14,7 +14,7 @@ from zkv.lab.loads.load import Scale, Step, expect, persist, unpadded
 from zkv.lab.loads.mongo_load import MongoLoad, all_of, count, create_indexes, update
 
 _CLIENTS: Final = 3
-_LISTS: Final = 3  # of one generation
+_LISTS: Final = 3  # a generation has so many lists
 _ROOMS: Final = ("seats", "tables")
 _SEATS: Final = 2
 _FUNDS: Final = 4
@@ -22,7 +22,7 @@ _REPETITIONS: Final = 4
 
 
 class Appends(MongoLoad):
-    """`$push` by retryable writes and in transactions, in a plain and in a sharded collection."""
+    """Appends to arrays with `$push`, by retryable writes and in transactions, in unsharded and sharded collections."""
 
     name = "mongo appends"
 
@@ -32,7 +32,7 @@ class Appends(MongoLoad):
         self._generation = -1  # the last one whose documents exist
 
     async def prepare(self) -> None:
-        """See Load.prepare."""
+        """Shard one collection, and create the first documents."""
         await self.shard("spread")
         await self._create(0)
 
@@ -44,7 +44,7 @@ class Appends(MongoLoad):
         self._generation = max(self._generation, generation)
 
     def steps(self) -> Sequence[Step]:
-        """See Load.steps."""
+        """Return the steps of the clients, which all append and read."""
         return [self._step] * _CLIENTS
 
     async def _step(self) -> None:
@@ -87,7 +87,7 @@ class Appends(MongoLoad):
             reads[key] = _elements(before)
 
     async def check(self) -> None:
-        """See Load.check."""
+        """Read the final arrays, and check the history for strict serializability."""
         final: dict[str, Elements] = {}
         for collection in ("plain", "spread"):
             documents = await persist(partial(self.read, {"find": collection}))
@@ -104,7 +104,7 @@ def _elements(document: Document) -> Elements:
 
 
 class Bank(MongoLoad):
-    """Transfers between accounts that sum to 0, and bookings that are made only while a count is below its limit.
+    """Transfers money between accounts that must sum to 0, and books seats only while a count is below its limit.
 
     The function of a transaction must see the right sum even if its commit would fail.
     """
@@ -113,7 +113,7 @@ class Bank(MongoLoad):
     _accounts: Final = (("accounts", "ada"), ("accounts", "bob"), ("savings", "eve"))
 
     async def prepare(self) -> None:
-        """See Load.prepare."""
+        """Create the accounts, an index on the seats, and the sharded collection of funds."""
         for collection, owner in self._accounts:
             await self.command(update(collection, {"_id": owner}, {"$setOnInsert": {"balance": 0}}, upsert=True))
         await self.command(create_indexes("seats", "guest"))
@@ -122,7 +122,7 @@ class Bank(MongoLoad):
             await self.command(update("funds", {"_id": number}, {"$setOnInsert": {"balance": 0}}, upsert=True))
 
     def steps(self) -> Sequence[Step]:
-        """See Load.steps."""
+        """Return the steps of the clients that transfer, audit and book."""
         return [partial(self.transact, run, _REPETITIONS) for run in (self._transfer, self._transfer, self._audit)] + [
             self._book,
             self._audit_by_command,
@@ -143,7 +143,7 @@ class Bank(MongoLoad):
         expect(sum(balances), 0, f"in a transaction, the sum of {balances}")
 
     async def _audit_by_command(self) -> None:
-        """One read command sees one moment, also of a sharded collection beside a transfer."""
+        """Check that one read command sees one moment of a sharded collection, while a transfer runs."""
         change = self.rng.randint(1, 9)
 
         async def transfer(session: MongoSession) -> None:
@@ -159,7 +159,10 @@ class Bank(MongoLoad):
         await self.together([partial(self.transact, transfer), audit, audit])
 
     async def _book(self) -> None:
-        """Three guests want the free seats at the same time. Among the tables, only some documents are bookings."""
+        """Let three transactions compete for the free seats of a room, and check that it is not overbooked.
+
+        The room "tables" also has documents that are no bookings, so its count needs a filter.
+        """
         room = self.rng.choice(_ROOMS)
         await self.command({"delete": room, "deletes": [{"q": {}, "limit": self.rng.choice((0, 1))}]})
         with suppress(Unanswered):
@@ -182,14 +185,14 @@ class Bank(MongoLoad):
             await session.command({"insert": room, "documents": [{"_id": self.unique(), "booked": True}]})
 
     async def check(self) -> None:
-        """See Load.check."""
+        """Check the sum of the accounts and the number of bookings once more."""
         await persist(partial(self.transact, self._audit))
         for room in _ROOMS:
             await persist(partial(self.transact, partial(self._seats_taken, room)))
 
 
 class Queue(MongoLoad):
-    """Producers insert jobs, and workers claim them. Each retry gets the answer of the attempt that took effect."""
+    """Producers insert jobs, and workers claim them. A retry must get the reply of the attempt that took effect."""
 
     name = "mongo queue"
 
@@ -199,11 +202,11 @@ class Queue(MongoLoad):
         self._claims: dict[str, Span] = {}  # by the name that a claim writes into its job
 
     async def prepare(self) -> None:
-        """See Load.prepare."""
+        """Create the indexes of the jobs."""
         await self.command(create_indexes("jobs", "state", "token", unique="token"))
 
     def steps(self) -> Sequence[Step]:
-        """See Load.steps."""
+        """Return the steps of one producer and two workers."""
         return [self._insert, self._claim, self._claim]
 
     async def _insert(self) -> None:
@@ -225,7 +228,7 @@ class Queue(MongoLoad):
         claim.elements = (reply["value"]["_id"],) if reply["value"] else ()
 
     async def check(self) -> None:
-        """See Load.check."""
+        """Check that no job is lost or claimed twice, and that each claim has returned the job that it took."""
         jobs = {job["_id"]: job["claims"] for job in await persist(partial(self.read, {"find": "jobs"}))}
         done = [job for insert in self._inserts if insert.effect == "done" for job in insert.elements]
         self.fail(*(f"lost: job {job} was inserted" for job in done if job not in jobs))

@@ -22,7 +22,11 @@ _EMPTY_WAITS_MAX: Final = 10
 
 @dataclass(slots=True)
 class _Watched:
-    """A collection. `copy`: the logs by the events up to `token`. `writes`: by the name that each stores."""
+    """A collection and the copy that its change stream has built.
+
+    `copy` has the field `log` of each document, as of the resume token `token`. `writes` has each write by the name
+    that it stores.
+    """
 
     name: str
     token: Document
@@ -32,7 +36,11 @@ class _Watched:
 
 
 class Growth(MongoLoad):
-    """Each write takes effect once, the unique index holds, and a stream that lags rebuilds the collection."""
+    """Shards collections while clients write them.
+
+    Each write must take effect once, the unique index must hold, and a lagging change stream must rebuild the
+    collection.
+    """
 
     name = "mongo growth"
 
@@ -41,7 +49,7 @@ class Growth(MongoLoad):
         self._all: list[_Watched] = []
 
     async def prepare(self) -> None:
-        """Begin the next collection. Some have 16 buckets."""
+        """Create the next collection and open its change stream. Every third one is sharded from the start."""
         name = f"grown-{len(self._all)}"
         if len(self._all) % 3 == 2:
             await self.shard(name)
@@ -50,7 +58,7 @@ class Growth(MongoLoad):
         self._all.append(_Watched(name, reply["cursor"]["postBatchResumeToken"]))
 
     def steps(self) -> Sequence[Step]:
-        """See Load.steps."""
+        """Return the steps of three writers, and of a client that shards collections and reads their streams."""
         return [self._write, self._write, self._write, self._administer]
 
     async def _write(self) -> None:
@@ -97,7 +105,7 @@ class Growth(MongoLoad):
             await session.command({"killCursors": one.name, "cursors": [Int64(cursor["id"])]})
 
     async def check(self) -> None:
-        """See Load.check."""
+        """Check the writes, the unique index and the change stream of each collection."""
         for one in self._all:
             documents = await persist(partial(self.read, {"find": one.name}))
             names = Counter(name for document in documents for name in document["log"])

@@ -16,7 +16,7 @@ _NOT_FOUND, _DUPLICATE, _BUILD_ABORTED = 27, 11000, 276
 
 @contextmanager
 def allowed(*codes: int) -> Iterator[None]:
-    """These errors end the block, and are no failures."""
+    """Let errors with these codes end the block without a failure."""
     try:
         yield
     except Refused as error:
@@ -25,19 +25,23 @@ def allowed(*codes: int) -> Iterator[None]:
 
 
 class Indexes(MongoLoad):
-    """Cursors and `update_many` use an index that stays. In the end, each listed index equals a scan."""
+    """Builds and drops indexes while clients write.
+
+    Cursors and `update_many` use an index that is never dropped, and must find each document once. In the end, each
+    listed index must agree with a scan.
+    """
 
     name = "mongo indexes"
 
     async def prepare(self) -> None:
-        """See Load.prepare."""
+        """Create the index and the documents that exist all the time."""
         await self.command(create_indexes("users", "kind"))
         for name in _FIXED:
             fields = {"kind": "fixed", "email": name, "tags": "x", "marks": []}
             await self.command(update("users", {"_id": name}, {"$setOnInsert": fields}, upsert=True))
 
     def steps(self) -> Sequence[Step]:
-        """See Load.steps."""
+        """Return the steps of two writers, a client that changes indexes, and a reader."""
         return [self._write, self._write, self._change_indexes, self._use_cursor]
 
     async def _write(self) -> None:
@@ -70,7 +74,7 @@ class Indexes(MongoLoad):
             expect(len(set(document["marks"])), len(document["marks"]), f"the number of different marks of {document}")
 
     async def check(self) -> None:
-        """See Load.check."""
+        """Compare each index with the documents."""
         await persist(partial(check_indexes, self, "users"))
 
 
@@ -99,7 +103,7 @@ async def check_indexes(load: MongoLoad, collection: str) -> None:
 
 
 def _is_ordinary(index: Document) -> bool:
-    """Text and wildcard indexes cannot be read as a whole: `validate` checks them."""
+    """Whether a query can read the whole index. Text and wildcard indexes are left to `validate`."""
     return "weights" not in index and not any(path.endswith("$**") for path in index["key"])
 
 

@@ -14,13 +14,13 @@ _TOO_LARGE = 263  # a transaction cannot write a document that is stored in piec
 
 
 class MongoLoad(Load):
-    """Methods raise Unanswered or Refused."""
+    """The base class of loads of MongoDB clients. Its methods raise Unanswered or Refused."""
 
-    hasty_share = 0.4  # of the writes are sent again while the first attempt runs
+    hasty_share = 0.4  # the share of the writes that are sent again while the first attempt may still run
 
     @asynccontextmanager
     async def session(self, *, is_hasty: bool = False) -> AsyncIterator[MongoSession]:
-        """A session at a random gateway."""
+        """Open a session at a random gateway, for the block."""
         session = await self.driver.mongo(self.gateway(), is_hasty=is_hasty)
         try:
             yield session
@@ -42,12 +42,12 @@ class MongoLoad(Load):
             return await session.write(command)
 
     async def read(self, command: Document) -> list[Document]:
-        """All documents of a command that opens a cursor."""
+        """Send a command that opens a cursor, and return all its documents."""
         async with self.session() as session:
             return await all_of(session, await session.command(command))
 
     async def transact(self, run: Callable[[MongoSession], Awaitable[T]], repetitions: int = 0) -> T:
-        """A transaction. After a conflict, it is repeated so often in its session, as a driver does."""
+        """Run a transaction. After a write conflict, repeat it up to `repetitions` times in its session."""
         async with self.session(is_hasty=self.rng.random() < self.hasty_share / 2) as session:
             return await _repeated(session, run, repetitions)
 
@@ -77,7 +77,7 @@ async def _attempt(session: MongoSession, run: Callable[[MongoSession], Awaitabl
 
 
 async def all_of(session: MongoSession, reply: Document, *, batch: int = 4) -> list[Document]:
-    """The documents in the reply that has opened a cursor, and the rest of the cursor."""
+    """Return all documents of the cursor that `reply` has opened. The rest is fetched in batches of `batch`."""
     cursor = reply["cursor"]
     documents: list[Document] = [*cursor["firstBatch"]]
     while cursor["id"]:
@@ -102,6 +102,6 @@ def count(collection: str, **equal: object) -> Document:
 
 
 def create_indexes(collection: str, *fields: str, unique: str = "") -> Document:
-    """The command that creates an index on each field, with the field's name. `unique`: one of the fields."""
+    """Build the command that creates an index on each field, named like it. The index on `unique` is unique."""
     indexes = [{"key": {one: 1}, "name": one} | ({"unique": True} if one == unique else {}) for one in fields]
     return {"createIndexes": collection, "indexes": indexes}

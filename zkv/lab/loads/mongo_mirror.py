@@ -7,7 +7,10 @@ from zkv.lab.loads.load import expect
 
 
 def apply_event(copy: dict[Any, Document], event: Document) -> None:
-    """Change the documents, which are by `_id`. Raises WrongReply if the event or one of its images does not fit."""
+    """Apply a change event to `copy`, which has the documents by `_id`.
+
+    Raises WrongReply if the event, or its image of the document before or after, does not fit the copy.
+    """
     identity, kind = event["documentKey"]["_id"], event["operationType"]
     expect(identity in copy, kind != "insert", f"whether the document exists before {event}")
     if event.get("fullDocumentBeforeChange") is not None:

@@ -23,13 +23,13 @@ from zkv.lab.loads.load import Scale, Step, expect
 from zkv.lab.loads.mongo_load import MongoLoad, all_of, count, create_indexes, update
 
 _IDS: Final = 6
-_RESTORE_S: Final = 0.4  # about the time that one takes
+_RESTORE_S: Final = 0.4  # about the time that a restore takes
 _BAD_HINT, _NO_COLLECTION, _NO_INDEX, _KILLED, _DUPLICATE = 2, 26, 27, 175, 11000
 
 
 @dataclass(slots=True)
 class _Collection:
-    """The index `email` is unique."""
+    """The model of a collection. Its index `email`, if it exists, is unique."""
 
     exists: bool = False
     documents: dict[int, Document] = field(default_factory=dict)
@@ -41,7 +41,7 @@ class _Collection:
 
 
 class Model(MongoLoad):
-    """See the module."""
+    """One client that compares the reply to each MongoDB command with a model of its collection."""
 
     name = "mongo model"
 
@@ -57,7 +57,7 @@ class Model(MongoLoad):
         self._saved: tuple[_Collection, list[SavedRow]] | None = None
 
     def steps(self) -> Sequence[Step]:
-        """See Load.steps."""
+        """Return the step of the only client."""
         return [self._step]
 
     async def _step(self) -> None:
@@ -74,7 +74,7 @@ class Model(MongoLoad):
             raise Unanswered(str(error)) from error
 
     async def _expect(self, call: Awaitable[Any], code: int, what: object) -> Any:
-        """The result of a call that must fail with this code. 0: it must succeed."""
+        """Await a call that must fail with this error code, or succeed if `code` is 0. Return its result or None."""
         try:
             result = await call
         except Refused as error:
@@ -108,7 +108,7 @@ class Model(MongoLoad):
             model.documents |= {number: old | change} if old else {}
 
     async def _change_and_back(self) -> None:
-        """Two updates of one command. Together, they can leave the document as a gateway remembers it."""
+        """Send two updates in one command. Together, they can leave the document as a gateway has cached it."""
         number = self.rng.randrange(_IDS)
         updates = [{"q": {"_id": number}, "u": {"$set": {"state": state}}} for state in ("busy", "idle")]
         reply = await self.write({"update": self._collection, "updates": updates})
@@ -171,7 +171,7 @@ class Model(MongoLoad):
         expect(sorted((one["_id"], one["ids"]) for one in found), sorted(wanted), pipeline)
 
     async def _read_view(self) -> None:
-        """Define a view, and read it through any gateway. Its name was that of another view, or of a collection."""
+        """Define a view, and read it through any gateway. Another view or a collection had its name before."""
         name, state = f"{self._collection}_view", self.rng.choice(("idle", "failed"))
         await self.command({"drop": name})
         if self.rng.random() < 0.3:
@@ -211,7 +211,7 @@ class Model(MongoLoad):
             await self._beside_cursor({"aggregate": self._collection, "pipeline": pipeline, "cursor": {}})
 
     async def _beside_cursor(self, command: Document) -> None:
-        """Remove the collection of an open cursor. The cursor returns all documents, or fails."""
+        """Remove a collection while a cursor on it is open. The cursor must return all documents, or fail."""
         async with self.session() as session:
             opened = await session.command({"find": self._collection, "batchSize": 1})
             await self.command(command)

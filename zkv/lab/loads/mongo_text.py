@@ -17,17 +17,20 @@ _SIMPLE: Final = {"locale": "simple"}
 
 
 def _filters(word: str) -> list[Document]:
-    """Each finds the notes with the word, by another index."""
+    """Return two filters that find the notes with the word: by the text index and by the wildcard index."""
     return [{"$text": {"$search": f"{word}s"}}, {"body.words": word.upper()}]
 
 
 class Text(MongoLoad):
-    """A search returns only documents with the word, each once. In the end, it returns all of them."""
+    """Writes and searches notes. A search must return only notes with the word, each once; in the end, all of them."""
 
     name = "mongo text"
 
     async def prepare(self) -> None:
-        """See Load.prepare. Beside the row of an older gateway, the indexes are approximate until it expires."""
+        """Create the collection and its indexes.
+
+        Half of the runs first register an older gateway. The indexes are then approximate until its row expires.
+        """
         if self.rng.random() < 0.5:
             await self.driver.client.put(GATEWAY_MEMBERS + b"older", b"", table=TABLE, ttl_s=_OLDER_GATEWAY_S)
         await self.command({"create": "notes", "collation": {"locale": "en", "strength": 2}})
@@ -35,7 +38,7 @@ class Text(MongoLoad):
         await self.command({"createIndexes": "notes", "indexes": [text, {"key": {"body.$**": 1}, "name": "all"}]})
 
     def steps(self) -> Sequence[Step]:
-        """See Load.steps."""
+        """Return the steps of two writers and a searcher."""
         return [self._write, self._write, self._search]
 
     async def _write(self) -> None:
@@ -52,7 +55,7 @@ class Text(MongoLoad):
         expect(len({one["_id"] for one in found}), len(found), "the number of different results")
 
     async def check(self) -> None:
-        """See Load.check."""
+        """Validate the collection, and compare the results of both indexes with a scan."""
         await persist(partial(validate, self, "notes"))
         await persist(self._compare_with_scan)
 

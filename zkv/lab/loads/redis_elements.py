@@ -1,4 +1,4 @@
-"""Lists, a hash and a stream whose elements pass in pieces, where the simulator makes these tiny."""
+"""Redis lists, hashes and streams with elements so large that they are stored in pieces, under tiny limits."""
 
 import asyncio
 from collections.abc import Sequence
@@ -31,11 +31,11 @@ class Elements(RedisLoad):
         self._entries: list[object] = []
 
     def steps(self) -> Sequence[Step]:
-        """See Load.steps."""
+        """Return the steps of the client with the model, and of two workers."""
         return [self._step, self._work, self._work]
 
     def _element(self) -> str:
-        """No two parts of it are alike, so a wrong offset shows."""
+        """Return a new element of random length. No two parts of it are alike, so a wrong offset shows."""
         name, length = self.unique(), self.rng.choice(_LENGTHS)
         return name + "".join([f",{place}" for place in range(length)])[:length]
 

@@ -14,13 +14,13 @@ from zkv.lab.loads.redis_load import RedisLoad, success_of
 
 _DATABASE: Final = 5
 _PREFIX: Final = f"__keyspace@{_DATABASE}__:"
-_EVENTS: Final = ["rpush", "expired"]  # of each key
-_DELIVERY_S: Final = 60.0  # after the last fault
+_EVENTS: Final = ["rpush", "expired"]  # each key causes these events
+_DELIVERY_S: Final = 60.0  # how long events may take to arrive after the last fault
 
 
 @dataclass(slots=True)
 class _Subscriber:
-    """`since_ns`: when its subscription was confirmed. `connection` None: it was disconnected."""
+    """A subscriber and its events by key. `since_ns` is when it subscribed; `connection` is None once it is lost."""
 
     connection: RedisConnection | None
     since_ns: int
@@ -28,7 +28,7 @@ class _Subscriber:
 
 
 class Events(RedisLoad):
-    """Keys are created through any gateway, and expire. A subscriber gets their events once, or is disconnected."""
+    """Creates keys that expire. A subscriber must get each of their events once, unless it is disconnected."""
 
     name = "redis events"
 
@@ -41,7 +41,7 @@ class Events(RedisLoad):
         self._is_set = False
 
     def steps(self) -> Sequence[Step]:
-        """See Load.steps."""
+        """Return the steps of two writers, and of a subscriber at each gateway."""
         return [self._write, self._write, *(partial(self._listen, gateway) for gateway in range(self.driver.gateways))]
 
     async def _write(self) -> None:
@@ -80,7 +80,10 @@ class Events(RedisLoad):
             subscriber.connection = None
 
     def _wrong(self, subscriber: _Subscriber) -> dict[str, list[str]]:
-        """The events of the later keys that are not as they must be in the end."""
+        """Return, by key, the events that the subscriber has got wrong so far.
+
+        Keys from before it subscribed are exempt.
+        """
         wrong = {}
         for key, write in self._writes.items():
             got = subscriber.events.get(key, [])
@@ -95,7 +98,7 @@ class Events(RedisLoad):
         return wrong
 
     async def check(self) -> None:
-        """See Load.check."""
+        """Wait for the last events, and check the events of each subscriber."""
         loop = asyncio.get_running_loop()
         end_s = loop.time() + _DELIVERY_S
         for subscriber in self._subscribers:
@@ -107,7 +110,7 @@ class Events(RedisLoad):
                 self.fail(f"a subscriber got {got} for the key {key}, whose write is {self._writes[key].effect}")
 
     async def close(self) -> None:
-        """See Load.close."""
+        """Close all connections, also those of the subscribers."""
         await super().close()
         for subscriber in self._subscribers:
             if subscriber.connection is not None:

@@ -22,7 +22,11 @@ def _gateway_of(host: str) -> int:
 
 
 class Failover(RedisLoad):
-    """A redirected increment has no effect, and redirections end. After the faults, all gateways agree."""
+    """Increments counters as a Redis Cluster client does, and subscribes to channels.
+
+    A redirected increment must have no effect, and redirections must end. After the faults, all gateways must agree on
+    the hash slots, the replicas and the number of subscribers.
+    """
 
     name = "redis failover"
 
@@ -32,7 +36,7 @@ class Failover(RedisLoad):
         self._subscribers: list[tuple[str, RedisConnection]] = []
 
     def steps(self) -> Sequence[Step]:
-        """See Load.steps."""
+        """Return the steps of two clients that increment, and of one that subscribes."""
         return [self._increment, self._increment, self._subscribe]
 
     async def _ask(self, gateway: int, mode: str, words: Words) -> Any:
@@ -69,7 +73,7 @@ class Failover(RedisLoad):
         self._subscribers.append((channel, connection))
 
     async def check(self) -> None:
-        """See Load.check."""
+        """Check the counters, and what each gateway reports about the gateways and subscribers."""
         total = sum([int(value or 0) for value in await persist(partial(self.call, "MGET", *_COUNTERS))])
         if not self._done <= total <= self._done + self._unknown:
             self.fail(f"the counters have {total} after {self._done} increments and {self._unknown} without a reply")
@@ -92,7 +96,7 @@ class Failover(RedisLoad):
             self.fail(f"gateway {gateway} counts {counted} subscribers, but these are connected: {connected}")
 
     async def close(self) -> None:
-        """See Load.close."""
+        """Close all connections, also those of the subscribers."""
         await super().close()
         for _, connection in self._subscribers:
             await connection.close()

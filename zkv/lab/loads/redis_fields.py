@@ -22,7 +22,7 @@ _NO_TTL: Final = -1
 
 
 class Fields(RedisLoad):
-    """One client compares each reply of a random gateway with a model. After an unknown effect, it takes a new key.
+    """One client changes a hash, and compares each reply with a model. After an unknown effect, it takes a new key.
 
     Another one reads the hash meanwhile, so that gateways compete to record an expiry.
     """
@@ -39,7 +39,7 @@ class Fields(RedisLoad):
         self._fields: dict[str, tuple[int, int]] = {}  # the values and the expiry times
 
     def steps(self) -> Sequence[Step]:
-        """See Load.steps."""
+        """Return the steps of the client with the model, and of the reader."""
         return [self._step, self._look]
 
     async def _look(self) -> None:
@@ -56,7 +56,10 @@ class Fields(RedisLoad):
             raise
 
     async def call(self, *words: str | int) -> Any:
-        """See RedisLoad.call. A recovery of the shard map resets the spreading, so it follows the error's advice."""
+        """Send a command that must not fail, and return its reply.
+
+        A recovery of the shard map can switch TTLs of fields off again. Then finish the upgrade, as the error advises.
+        """
         reply = (await self.pipeline([words]))[0]
         if isinstance(reply, ErrorReply) and reply.text.endswith(NO_FIELD_TTLS):
             with suppress(ZkvError):
@@ -111,7 +114,7 @@ class Fields(RedisLoad):
             expect(await self.call(*words), wanted, words[0])
 
     async def check(self) -> None:
-        """Expired fields are deleted although no client uses their hash."""
+        """Check that expired fields are deleted although no client uses their hash."""
         await persist(self._leave_fields)
         await persist(self._require_deleted)
 

@@ -20,11 +20,11 @@ _POPS: Final[Sequence[Words]] = (
     ("BLMPOP", "0.2", 2, *_LISTS, "RIGHT", "COUNT", 3),
 )
 _LEAVING_SHARE: Final = 0.2
-_DRAIN_S: Final = 300.0  # after the last fault
+_DRAIN_S: Final = 300.0  # how long the remaining jobs may take after the last fault
 
 
 class Jobs(RedisLoad):
-    """Each job is done at least once, whatever happens to replies and gateways. In the end, no copy is left."""
+    """Pushes and pops jobs. Each must be done at least once despite all faults, and no copy may remain in the end."""
 
     name = "redis jobs"
 
@@ -34,7 +34,7 @@ class Jobs(RedisLoad):
         self._done: set[str] = set()
 
     def steps(self) -> Sequence[Step]:
-        """See Load.steps."""
+        """Return the steps of one producer and three workers."""
         return [self._push, self._work, self._work, self._work]
 
     async def _push(self) -> None:
@@ -56,7 +56,7 @@ class Jobs(RedisLoad):
                 await connection.send([("PING",)], self.timeout_s())
 
     async def check(self) -> None:
-        """See Load.check."""
+        """Work until the lists are empty, and check that exactly the pushed jobs were done."""
         loop, keys = asyncio.get_running_loop(), [*_LISTS, *[held_key(key.encode()).decode() for key in _LISTS]]
         end_s = loop.time() + _DRAIN_S
         while await persist(partial(self.call, "EXISTS", *keys)):

@@ -17,8 +17,8 @@ from zkv.lab.loads.redis_load import RedisLoad, success_of
 
 _CLIENTS: Final = 3
 _LONG_BYTES: Final = 150  # several pieces, where the simulator makes them tiny
-_HOT_READS: Final = 16  # in one step
-_HOT_PAUSE_S: Final = 0.01  # between them
+_HOT_READS: Final = 16  # so many reads make one step
+_HOT_PAUSE_S: Final = 0.01  # the pause between two of these reads
 _READ_SCRIPT: Final = """local all = {}
 for i, key in ipairs(KEYS) do
   if key:sub(1, 4) == 'list' then all[i] = redis.call('LRANGE', key, 0, -1) else all[i] = redis.call('GET', key) end
@@ -28,7 +28,7 @@ _TRANSFER_SCRIPT: Final = "redis.call('DECRBY', KEYS[1], ARGV[1])\nreturn redis.
 
 
 class Appends(RedisLoad):
-    """Appends to lists and strings, alone and in transactions. Reads by single commands, MGET and scripts."""
+    """Appends to lists and strings, singly and in transactions. It reads them by single commands, MGET and scripts."""
 
     name = "redis appends"
 
@@ -37,7 +37,7 @@ class Appends(RedisLoad):
         self._history: list[ListTransaction] = []
 
     def steps(self) -> Sequence[Step]:
-        """See Load.steps."""
+        """Return the steps of the clients, which all append and read."""
         return [self._step] * _CLIENTS
 
     async def _step(self) -> None:
@@ -66,7 +66,7 @@ class Appends(RedisLoad):
         return ("RPUSH", key, self.padded(one.name)) if key.startswith("list") else ("APPEND", key, f"{one.name:40} ")
 
     async def check(self) -> None:
-        """See Load.check."""
+        """Read the final values, and check the history for strict serializability."""
         keys = dict.fromkeys(key for one in self._history for key in (*one.appends, *one.reads))
         final = {key: _elements(await persist(partial(self.call, *_read_command(key)))) for key in keys}
         self.fail(*list_append.violations(self._history, final))
@@ -81,7 +81,7 @@ def _elements(reply: Any) -> Elements:
 
 
 class Registers(RedisLoad):
-    """SET, GET and DEL of a register, and INCRBY of a counter."""
+    """Sends SET, GET and DEL to a register, and INCRBY to a counter. The history must be linearizable."""
 
     name = "redis registers"
 
@@ -90,7 +90,7 @@ class Registers(RedisLoad):
         self._recorder = Recorder()
 
     def steps(self) -> Sequence[Step]:
-        """See Load.steps."""
+        """Return the steps of the clients, which all read and write."""
         return [self._step] * _CLIENTS
 
     async def _step(self) -> None:
@@ -127,20 +127,20 @@ class Registers(RedisLoad):
         self._recorder.complete(token, self.driver.now_ns(), outcome=outcome, effect="done")
 
     async def check(self) -> None:
-        """See Load.check."""
+        """Read each key once more, and check the history."""
         for key in dict.fromkeys(call.key for call in self._recorder.calls):
             await persist(partial(self._record, Verb.GET, Args(), ("GET", key)))
         self.fail(*(str(verdict) for verdict in check_all(self._recorder.calls) if verdict.status is not Status.PASSED))
 
 
 class Bank(RedisLoad):
-    """Transfers by WATCH, by pipelined scripts and by MSET. The balances always sum to 0."""
+    """Transfers amounts by WATCH with MSET, and by pipelined scripts. The balances must always sum to 0."""
 
     name = "redis bank"
     _accounts: Final = ("account:ada", "account:bob", "account:eve")
 
     def steps(self) -> Sequence[Step]:
-        """See Load.steps."""
+        """Return the steps of three clients that transfer, and of one that audits."""
         return [self._transfer_with_watch, self._transfer_with_watch, self._transfer_with_script, self._audit]
 
     async def _transfer_with_watch(self) -> None:
@@ -165,7 +165,7 @@ class Bank(RedisLoad):
         expect(sum(int(balance or 0) for balance in balances), 0, f"the sum of {balances} by {words[0]}")
 
     async def check(self) -> None:
-        """See Load.check."""
+        """Check the sum of the accounts once more."""
         await persist(self._audit)
 
 
@@ -180,7 +180,7 @@ class HotKeys(RedisLoad):
     _shown = 0
 
     def steps(self) -> Sequence[Step]:
-        """See Load.steps."""
+        """Return the steps of one writer and two readers."""
         return [self._write, self._read, self._read]
 
     async def _write(self) -> None:

@@ -13,7 +13,7 @@ _TIMEOUTS_S: Final = (0.3, 1.0, 5.0, 5.0)
 
 
 def result_of(reply: Any) -> Any:
-    """The reply, unless it says that the cluster is not available. Raises Unanswered."""
+    """Return the reply, or raise Unanswered if it says that the cluster is unavailable or full."""
     if isinstance(reply, ErrorReply) and reply.text.startswith(("LOADING", "OOM")):
         raise Unanswered(reply.text, "none")
     if isinstance(reply, ErrorReply) and reply.text.startswith("UNKNOWN"):
@@ -22,7 +22,7 @@ def result_of(reply: Any) -> Any:
 
 
 def success_of(reply: Any, command: object) -> Any:
-    """The reply to a command that must not fail. Raises Unanswered or WrongReply."""
+    """Return the reply to a command that must not fail. Raises Unanswered or WrongReply."""
     for one in result_of(reply) if isinstance(reply, list) else [result_of(reply)]:
         if isinstance(one, ErrorReply):
             raise WrongReply(f"{command} returned the error {one.text}")
@@ -30,7 +30,11 @@ def success_of(reply: Any, command: object) -> Any:
 
 
 class RedisLoad(Load):
-    """`database`: that of the next command. `mode`: of its connections; see `Driver.redis`."""
+    """The base class of loads of Redis clients. It keeps a pool of connections to each gateway.
+
+    `database` is the database of the next command. `mode` selects the listener of the connections (see `Driver.redis`).
+    With `is_patient`, the client waits long for each reply; otherwise its timeouts are random and often short.
+    """
 
     mode = ""
 
@@ -67,25 +71,25 @@ class RedisLoad(Load):
         return connection
 
     async def pipeline(self, commands: Sequence[Words]) -> list[Any]:
-        """The replies, errors among them. Raises Unanswered."""
+        """Send the commands to a random gateway, and return the replies, errors included. Raises Unanswered."""
         async with self.connection() as connection:
             return await connection.send(commands, self.timeout_s())
 
     async def call(self, *words: str | int) -> Any:
-        """The reply to a command that must not fail. Raises Unanswered or WrongReply."""
+        """Send a command that must not fail, and return its reply. Raises Unanswered or WrongReply."""
         return success_of((await self.pipeline([words]))[0], words)
 
     async def multi(self, commands: Sequence[Words]) -> Any:
-        """The replies to a transaction that must not fail. Raises Unanswered or WrongReply."""
+        """Send a transaction that must not fail, and return its replies. Raises Unanswered or WrongReply."""
         return success_of((await self.pipeline([("MULTI",), *commands, ("EXEC",)]))[-1], commands)
 
     async def finish(self) -> None:
-        """See Load.finish."""
+        """Run the final check with long timeouts, and close the connections."""
         self.is_patient = True
         await super().finish()
 
     async def close(self) -> None:
-        """See Load.close."""
+        """Close the connections in the pools."""
         for idle in self._idle.values():
             while idle:
                 await idle.pop().close()

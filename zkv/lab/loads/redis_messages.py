@@ -17,7 +17,7 @@ from zkv.lab.loads.redis_load import RedisLoad, success_of
 
 _FLUSH_NS_MAX: Final = 60 * 10**9  # a flush without a reply has taken effect by then, or never does
 _CREATION_S: Final = 0.05  # about the time to create a table
-_DELIVERY_S: Final = 30.0  # after the last fault
+_DELIVERY_S: Final = 30.0  # how long messages may take to arrive after the last fault
 
 
 class Queue(RedisLoad):
@@ -31,7 +31,7 @@ class Queue(RedisLoad):
         self._pops: list[Span] = []
 
     def steps(self) -> Sequence[Step]:
-        """See Load.steps."""
+        """Return the steps of one producer and two workers."""
         return [self._push, self._pop, self._pop]
 
     async def _push(self) -> None:
@@ -53,7 +53,7 @@ class Queue(RedisLoad):
             pop.elements = (unpadded(reply if kind == "RPOP" else reply[1]),)
 
     async def check(self) -> None:
-        """See Load.check."""
+        """Check that each pushed job was taken once or is still there. Only a pop without a reply may lose one."""
         waiting, moved = await persist(partial(self.multi, [("LRANGE", key, 0, -1) for key in ("jobs", "jobs:taken")]))
         found = Counter([*map(unpadded, waiting + moved), *(job for pop in self._pops for job in pop.elements)])
         possible = {job for push in self._pushes if push.effect != "none" for job in push.elements}
@@ -65,7 +65,7 @@ class Queue(RedisLoad):
 
 
 class Flushes(RedisLoad):
-    """Clients append to a list of many pages and read it, while another one flushes its database, or all."""
+    """Clients append to a list of many pages and read it, while another flushes its database or all databases."""
 
     name = "redis flushes"
 
@@ -78,7 +78,7 @@ class Flushes(RedisLoad):
         self._unused = [*range(2, DATABASES)]
 
     def steps(self) -> Sequence[Step]:
-        """See Load.steps."""
+        """Return the steps of two writers, a reader, and a client that flushes."""
         return [self._append, self._append, self._read, self._flush]
 
     async def _append(self) -> None:
@@ -118,7 +118,10 @@ class Flushes(RedisLoad):
         success_of(reply, "FLUSHALL in MULTI")
 
     async def _flush_beside_first_key(self, database: int) -> None:
-        """A transaction never drops tables. So it cannot keep the first key of a database and delete a later key."""
+        """Run FLUSHALL in a transaction while a client writes the first key of a new database, and then another key.
+
+        A transaction never drops tables. The flush must not keep the first key and delete the later one.
+        """
 
         async def in_both(first: Words, later: Words) -> list[Any]:
             commands = [("SELECT", database), first, ("SELECT", self.database), later]
@@ -138,14 +141,14 @@ class Flushes(RedisLoad):
             raise WrongReply(f"FLUSHALL has kept the first key of database {database}, and deleted a later key")
 
     async def check(self) -> None:
-        """See Load.check."""
+        """Read the list once more, and check all reads against the appends and flushes."""
         await persist(self._read)
         self.fail(*cleared_list.violations(self._appends, self._flushes, self._reads))
 
 
 @dataclass(slots=True)
 class _Subscriber:
-    """`since_ns`: when its subscription was confirmed. `connection` None: it was disconnected."""
+    """A subscriber and its messages. `since_ns` is when it subscribed; `connection` is None once it is lost."""
 
     connection: RedisConnection | None
     since_ns: int
@@ -164,7 +167,7 @@ class Channel(RedisLoad):
         self._present: dict[int, _Subscriber] = {}  # by gateway
 
     def steps(self) -> Sequence[Step]:
-        """See Load.steps."""
+        """Return the steps of the publisher, and of a subscriber at each gateway."""
         return [self._publish, *(partial(self._listen, gateway) for gateway in range(self.driver.gateways))]
 
     async def _publish(self) -> None:
@@ -200,7 +203,7 @@ class Channel(RedisLoad):
         return subscriber.connection is not None and not set(self._due(subscriber)[-1:]) <= set(subscriber.messages)
 
     async def check(self) -> None:
-        """See Load.check."""
+        """Wait for the last messages, and check that each subscriber has got them in order and without gaps."""
         loop = asyncio.get_running_loop()
         end_s = loop.time() + _DELIVERY_S
         for subscriber in self._subscribers:
@@ -215,7 +218,7 @@ class Channel(RedisLoad):
                 self.fail(f"a connected subscriber got {got[place : place + 3]}, not {due[place : place + 3]}")
 
     async def close(self) -> None:
-        """See Load.close."""
+        """Close all connections, also those of the subscribers."""
         await super().close()
         for subscriber in self._subscribers:
             if subscriber.connection is not None:

@@ -27,7 +27,7 @@ Value = list[str] | dict[str, int] | int
 
 
 class Model(RedisLoad):
-    """See the module."""
+    """One client that compares the reply to each Redis command with a model of its keys."""
 
     name = "redis model"
 
@@ -43,10 +43,10 @@ class Model(RedisLoad):
         self._prefix = self.unique()
         self._values: dict[str, Value] = {}
         self._saved: tuple[dict[str, Value], list[SavedRow]] | None = None
-        self._function: str | None = None  # what it returns
+        self._function: str | None = None  # what the loaded function returns
 
     def steps(self) -> Sequence[Step]:
-        """See Load.steps."""
+        """Return the step of the only client."""
         return [self._step]
 
     async def _step(self) -> None:
@@ -60,7 +60,7 @@ class Model(RedisLoad):
             raise Unanswered(str(error)) from error
 
     def _key(self, usual: str) -> str:
-        """Usually the key that has this type."""
+        """Return the key for values of the type `usual`. Sometimes return a random key, to provoke type errors."""
         return f"{self._prefix}:{usual if self.rng.random() < 0.9 else self.rng.choice(('list', 'hash', 'number'))}"
 
     async def _expect(self, wanted: object, *words: str | int) -> None:
@@ -70,7 +70,10 @@ class Model(RedisLoad):
         expect(sorted(reply) if words[0] == "KEYS" else reply, wanted, words)
 
     async def _apply(self, before: Value, words: Words, after: Value | None, reply: object) -> None:
-        """Send a command for a key of the type of `before`. `after` None: it changes nothing."""
+        """Send a command that expects a value of the type of `before`, and check its reply.
+
+        `after` is the value that it leaves, or None if it changes nothing. A key of another type must cause WRONGTYPE.
+        """
         key = str(words[1])
         if type(self._values.get(key, before)) is not type(before):
             await self._expect(_WRONG_TYPE, *words)
@@ -134,7 +137,10 @@ class Model(RedisLoad):
         self._values.clear()
 
     async def _begin_twice(self) -> None:
-        """Do nearly the same steps after two flushes or restores, as tests do. Equal versions would then show."""
+        """Do nearly the same steps after each of two flushes or restores, as test suites do.
+
+        If a key got the same version both times, a gateway would take its cached row for current, and reply wrongly.
+        """
         key, is_flushed = f"{self._prefix}:number", self.rng.random() < 0.5
         for number in (10, 20):
             await (self._flush() if is_flushed else restore(self.driver.client, table_name(self.database), ()))
@@ -143,7 +149,7 @@ class Model(RedisLoad):
         self._values = {key: 21}
 
     async def _expire(self) -> None:
-        """Give a key a TTL, and use the key as soon as that has passed. A backup from before does not revive it."""
+        """Give a key a TTL, and use the key right after it has expired. A restore must not revive it."""
         kind, action = self.rng.choice([("list", self._list), ("hash", self._hash), ("number", self._number)])
         key = self._key(kind)
         await self._expect(int(self._values.pop(key, None) is not None), "PEXPIRE", key, _TTL_MS)
@@ -154,7 +160,7 @@ class Model(RedisLoad):
         await action()
 
     async def _watch(self) -> None:
-        """A transaction fails if a watched key has changed, also if it is again as it was."""
+        """Check that a transaction fails if a watched key has changed, even if it was changed back."""
         key, is_changed = f"{self._prefix}:watched", self.rng.random() < 0.7
         async with self.connection() as connection:
             success_of((await connection.send([("WATCH", key)], PATIENT_S))[0], "WATCH")

@@ -14,24 +14,27 @@ from zkv.lab.loads.redis_load import RedisLoad, success_of
 
 
 class Pipelines(RedisLoad):
-    """Each key has one writer, which counts up, and leaves it after an error. All commands keep their order."""
+    """Sends pipelines of SETs and GETs, whose commands must take effect in their order.
+
+    Each key has one writer, which stores rising numbers. After an error, the writer continues with new keys.
+    """
 
     name = "redis pipelines"
 
     def __init__(self, driver: Driver, rng: Random, scale: Scale) -> None:
         super().__init__(driver, rng, scale)
         self._history: list[Transaction] = []
-        self._keys = [self._new_keys() for _ in range(2)]  # of each writer, with their last values
+        self._keys = [self._new_keys() for _ in range(2)]  # the keys of each writer, with their last values
 
     def _new_keys(self) -> dict[str, int]:
         return {f"pipeline:{self.unique()}": 0 for _ in range(2)}
 
     def steps(self) -> Sequence[Step]:
-        """See Load.steps."""
+        """Return one step, which sends the pipelines of both writers."""
         return [self._step]
 
     async def _step(self) -> None:
-        """Both writers send a pipeline at the same time. Often one only writes, and the other reads its keys."""
+        """Send the pipelines of both writers at once. Often one only writes, and the other reads the same keys."""
         if self.rng.random() < 0.5:
             written = [*self._keys[0]]
             pipelines = [self._pipeline_of(0, written), self._pipeline_of(1, written[::-1] * 2)]
@@ -50,7 +53,7 @@ class Pipelines(RedisLoad):
         return commands
 
     def promised_order(self, commands: Sequence[Words]) -> list[list[int]]:
-        """For each command, the places of those that take effect before it."""
+        """Return, for each command, the indexes of the commands that must take effect before it."""
         return [[*range(place)] for place in range(len(commands))]
 
     async def _send_as(self, writer: int, commands: Sequence[Words]) -> None:
@@ -61,7 +64,7 @@ class Pipelines(RedisLoad):
             raise
 
     async def _send(self, commands: Sequence[Words]) -> None:
-        """Record the effect that each reply states. Raises Unanswered if a command has failed."""
+        """Send a pipeline, and record the effect that each reply states. Raises Unanswered if a command has failed."""
         sent = [self._transaction_of(words) for words in commands]
         self._history += sent
         replies, failure = await self.pipeline(commands), None
@@ -80,7 +83,7 @@ class Pipelines(RedisLoad):
         return Transaction(" ".join(map(str, words)), self.driver.now_ns(), ENDLESS_NS, writes=writes)
 
     async def check(self) -> None:
-        """See Load.check. The final reads show the effects of the pipelines after which a writer has left its keys."""
+        """Read all keys, which shows the effects of failed pipelines, and check the order of all commands."""
         keys = dict.fromkeys(key for one in self._history for _, key in one.writes)
         if keys:
             await persist(partial(self._send, [("GET", key.decode()) for key in keys]))
@@ -88,7 +91,7 @@ class Pipelines(RedisLoad):
 
 
 class PipelinesByShard(Pipelines):
-    """The same on connections that write by shard. Two keys of each writer have one hash tag."""
+    """Sends pipelines on connections that write by shard. Two keys of each writer share a hash tag."""
 
     name = "redis pipelines by shard"
     mode = "by shard"
@@ -98,16 +101,20 @@ class PipelinesByShard(Pipelines):
         return dict.fromkeys([f"{tag}:a", f"parts:{self.unique()}", f"{tag}:b", f"parts:{self.unique()}"], 0)
 
     def _pipeline_of(self, writer: int, keys: Sequence[str]) -> list[Words]:
-        """Some pipelines write their first key twice, or read their own keys."""
+        """Build a pipeline that sometimes also writes its first key twice, or reads the writer's own keys."""
         commands = super()._pipeline_of(writer, [*keys, keys[0]] if self.rng.random() < 0.3 else keys)
         for key in self.rng.sample([*self._keys[writer]], self.rng.choice((0, 0, 1, 2))):
             commands.insert(self.rng.randint(0, len(commands)), ("GET", key))
         return commands
 
     def promised_order(self, commands: Sequence[Words]) -> list[list[int]]:
-        """Within a run of SETs, with the GETs of keys that the run has set, only each hash tag has an order."""
+        """Return, for each command, the indexes of the commands that must take effect before it.
+
+        A run is a sequence of SETs, and of GETs of keys that it has set. Within a run, only commands with the same hash
+        tag keep their order.
+        """
         order: list[list[int]] = []
-        start = 0  # of the run
+        start = 0  # where the current run begins
         for place, (name, key, *_) in enumerate(commands):
             run = range(start, place)
             if name == "SET" or any(commands[other][1] == key for other in run):
@@ -124,7 +131,7 @@ def _tag(key: str | int) -> str:
 
 
 def _note_result(one: Transaction, words: Words, value: Any) -> None:
-    """The value of a key is also its version."""
+    """Record a successful command. The writers count up, so the value of a key serves as its version."""
     key = ("", str(words[1]).encode())
     if words[0] == "GET":
         one.reads[key] = ReadRow(int(value or 0), value and value.encode())

@@ -12,8 +12,8 @@ from zkv.lab.loads.load import PATIENT_S, Scale, Step
 from zkv.lab.loads.redis_load import RedisLoad, success_of
 
 _Read = tuple[str, ...]  # a command, whose second word is its key
-_STEPS_OF_KEY: Final = 3  # then no client changes it, so a missed invalidation stays visible
-_DELIVERY_S: Final = 60.0  # after the last fault
+_STEPS_OF_KEY: Final = 3  # after so many writes a key is left alone, so a missed invalidation stays visible
+_DELIVERY_S: Final = 60.0  # how long invalidations may take after the last fault
 
 
 @dataclass(slots=True)
@@ -43,7 +43,7 @@ class Tracking(RedisLoad):
         self._writes = 0
 
     def steps(self) -> Sequence[Step]:
-        """See Load.steps."""
+        """Return the steps of a writer, and of a caching reader at each gateway."""
         return [self._write, *(partial(self._read, gateway) for gateway in range(self.driver.gateways))]
 
     def _keys(self) -> tuple[str, str]:
@@ -70,7 +70,7 @@ class Tracking(RedisLoad):
         self._caches[gateway] = cache
 
     async def _next(self, connection: RedisConnection) -> Any:
-        """As `receive`, but None is a null reply."""
+        """Wait for the next message. Unlike in `receive`, a timeout raises Unanswered, so None is a null reply."""
         try:
             async with asyncio.timeout(PATIENT_S):
                 return await connection.receive(2 * PATIENT_S)
@@ -95,7 +95,7 @@ class Tracking(RedisLoad):
             return False
 
     async def check(self) -> None:
-        """See Load.check."""
+        """Check that each cached reply is current, or gets invalidated."""
         loop = asyncio.get_running_loop()
         end_s = loop.time() + _DELIVERY_S
         for cache, read in [(one, read) for one in self._caches.values() for read in one.replies]:
@@ -106,7 +106,7 @@ class Tracking(RedisLoad):
                 await asyncio.sleep(0.5)
 
     async def close(self) -> None:
-        """See Load.close."""
+        """Close all connections, also those of the caching readers."""
         await super().close()
         for cache in self._caches.values():
             await cache.connection.close()

@@ -12,7 +12,7 @@ from zkv.lab.loads.driver import Driver, Unanswered
 from zkv.lab.loads.load import Scale, Step, expect, persist
 from zkv.lab.loads.redis_load import RedisLoad
 
-_ITEMS: Final = 60  # of a new key
+_ITEMS: Final = 60  # a new key gets so many items
 _COUNTS_MAX: Final = 30
 _CUTS_MAX: Final = 3
 _SCAN_CALLS_MAX: Final = 500
@@ -36,7 +36,7 @@ class Trees(RedisLoad):
         self._elements: list[str] = []
 
     def steps(self) -> Sequence[Step]:
-        """See Load.steps."""
+        """Return the step of the only client."""
         return [self._step]
 
     async def _step(self) -> None:
@@ -78,11 +78,11 @@ class Trees(RedisLoad):
         expect(min(await self.call("DBSIZE"), least), least, "DBSIZE, up to the keys of this load")
 
     async def check(self) -> None:
-        """See Load.check."""
+        """Check that DBSIZE agrees with KEYS."""
         await persist(self._count)
 
     async def _count(self) -> None:
-        """The checks of other loads can still write, but a wrong count stays wrong."""
+        """Compare DBSIZE with KEYS until they agree. Other loads may still write, but a wrong count stays wrong."""
         for _ in range(_COUNTS_MAX):
             count, keys = await self.call("DBSIZE"), await self.call("KEYS", "*")
             if count == len(keys):
@@ -110,7 +110,7 @@ class Trees(RedisLoad):
         await self.rng.choice((self._scan_members, self._scan_keys))()
 
     async def _scan_keys(self) -> None:
-        """A pass over the keys of one hash tag. The key that its cursor names is often deleted."""
+        """Scan the keys of one hash tag, and often delete the key at the cursor. No remaining key may be missed."""
         prefix = f"{{scanned}}{self.unique()}:"
         left = [f"{prefix}{number:02}" for number in range(_SCANNED_KEYS)]
         await self.call("MSET", *[word for key in left for word in (key, "")])

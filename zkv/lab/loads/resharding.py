@@ -18,12 +18,12 @@ from zkv.lab.loads.driver import Unanswered
 from zkv.lab.loads.load import Load, Step
 
 _CHANGE_S: Final = 1.0  # the mean time between two changes
-_ROWS_MAX: Final = 500  # among which a cut is chosen
-_SHARDS_MAX: Final = 10  # of a table
+_ROWS_MAX: Final = 500  # a cut is chosen among so many rows
+_SHARDS_MAX: Final = 10  # a table with so many shards is not split
 
 
 async def cut_at_rows(client: AsyncClient, table: str, rng: Random) -> None:
-    """Cut a table of the gateways at two random rows, as if their groups had outgrown a shard."""
+    """Cut a table of the gateways at two random rows, as if their key groups had outgrown a shard."""
     catalogue = Catalogue(environment, ALL_RIGHTS)
     keys = [key async for key, _ in client.scan(table=table, limit=_ROWS_MAX) if not key.endswith(b"\0")]
     for key in rng.sample(keys, min(len(keys), 2)):
@@ -35,21 +35,21 @@ async def cut_at_rows(client: AsyncClient, table: str, rng: Random) -> None:
 
 
 class Resharding(Load):
-    """It checks nothing: the other loads show the effects."""
+    """Splits, merges and moves the shards of the gateways. It checks nothing: the other loads show the effects."""
 
     name = "resharding"
 
     async def prepare(self) -> None:
-        """With small shards, the gateways cut collections and Redis keys."""
+        """Lower the split size if the scale has one, so that the gateways cut collections and Redis keys."""
         if self.scale.split_bytes:
             await self.driver.client.ask(admin.set_split_size(self.scale.split_bytes))
 
     def steps(self) -> Sequence[Step]:
-        """See Load.steps."""
+        """Return the step of the only client, which makes one change."""
         return [self._step]
 
     def pause_s(self) -> float:
-        """See Load.pause_s."""
+        """Return the time until the next change. Changes are rarer than the steps of other loads."""
         return self.rng.expovariate(1 / max(_CHANGE_S, 4 * self.scale.pause_s))
 
     async def _step(self) -> None:

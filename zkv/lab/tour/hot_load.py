@@ -1,4 +1,4 @@
-"""Read load in which most requests go to a few hot keys, with the recently answered keys."""
+"""A read load in which most requests go to a few hot keys. It remembers the keys of recent replies."""
 
 import random
 import threading

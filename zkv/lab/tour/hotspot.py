@@ -102,7 +102,7 @@ def _range_of(info: ShardDescriptor) -> str:
 
 
 class HotSpot:
-    """This step of the tour: `fill`, then `heat`. `report` gets the lines to print."""
+    """The step of the tour that makes a hot spot: call `fill`, then `heat`. `report` receives the lines to print."""
 
     def __init__(self, client: zkv.Client, report: Callable[[str], None]) -> None:
         rng = random.Random(4)

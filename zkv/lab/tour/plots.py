@@ -137,7 +137,7 @@ def draw_rings(rings: Mapping[str, ModelRing], tokens: Sequence[int], path: Path
 
 
 def _dashes(ring: ModelRing, node: str) -> str:
-    """The arcs of the node as the lengths of dashes and of gaps, in turn."""
+    """Return the node's arcs as an SVG dash pattern: the lengths of dashes and gaps, alternating."""
     lengths, start = [0.0], 0.0
     for part, owner in ring.arcs():
         end = round(part * math.tau * _RADIUS, 2)
@@ -167,7 +167,7 @@ def _draw_scale(picture: Picture, panel: _Panel, unit: str) -> None:
 
 
 def _ticks(highest: float) -> list[float]:
-    """At most eight round numbers from 0 to at least `highest`, and at least to 1."""
+    """Return at most eight round numbers for a scale from 0 to at least `highest`, and at least to 1."""
     highest = max(highest, 1)
     power = 10.0 ** math.floor(math.log10(highest / 7))
     step = next(factor * power for factor in (1, 2, 5, 10, 20) if factor * power * 7 >= highest)

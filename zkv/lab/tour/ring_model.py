@@ -29,7 +29,10 @@ def node_names(count: int) -> list[str]:
 
 
 class ModelRing:
-    """Each node has so many points. A key belongs to the first point at or after its token."""
+    """A consistent-hash ring with `virtual_nodes` points for each node.
+
+    A key belongs to the node of the first point at or after its token.
+    """
 
     def __init__(self, nodes: Sequence[str], virtual_nodes: int) -> None:
         self.nodes = nodes
@@ -58,7 +61,7 @@ class Moved(NamedTuple):
 
 
 def moved_by_method(tokens: Sequence[int], nodes: int, virtual_nodes: int) -> dict[str, Moved]:
-    """What moves when one node joins so many, with consistent and with modulo hashing."""
+    """Return how many keys move when a node joins `nodes` others, with consistent and with modulo hashing."""
     names = node_names(nodes + 1)
 
     def moved(before: Callable[[int], str], after: Callable[[int], str]) -> Moved:

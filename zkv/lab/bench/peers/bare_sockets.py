@@ -1,4 +1,4 @@
-"""The least that a request costs with pyzmq: a leader and a follower that block in `recv` and do nothing else.
+"""Measures the least that a request costs with pyzmq, by a leader and a follower that do nothing else.
 
 The leader returns a read at once. It sends a write to the follower, both flush it, and then the leader replies.
 `zkv.lab.bench.ceiling` measures bare sockets with many requests in flight.

@@ -30,7 +30,7 @@ _DRAWN: Final = 10_000  # calls that are drawn in advance and repeated
 
 
 class Job(msgspec.Struct, frozen=True):
-    """The input of the caller with the number `part`."""
+    """The load that one caller process is to run. `part` is the number of that process."""
 
     calls: Calls
     address: str
@@ -39,14 +39,14 @@ class Job(msgspec.Struct, frozen=True):
 
 
 class Timing(msgspec.Struct, frozen=True):
-    """The result of a caller."""
+    """The result of one caller process: the number of its calls, and their median latency."""
 
     calls: int
     median_s: float
 
 
 class Callers:
-    """The processes, which start on demand."""
+    """Runs measurements in caller processes. It starts them on demand, and keeps them for later measurements."""
 
     def __init__(self) -> None:
         self._stack = ExitStack()
@@ -109,7 +109,7 @@ def _connect(job: Job, stack: ExitStack) -> _Connection:
 
 
 def _keys_of(calls: Calls) -> list[bytes]:
-    """Each load has keys of its own, because one client's cache would delay the writes of another."""
+    """Return the keys of a load. Each load has its own, because one client's cache would delay another's writes."""
     return [f"{calls.via}:{calls.operation}:{number:06}".encode() for number in range(_KEYS)]
 
 

@@ -1,4 +1,4 @@
-"""Measures rows in alternating turns: each build of zkv, the other store, and bare pyzmq."""
+"""Measures the rows of `zkv bench ratios`. Each round measures each build of zkv, the other store and bare pyzmq."""
 
 import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -26,9 +26,11 @@ FLOOR: Final = "floor"
 
 
 class RowResult(msgspec.Struct, frozen=True, kw_only=True):
-    """One row for one build. Figures are medians of the turns; that of a wait is the maximum. 0: not measured.
+    """The result of one row for one build of zkv.
 
-    `ratio`: zkv's speed as a multiple of the other store's, the median of the ratios of the turns.
+    `figure` is zkv's result, `other` that of the other store, and `floor` that of bare sockets. Each is the median of
+    the rounds, or 0 if it was not measured; for a wait, `figure` is the maximum. `ratio` is zkv's speed as a multiple
+    of the other store's, as the median of the ratios of the rounds. `turns` has zkv's result in each round.
     """
 
     row: str
@@ -45,7 +47,7 @@ class RowResult(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def alternating(sides: Mapping[str, Callable[[], Figure]], turns: int) -> dict[str, list[Figure]]:
-    """Measure all sides in each turn, every second turn in reverse order."""
+    """Measure all sides in each round, every second round in reverse order."""
     figures: dict[str, list[Figure]] = {name: [] for name in sides}
     for turn in range(turns):
         for name in list(sides)[:: -1 if turn % 2 else 1]:
@@ -54,7 +56,7 @@ def alternating(sides: Mapping[str, Callable[[], Figure]], turns: int) -> dict[s
 
 
 def result_of(name: str, build: Build, figures: Mapping[str, list[Figure]]) -> RowResult:
-    """Summarize the turns of a row for one build."""
+    """Summarize the rounds of a row for one build."""
     row = ROWS[name]
     own, other, floor = ([one.value for one in figures.get(side, [])] for side in (build, OTHER, FLOOR))
     ratios = [a / b if row.unit is Unit.rate else b / a for a, b in zip(own, other, strict=False)]

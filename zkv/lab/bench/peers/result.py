@@ -1,4 +1,4 @@
-"""The result of one store under one load, and the median of several turns."""
+"""The result of one store under one load, and the median of several rounds."""
 
 from typing import Protocol
 
@@ -8,7 +8,7 @@ from zkv.lab.bench.plan import Plan
 
 
 class PeerResult(msgspec.Struct, frozen=True, kw_only=True):
-    """The result for one store and workload. `rates`: of all turns, in ascending order."""
+    """The result for one store and workload. `rates` has the throughput of each round, in ascending order."""
 
     store: str
     workload: str
@@ -17,7 +17,7 @@ class PeerResult(msgspec.Struct, frozen=True, kw_only=True):
     p50_ms: float
     p99_ms: float
     p999_ms: float
-    cpu_us_per_op: float  # of the load process and all processes of the store
+    cpu_us_per_op: float  # the CPU time of the load process and all processes of the store
     load_cpu_us_per_op: float
     errors: dict[str, int]
     promises: str
@@ -45,7 +45,7 @@ def median_of(results: list[PeerResult]) -> PeerResult:
 
 
 def in_turns(stores: list[Store], plan: Plan, turns: int) -> list[PeerResult]:
-    """Measure all stores in each turn, every second turn in reverse order. Returns the median result of each store."""
+    """Measure all stores in each round, every second round in reverse order. Returns the median of each store."""
     results: dict[str, list[PeerResult]] = {store.name: [] for store in stores}
     for turn in range(turns):
         for store in stores if turn % 2 == 0 else reversed(stores):

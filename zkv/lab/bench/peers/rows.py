@@ -18,7 +18,7 @@ class Build(StrEnum):
 
 
 class Via(StrEnum):
-    """The client of a caller."""
+    """The client library through which a caller sends its requests."""
 
     native = "native"
     cache = "cache"  # native, with a read cache
@@ -38,7 +38,7 @@ class Operation(StrEnum):
 
 @dataclass(frozen=True)
 class Calls:
-    """Processes with one request in flight each."""
+    """A load of processes that each have one request in flight."""
 
     via: Via
     operation: Operation
@@ -47,12 +47,12 @@ class Calls:
 
 @dataclass(frozen=True)
 class Pipelined:
-    """One process with many requests in flight."""
+    """A load of one process with many requests in flight."""
 
     workload: Workload
 
     def plan(self, seconds: float) -> Plan:
-        """The plan of a turn. Such loads vary more, so they run twice as long as others."""
+        """Return the plan of one round. Such loads vary more, so they run twice as long as others."""
         return Plan(
             workload=self.workload, outstanding=OUTSTANDING, shell=Shell.aio, shards=0, seconds=2 * seconds, warmup=0.3
         )
@@ -60,20 +60,24 @@ class Pipelined:
 
 @dataclass(frozen=True)
 class KilledGateway:
-    """A write to a key that a gateway had cached when it was killed."""
+    """A load that times one write to a key that a killed gateway had cached."""
 
 
 class Unit(StrEnum):
     """The unit of a row's figures."""
 
-    latency = "µs"  # the median of a turn
+    latency = "µs"  # the median latency of a round
     rate = "1/s"
     wait = "ms"
 
 
 @dataclass(frozen=True)
 class Row:
-    """`interpreted` and `compiled`: the least multiple of the other store's speed, or the longest wait; 0: none."""
+    """One row of the comparison: zkv's load (`own`), and the target for each build.
+
+    `interpreted` and `compiled` are the least multiple of the other store's speed, or the longest wait; 0 means no
+    target. `redis_via` is the client with which Redis gets the same load.
+    """
 
     title: str
     own: Calls | Pipelined | KilledGateway
@@ -102,7 +106,10 @@ class Row:
 
     @property
     def floor(self) -> Calls | None:
-        """The same calls on bare sockets. None for hits of a cache, which send no such message, and for batches."""
+        """The same calls on bare sockets, as a lower bound of their cost.
+
+        It is None for cached reads, which need no request to a node, and for loads that are not `Calls`.
+        """
         own = self.own
         if not isinstance(own, Calls) or (
             own.via is not Via.native and own.operation in (Operation.get, Operation.mix)
@@ -115,7 +122,8 @@ class Row:
         return self.compiled if build is Build.compiled else self.interpreted
 
 
-# In the order of the requests in flight: a heavy load gathers the leaders, which would help a lighter one after it.
+# The rows are sorted by the number of requests in flight. A heavy load gathers the leaders, which would help a lighter
+# load after it.
 ROWS: Final = {
     "get": Row("one caller: get", Calls(Via.native, Operation.get), 0.35, 0.42),
     "put": Row("one caller: put", Calls(Via.native, Operation.put), 0.38, 0.45),

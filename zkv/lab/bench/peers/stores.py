@@ -39,7 +39,7 @@ def missing() -> dict[StoreName, str]:
 
 @contextmanager
 def running(names: list[StoreName], plan: Plan) -> Iterator[list[Store]]:
-    """Run the stores until the end of the block. `plan`: for the keys of the cluster of zkv."""
+    """Run the stores until the end of the block. `plan` determines the keys with which zkv's table is filled."""
     with ExitStack() as stack:
         yield [stack.enter_context(_started(name, plan)) for name in names]
 

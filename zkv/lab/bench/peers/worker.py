@@ -15,7 +15,7 @@ _END_S: Final = 30.0
 
 
 class Worker:
-    """The parent's side of `python -m MODULE ARGUMENT`."""
+    """Starts `python -m MODULE ARGUMENT`, and exchanges lines of JSON with it."""
 
     def __init__(self, module: str, argument: object = None, environment: Mapping[str, str] | None = None) -> None:
         self._module = module

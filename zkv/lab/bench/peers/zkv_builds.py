@@ -50,7 +50,10 @@ class ZkvStore:
 
 @contextmanager
 def build_process(module: str, argument: object, *, interpreted: bool) -> Iterator[Worker]:
-    """Run a module until it is ready, and to the end of the block. `interpreted`: without compiled code."""
+    """Start a module in a build of zkv, wait until it is ready, and keep it running during the block.
+
+    With `interpreted`, the process uses no compiled code.
+    """
     with tempfile.TemporaryDirectory(prefix="zkv-peers-") as folder:
         environment = dict(os.environ)
         if interpreted and is_compiled():

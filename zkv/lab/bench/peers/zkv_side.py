@@ -26,7 +26,10 @@ _HITS: Final = re.compile(rb"^zkv_gateway_cache_hits_total\S* [1-9]", re.MULTILI
 
 
 class Turn(msgspec.Struct, frozen=True):
-    """One measurement of a row. Before it, the load runs until the leaders have gathered, for at most `warmup_s`."""
+    """The request to measure a row once.
+
+    Before that, the load runs up to `warmup_s`, until the leaders have gathered.
+    """
 
     row: str
     seconds: float
@@ -34,7 +37,10 @@ class Turn(msgspec.Struct, frozen=True):
 
 
 class Figure(msgspec.Struct, frozen=True):
-    """The result of a turn, in the unit of its row. `leader_nodes`: of the native table, after the turn."""
+    """The result of a round, in the unit of its row.
+
+    `leader_nodes` is the number of nodes that lead shards of the native table after the round.
+    """
 
     value: float
     leader_nodes: int = 0
@@ -61,7 +67,10 @@ class _Side:
         return self._callers.measure(load, address, seconds, self._table.name)
 
     def _wait_after_kill(self) -> float:
-        """The milliseconds from the kill of a second gateway until the first one has written a key of its cache."""
+        """Kill a second gateway that has a key cached.
+
+        Return the milliseconds until the first one has written that key.
+        """
         import redis  # an optional extra
 
         key = f"killed:{time.time_ns()}"
@@ -78,7 +87,10 @@ class _Side:
 
 
 def _read_until_cached(read: Callable[[], object], gateway: Gateway) -> None:
-    """Raises Unavailable if the gateway's metrics show no hit: then a write would have nothing to wait for."""
+    """Read a key until the gateway's metrics show a cache hit.
+
+    Raises Unavailable if they never do, because a write would then have nothing to wait for.
+    """
     for _ in range(_CACHING_READS):
         read()
         with closing(HTTPConnection(HOST, gateway.http_port, timeout=30)) as connection:
@@ -98,7 +110,7 @@ def checked_rate(store: str, rate: int, errors: dict[str, int]) -> int:
 
 
 def main() -> None:
-    """Take turns until the end of stdin."""
+    """Measure the rounds that stdin requests, until it ends."""
     plan = Plan(workload=Workload.put, shards=0)
     with Cluster() as cluster, loaded_table(cluster.address, plan) as table, Callers() as callers:
         side = _Side(cluster, table, callers)

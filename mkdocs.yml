@@ -81,6 +81,7 @@ nav:
   - Internals:
       - internals/architecture.md
       - internals/redis.md
+      - internals/documents.md
       - internals/rebalancing.md
       - internals/decisions.md
       - internals/invariants.md

@@ -221,9 +221,10 @@ class DocumentStore:
         hint: Hint = None,
         let: Mapping[str, Any] = _EMPTY,
     ) -> Steps[Cursor]:
-        """Find documents. `limit` 0: all. `hint`: the index to use, or a part of it.
+        """Return a cursor of the documents that match. A `limit` of 0 means no limit.
 
-        `let` defines variables for expressions in `filter` and `projection`.
+        `hint` names the index to use, or a part of it. `let` defines variables for expressions in `filter` and
+        `projection`.
         """
         self._state.catalogue.authority.require(Right.READ, namespace)  # the cursor opens it only with its first batch
 
@@ -279,7 +280,7 @@ class DocumentStore:
         let: Mapping[str, Any] | None = None,
         hint: Hint = None,
     ) -> Steps[Cursor]:
-        """Run a pipeline. `let`: variables for its expressions. `hint`: the index for its first stages."""
+        """Run a pipeline. `let` defines variables for its expressions, and `hint` names an index for its query."""
         return Aggregation(self._state, pipeline, let, hint).on(namespace)
 
     def watch(self, database: str, collection: str, pipeline: Sequence[Mapping[str, Any]]) -> Steps[ChangeStream]:
@@ -306,7 +307,7 @@ class DocumentStore:
         return (yield from or_view(namespace, found, partial(view_reads.distinct, self._state, query, key)))
 
     def explain(self, namespace: Namespace, command: Mapping[str, Any], *, executes: bool = False) -> Steps[Document]:
-        """How a command reads its documents. `executes`: also read them, and count them."""
+        """Explain how a command would read its documents. With `executes`, also read and count them."""
         let, verbosity = command.get("let"), Verbosity.EXECUTION if executes else Verbosity.PLAN
         if "aggregate" in command:
             aggregation = Aggregation(self._state, command.get("pipeline"), let, command.get("hint"), verbosity)
@@ -331,7 +332,7 @@ class DocumentStore:
     def create_collection(
         self, namespace: Namespace, options: Mapping[str, Any] = _EMPTY, *, is_sharded: bool = False
     ) -> Steps[None]:
-        """Create a collection. `is_sharded`: its documents are spread over 16 buckets by the hash of `_id`."""
+        """Create a collection. With `is_sharded`, the hash of `_id` spreads its documents over 16 buckets."""
         yield from administration.create_collection(self._writing(namespace), namespace, options, is_sharded=is_sharded)
 
     def modify_collection(self, namespace: Namespace, command: Mapping[str, Any]) -> Steps[Document]:

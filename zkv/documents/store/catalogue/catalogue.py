@@ -212,7 +212,10 @@ class Catalogue:
         return CheckVersion(keys[0], (rows[keys[0]] or (0, b""))[0])
 
     def add_buckets(self, collection: Collection, empty: CheckVersion) -> Steps[bool]:
-        """Replace an empty collection by a sharded one. `empty` is its `empty_count`. False: it changed meanwhile."""
+        """Replace an empty collection by a sharded one, on the condition `empty` from `empty_count`.
+
+        Returns False if the collection has changed meanwhile.
+        """
         sharded, stamp = self._new_like(collection.namespace, collection), self.stamp()
         gate = notes.Gate(sharded.roots, collection.roots, [collection.namespace], stamp, 0)
         operations: list[AtomicOperation] = [
@@ -227,7 +230,7 @@ class Catalogue:
         return (yield from self._change(collection, operations, losers=[collection]))
 
     def add_roots(self, collection: Collection) -> Steps[bool]:
-        """Give each bucket a root if it has none, and store the shard key. False: the collection changed meanwhile.
+        """Give each bucket a root if it has none, and store the shard key. Returns False after a concurrent change.
 
         The index rows move into the roots, so a client that knows no roots can no longer write. Retryable writes find
         their old session rows as they would find those of a former collection.
@@ -313,7 +316,10 @@ class Catalogue:
     def change_options(
         self, collection: Collection, changes: Mapping[str, Any], indexes: Sequence[Index], note: notes.Note
     ) -> Steps[bool]:
-        """Change options and indexes in one commit; a value of None removes an option. False: it changed meanwhile."""
+        """Change options and indexes in one commit. An option with the value None is removed.
+
+        Returns False if the collection has changed meanwhile.
+        """
         options = {name: value for name, value in {**collection.options, **changes}.items() if value is not None}
         changed = collection._replace(options=options, validation=validation_of(options))
         put = PutIf(name_key(*collection.namespace), encode_name_row(changed), collection.name_versions[-1])

@@ -75,9 +75,9 @@ def is_change_stream(pipeline: Sequence[Any]) -> bool:
 def parse_options(
     database: str, collection: str, pipeline: Sequence[Mapping[str, Any]], names: Iterable[str]
 ) -> StreamOptions:
-    """Parse the pipeline of a change stream. `collection` is empty for one on the database. Raises DocumentError.
+    """Parse the pipeline of a change stream. Raises DocumentError.
 
-    `names`: the variables that expressions can use.
+    `collection` is empty for a stream on a database. `names` are the variables that expressions can use.
     """
     _, spec = parse_stage(pipeline[0])
     if not isinstance(spec, Mapping):

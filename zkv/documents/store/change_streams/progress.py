@@ -79,7 +79,10 @@ class Progress:
         self._returned = self._with(change)
 
     def advance(self, change: Change, *, is_settled: bool) -> None:
-        """Move past a change, after all of its events have their tokens. `is_settled`: it ends an atomic batch."""
+        """Move past a change, after all of its events have their tokens.
+
+        `is_settled` says that no event is half read after this change, so that a stream can restart there.
+        """
         self._last = change
         if is_settled:
             self._restart = change

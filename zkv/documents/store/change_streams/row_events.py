@@ -44,7 +44,7 @@ class Event(NamedTuple):
 
     @property
     def stamp(self) -> int:
-        """The time of the write; 0: it has none."""
+        """The time of the write, or 0 if the write has no stamp."""
         return int(self.record.get("at", 0))
 
 

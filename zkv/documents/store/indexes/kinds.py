@@ -15,7 +15,7 @@ KINDS: Final = {kind.name: kind for kind in _ALL}
 
 
 def kind_of_key(key: Mapping[str, Any]) -> Kind | None:
-    """The kind that a key asks for; None: an ordinary index. Raises DocumentError if it asks for several."""
+    """The kind that a key pattern asks for, or None for an ordinary index. Raises DocumentError for several kinds."""
     found = {kind.name: kind for kind in starmap(_claimant, key.items()) if kind is not None}
     if len(found) > 1:
         raise DocumentError("Can't use more than one index plugin for a single index.", Code.CannotCreateIndex)

@@ -1,7 +1,8 @@
 """The sizes of the store's pages, pieces, batches and caches.
 
-Read them at the time of use, as `limits.PAGE_ROWS`: tests and the simulator make them small. None of them changes a
-result, except the first ones, which refuse a command, and those of snapshots.
+Read them at the time of use, as `limits.PAGE_ROWS`, because tests and the simulator make them small. The limits in the
+first section refuse a command or shorten a change event, and the limits of snapshots decide whether a large read shows
+one moment. No other limit changes a result.
 """
 
 from zkv import limits

@@ -84,7 +84,7 @@ def drop_collection(state: StoreState, namespace: Namespace) -> Steps[Document]:
 
 
 def rename_collection(state: StoreState, source: Namespace, target: Namespace, *, replaces: bool) -> Steps[None]:
-    """Give a collection another name. `replaces`: a collection that has the name is dropped."""
+    """Rename a collection. With `replaces`, a collection that already has the target name is dropped."""
     replaced = yield from state.catalogue.rename(source, target, replaces=replaces)
     yield from delete_some(state, [replaced.id] if replaced is not None else [])
 

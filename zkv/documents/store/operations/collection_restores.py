@@ -113,7 +113,7 @@ class CollectionRestore:
         yield from self._state.catalogue.write([name, lease, *marks, *index_rows(new)])  # can create the table
 
     def new_key(self, key: bytes) -> bytes | None:
-        """The key under which a row of the backup is written. None: it is not a part of the collection's content."""
+        """The key under which to write a row of the backup, or None if the row is not to be restored."""
         old, rest = self._saved.collection.id, key.partition(k.SLASH)[2]
         if not key.startswith(old) or (rest.startswith(_LEFT_OUT) and not rest.startswith(self._entries)):
             return None

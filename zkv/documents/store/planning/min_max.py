@@ -55,5 +55,5 @@ def key_range(fields: Sequence[tuple[str, bool]], bounds: Bounds) -> KeyRange:
 
 
 def _key(fields: Sequence[tuple[str, bool]], values: Mapping[str, Any]) -> bytes:
-    """The beginning of the entries with these values; b"": there is no bound."""
+    """Encode the values of a bound as the beginning of an index entry. Without values, the result is empty."""
     return b"".join(encode_key(values[path], descending=descending) for path, descending in fields if path in values)

@@ -1,13 +1,13 @@
 """The limits of clients, nodes and coordinators. Names end with the unit. Their relations are asserted on import."""
 
-# Requests. Checked by the client and again by the node.
+# Requests. The client checks these limits, and the node checks them again.
 KEY_BYTES_MAX = 4 * 1024  # A key has at most this size. A larger key raises TooLarge.
 LARGE_VALUE_BYTES_MAX = 512 * 1024 * 1024  # A value has at most this size. A larger value raises TooLarge.
 VALUE_BYTES_MAX = 1024 * 1024  # A value up to this size is stored in one row. A larger value is stored in pieces.
 PIECE_BYTES = 1024 * 1024  # A large value is stored in pieces of this size.
 PIECES_MAX = 512  # A large value has at most this many pieces.
-UPLOAD_IDLE_MS = 600_000  # the pieces of an unfinished upload are deleted this long after the last one
-REPLACED_PIECES_MS = 2_000  # how long the pieces of a replaced or deleted value can still be read
+UPLOAD_IDLE_MS = 600_000  # The pieces of an unfinished upload are deleted this long after its last piece.
+REPLACED_PIECES_MS = 2_000  # The pieces of a replaced or deleted value can still be read for this time.
 # One request to a shard has at most this many operations, so the client splits a longer batch. A transaction with more
 # operations on a single key raises TooLarge.
 BATCH_OPERATIONS_MAX = 1_000
@@ -31,7 +31,8 @@ TIMED_PART_BYTES = 128 * 1024  # This many bytes of a transaction extend that ti
 PARTS_MS_MAX = 30_000
 # The timeout of a large commit begins again after each part. This extends the commit by at most this time.
 TIMEOUT_EXTENSION_MS_MAX = 300_000
-SPLIT_PREPARED_BYTES = 8 * 1024 * 1024  # a shard with more prepared writes is split after their transactions
+# A shard with more prepared writes than this is split only after their transactions.
+SPLIT_PREPARED_BYTES = 8 * 1024 * 1024
 # A node holds at most this much of the writes of transactions that are prepared but not finished. Further parts of
 # transactions get Overloaded.
 PREPARED_BYTES_PER_NODE_MAX = 256 * 1024 * 1024
@@ -63,7 +64,7 @@ EXPIRE_READ_BYTES = 4 * 1024 * 1024  # One log entry deletes this much of expire
 # A range that a transaction has read may contain this many rows that have expired but are not deleted yet. With more,
 # the commit raises Conflict.
 GONE_ROWS_MAX = 10_000
-EXPIRY_HEAP_KEYS = 100_000  # the earliest expiry times that a node keeps in memory; a scan finds the others
+EXPIRY_HEAP_KEYS = 100_000  # A node keeps this many of the earliest expiry times in memory. A scan finds the others.
 EXPIRY_SCAN_ROWS = 1_000  # The scan for expiry times reads this many rows in one turn.
 # While a leader first counts the keys of a Redis database, it reads this many rows for each request.
 COUNTED_ROWS = 2_000
@@ -116,15 +117,16 @@ ENTRY_BYTES_MAX = 5 * 1024 * 1024  # One entry of the Raft log has at most this 
 # snapshot.
 LOG_CACHE_BYTES_PER_NODE_MAX = 32 * 1024 * 1024
 SNAPSHOT_CHUNK_BYTES = 128 * 1024
-SNAPSHOT_CHUNK_ROWS = 150  # small rows cost CPU by their number: this many take about 1 ms
+SNAPSHOT_CHUNK_ROWS = 150  # A chunk has at most this many rows, which cost about 1 ms of CPU time if they are small.
 SNAPSHOT_CREDIT_CHUNKS = 8
-# After this many bytes, a node cuts no more chunks in this turn, so that requests are not delayed
+# After this many bytes, a node cuts no more chunks in this turn, so that requests are not delayed.
 SNAPSHOT_TURN_BYTES = 16 * 1024
 # A chunk that the receiver may have already has this many digests. Each is compared separately.
 SNAPSHOT_DIGESTS_PER_CHUNK = 16
-RESUME_CREDIT_CHUNKS = 3  # digests compared at a time
-PARTIAL_SNAPSHOT_TTL_MS = 600_000  # how long a partial snapshot is kept without a new stream
-SNAPSHOT_RATE_BYTES_MIN = 1024 * 1024  # per second; below this rate, a stream would time out between two chunks
+RESUME_CREDIT_CHUNKS = 3  # When a snapshot resumes, the digests of this many chunks are compared at a time.
+PARTIAL_SNAPSHOT_TTL_MS = 600_000  # A partly received snapshot is kept for this time without a new stream.
+# Snapshots get at least this many bytes per second. At a lower rate, a stream would time out between two chunks.
+SNAPSHOT_RATE_BYTES_MIN = 1024 * 1024
 # A checkpoint retains at most this much of a shard's log for voters that have not received its split yet.
 SPLIT_LOG_BYTES_MAX = 8 * 1024 * 1024
 # A node retains at most this much log while a new replica installs a snapshot and catches up.
@@ -145,8 +147,9 @@ LARGE_READS_IN_FLIGHT = 8
 # A process reads at most this much from one socket in one turn of its event loop, so that snapshots do not delay
 # requests.
 DRAIN_BYTES_MAX = 256 * 1024
-PEER_QUEUE_MESSAGES = 10_000
-CLIENT_LANES = 8  # threads of a synchronous client that send and receive by themselves; further ones share frames
+PEER_QUEUE_MESSAGES = 10_000  # The socket to another process queues this many messages.
+# This many threads of a synchronous client send and receive by themselves. Further threads share frames.
+CLIENT_LANES = 8
 # Threads of a synchronous client open at most this many connections of their own, beside the client's one connection to
 # each process.
 LANE_CONNECTIONS_MAX = 64
@@ -154,7 +157,8 @@ LANE_CONNECTIONS_MAX = 64
 # needs it.
 CONNECTED_NODES_MAX = 32
 CONNECTIONS_MAX = 10_000  # A coordinator or node accepts this many connections, and half as many from one address.
-CLIENT_QUEUE_MESSAGES = 512  # replies that one client has not read; further ones are dropped, and the client retries
+# A node keeps this many unread replies for one client. It drops further ones, and the client retries.
+CLIENT_QUEUE_MESSAGES = 512
 # A node keeps at most this much of the replies that one client has not read. It drops further replies, and the client
 # retries.
 SEND_BUFFER_BYTES_PER_CLIENT_MAX = 8 * 1024 * 1024
@@ -164,7 +168,7 @@ SEND_BUFFER_BYTES_MAX = 256 * 1024 * 1024
 SEND_BUFFER_BYTES_MIN = 1024 * 1024  # A shrunken buffer holds this much, or one larger reply.
 # A node keeps at most this much of unsent messages for another node. Further messages are dropped and sent again later.
 SEND_BUFFER_BYTES_PER_PEER_MAX = 64 * 1024 * 1024
-SEND_BUFFER_TRACKED_BYTES = 256 * 1024  # precision with which unread bytes are tracked
+SEND_BUFFER_TRACKED_BYTES = 256 * 1024  # The unread bytes of a connection are tracked with this precision.
 # A client takes this many frames from one node before it has processed them. The node keeps the others.
 UNREAD_REPLY_FRAMES = 16
 RECEIVE_BYTES = 4 * 1024 * 1024  # A client processes this much of one node's replies in one turn.
@@ -174,33 +178,34 @@ RECEIVE_BYTES = 4 * 1024 * 1024  # A client processes this much of one node's re
 # All queries, cursors, transactions, Redis commands and HTTP replies of a process share this much memory. So do its
 # connections, above their own share. When it is used up, large requests get error 146, LOADING or 429.
 WORK_BYTES_MAX = 512 * 1024 * 1024
-WORK_RESERVE_BYTES = 64 * 1024 * 1024  # the last part of WORK_BYTES_MAX, which only small work can use
-SMALL_WORK_BYTES = 64 * 1024
+WORK_RESERVE_BYTES = 64 * 1024 * 1024  # Only small work can use this last part of WORK_BYTES_MAX.
+SMALL_WORK_BYTES = 64 * 1024  # Work that needs at most this much memory counts as small.
 
 # Time, in milliseconds.
 HEARTBEAT_MS = 100
-COMMIT_NOTIFY_MS = 100  # a commit without a following append is announced at the next multiple of this
+# If no append follows a commit, the leader announces the commit at the next multiple of this time.
+COMMIT_NOTIFY_MS = 100
 # Entries go to all voters if they are not committed by this time, or much later than usual.
 THRIFTY_TIMEOUT_MS = 10
 # A leader can defer log entries for a voter that its majority does not need. When this much is deferred, it sends the
 # entries, whether they are committed or not.
 THRIFTY_BYTES_MAX = 64 * 1024
-ELECTION_MS_MIN = 600  # a follower waits for this to twice this
+ELECTION_MS_MIN = 600  # A follower's election timeout lies between this time and twice this time.
 LEASE_MS = 500
-LEASE_DRIFT_MS = 50  # maximum difference of two clocks over one lease (10 %)
-HIBERNATE_AFTER_MS = 1_000  # a shard without requests for this long hibernates: its heartbeats stop
-REGISTER_MS = 250  # interval of a node's heartbeats to the coordinator
-NODE_DOWN_MS = 1_500  # a node without heartbeats for this long is marked down
+LEASE_DRIFT_MS = 50  # Two clocks may drift apart by this much during one lease (10 %).
+HIBERNATE_AFTER_MS = 1_000  # A shard without requests for this long hibernates: its heartbeats stop.
+REGISTER_MS = 250  # A node sends heartbeats to the coordinator at this interval.
+NODE_DOWN_MS = 1_500  # A node without heartbeats for this long is marked down.
 # The grace period, for which a node may be down before its replicas are rebuilt elsewhere, can be set to at most this
 # time.
 GRACE_MS_MAX = 7 * 24 * 3_600_000
 
 # Read caches. Above a limit, reads are served but not cached.
-CACHE_RENEW_MS = 150  # how often a cache renews its leases
-CACHE_IDLE_MS = 2_000  # a cache gives up the keys of a shard that it has not read for this long
+CACHE_RENEW_MS = 150  # A cache renews its leases at this interval.
+CACHE_IDLE_MS = 2_000  # A cache releases the keys of a shard that it has not read for this long.
 CACHE_BYTES_MIN = 4_096  # A read cache has at least this size.
-CACHE_ROW_BYTES = 384  # what a cache counts for a row, beside its key and value
-CACHE_HITS_MIN = 2  # a key that another client writes after fewer hits is not cached for CACHE_BYPASS_MS
+CACHE_ROW_BYTES = 384  # A cache counts this much for each row, beside its key and value.
+CACHE_HITS_MIN = 2  # If a cached key is written after fewer hits than this, it is not cached for CACHE_BYPASS_MS.
 CACHE_BYPASS_MS = 10_000
 # A read cache remembers this many keys that it does not cache because other clients write them often.
 CACHE_BYPASSED_KEYS_MAX = 4_096
@@ -213,8 +218,8 @@ GRANTS_PER_HOLDER_MAX = 100_000
 GRANT_BYTES_PER_NODE_MAX = 64 * 1024 * 1024
 
 # Reservations, by which a repeated transaction delays other writes. Above a limit, it runs without one.
-RESERVATION_MS = 1_000  # the longest time of a reservation, and the longest wait of a write for reservations
-RESERVATION_WAIT_MS = 3_000  # the longest wait of a transaction for its reservation
+RESERVATION_MS = 1_000  # A reservation lasts at most this long, and a write waits at most this long for reservations.
+RESERVATION_WAIT_MS = 3_000  # A transaction waits at most this long for its reservation.
 # A transaction that is repeated after a conflict reserves at most this many keys, which delays other writes to them.
 RESERVED_KEYS_MAX = 10_000
 # A repeated transaction reserves at most this many ranges in one request to a shard. More are replaced by one range
@@ -232,35 +237,38 @@ MOVES_PER_NODE_MAX = 64  # The setting for how many replicas move to or from one
 REPAIRS_PER_NODE_MAX = 8  # One node rebuilds this many lost replicas at a time, even if the setting for moves is lower.
 
 # Splits of shards of range tables. The cluster settings can change these defaults.
-SPLIT_BYTES = 64 * 1024 * 1024  # larger shards are split; this size doubles as the cluster gets more shards
-SPLIT_DOUBLING_SHARDS_PER_NODE = 256  # the split size doubles with each this many shards for each node
+SPLIT_BYTES = 64 * 1024 * 1024  # Larger shards are split. This size doubles as the cluster gets more shards.
+# The split size doubles each time the cluster gains this many shards for each node.
+SPLIT_DOUBLING_SHARDS_PER_NODE = 256
 # The size at which shards split doubles each time the cluster gains 256 shards for each node, or this many shards if
 # that is fewer.
 SPLIT_DOUBLING_SHARDS_MAX = 4_096
 # The size at which shards split doubles as the cluster grows, up to this size.
 SPLIT_BYTES_DOUBLED_MAX = 8 * 1024 * 1024 * 1024
-SPLIT_BYTES_MIN = 64 * 1024
-SPLIT_REQUESTS = 1_000  # per second; shards with more requests may be split
+SPLIT_BYTES_MIN = 64 * 1024  # The split size cannot be set below this.
+SPLIT_REQUESTS = 1_000  # A shard with more requests per second may be split.
 
 # Merges of shards of range tables. The cluster settings can change these defaults.
-MERGE_BYTES = 16 * 1024 * 1024  # larger shards are not merged
-HOT_MS = 20_000  # a shard above SPLIT_REQUESTS for this long is split
-COLD_MS = 3_600_000  # neighbours that are small and idle for this long are merged
+MERGE_BYTES = 16 * 1024 * 1024  # Larger shards are not merged.
+HOT_MS = 20_000  # A shard that stays above SPLIT_REQUESTS for this long is split.
+COLD_MS = 3_600_000  # Neighbouring shards that are small and idle for this long are merged.
 
 # Leaders of nodes that compete for the cores of a machine gather on one of them.
-GATHER_REQUESTS = 100  # per second; with fewer, the nodes of a machine are at rest
+GATHER_REQUESTS = 100  # With fewer requests per second, the nodes of a machine count as being at rest.
 GATHER_AFTER_MS = 2_000  # The leaders gather after the nodes have competed for this long.
 GATHER_HOLD_MS = 90_000  # After this long without competition, the leaders spread again.
 IDLE_CPU_REPORT_MS = 10_000  # A node at rest reports its processor use at this interval.
 
 # Disk.
 LOG_SEGMENT_BYTES = 32 * 1024 * 1024
-LOG_CHECKPOINT_BYTES = 64 * 1024 * 1024  # log size since the last checkpoint that triggers the next one
-DISK_STALL_MS = 1_000  # a flush that takes longer makes the node transfer its leaderships
-BOOKKEEPING_BYTES = 1024 * 1024  # a full table accepts bookkeeping on each node up to this plus its quota (rule 53)
+LOG_CHECKPOINT_BYTES = 64 * 1024 * 1024  # A checkpoint begins when the log has grown by this much since the last one.
+DISK_STALL_MS = 1_000  # If a flush takes longer, the node transfers its leaderships.
+# On each node, a full table accepts bookkeeping writes up to its quota plus this much (rule 53).
+BOOKKEEPING_BYTES = 1024 * 1024
 # On a full disk, renewals and bookkeeping can use this much of the reserve (rule 6).
 FULL_DISK_BOOKKEEPING_BYTES = 8 * 1024 * 1024
-DISK_RESERVE_BYTES = 64 * 1024 * 1024  # the least free space that a node keeps; it grows with the data (rule 6)
+# A node keeps at least this much disk space free. The reserve grows with the data (rule 6).
+DISK_RESERVE_BYTES = 64 * 1024 * 1024
 
 assert LEASE_MS + LEASE_DRIFT_MS < ELECTION_MS_MIN, "a lease must end before another leader can be elected (rule 8)"
 assert HEARTBEAT_MS * 3 < LEASE_MS, "one lost heartbeat must not cost the lease"

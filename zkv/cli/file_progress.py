@@ -18,20 +18,20 @@ T = TypeVar("T")
 
 
 class ReportProgress(Protocol):
-    """Called with the number of rows so far."""
+    """A function that updates a progress bar with the number of rows so far."""
 
     def __call__(self, rows: int) -> None: ...
 
 
 class Position(Protocol):
-    """Something that is being read."""
+    """An input that can tell how many bytes were read from it."""
 
     def tell(self) -> int: ...
 
 
 @contextmanager
 def writing(path: str, *, mode: int = 0o666) -> Iterator[BinaryIO]:
-    """Open stdout for "-", or else a `whole_file`."""
+    """Open stdout for "-", or else a file that replaces the one at `path` only when it is complete."""
     if path == "-":
         yield data_output()
     else:
@@ -41,7 +41,7 @@ def writing(path: str, *, mode: int = 0o666) -> Iterator[BinaryIO]:
 
 @contextmanager
 def writing_with_seeks(path: str) -> Iterator[BinaryIO]:
-    """As `writing`. Stdout, a pipe or a device gets the bytes at the end, from a temporary file."""
+    """Open an output that supports `seek`. For stdout, a pipe or a device, a temporary file is copied at the end."""
     is_file = path != "-" and (Path(path).is_file() or not Path(path).exists())
     with writing(path) as target:
         if is_file:

@@ -45,9 +45,10 @@ EXIT_CODES: dict[type[errors.ZkvError], int] = {
 
 
 class _Command(NamedTuple):
-    """Location of a command function or a command group. `epilog` is printed below the help.
+    """Where to import a command or a group of commands from, and how `zkv --help` lists it.
 
-    `summary` repeats the first paragraph of its help, so that `zkv --help` lists the command without importing it.
+    `summary` repeats the first paragraph of the command's help, so that `zkv --help` need not import the command.
+    `panel` is the heading under which it is listed, and `epilog` is printed below its own help.
     """
 
     module: str
@@ -239,7 +240,7 @@ def run(arguments: list[str]) -> int:
 
 
 def _escape_output(command: Any) -> None:
-    """Let each command run with `escaping_output`. The help is printed before, and keeps its colours."""
+    """Make each command escape control characters on a terminal. Help is printed earlier, and keeps its colours."""
     if command.callback is not None:
         command.callback = escaping_output()(command.callback)
     for inner in getattr(command, "commands", {}).values():
@@ -255,7 +256,10 @@ def _usage_error(error: typer.TyperException, arguments: list[str]) -> str:
 
 
 def _fail(line: str, code: int, arguments: list[str]) -> int:
-    """The line can quote a connection string that stands in the wrong place."""
+    """Print an error as one line and return the exit code.
+
+    Passwords are removed, since the line can quote arguments.
+    """
     line = without_passwords(
         line, [*arguments, *(text for name, text in os.environ.items() if name.startswith("ZKV_"))]
     )

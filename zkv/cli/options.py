@@ -142,7 +142,10 @@ def _use_keys(context: object, parameter: object, path: str | None) -> None:
 
 
 def _use_target(context: object, parameter: object, address: str) -> str:
-    """Return the addresses of a connection string alone, so that its password gets into no output or command line."""
+    """Apply the login and keys of a connection string, and return only its addresses.
+
+    The command never sees the password, so it cannot get into any output or command line.
+    """
     del context, parameter
     if not isinstance(address, str) or not address:
         return address
@@ -174,7 +177,7 @@ def _ask_password(user: str) -> str:
 
 
 def access_problems(addresses: Iterable[str]) -> list[str]:
-    """What other hosts can do at the addresses of the cluster, if this command has reached it without keys."""
+    """Return a warning if the cluster accepts connections without keys at an address that other hosts can reach."""
     from zkv.net.keys import PROCESS_KEYS
     from zkv.server.exposure import open_access
 

@@ -1,4 +1,7 @@
-"""Keeps the text of users from controlling a terminal. A pipe or a file gets all bytes unchanged."""
+"""Escapes control characters in output, so that stored data cannot control a terminal.
+
+A pipe or a file gets all bytes unchanged.
+"""
 
 import codecs
 import io
@@ -29,7 +32,7 @@ def _escape(found: re.Match[str]) -> str:
 
 
 class _Escaping(io.RawIOBase):
-    """Writes to a terminal. A character can arrive in two writes."""
+    """Escapes the bytes written to it and passes them to a terminal. One character can arrive in two writes."""
 
     def __init__(self, terminal: TextIO) -> None:
         self._terminal = terminal
@@ -49,7 +52,7 @@ class _Escaping(io.RawIOBase):
         return memoryview(data).nbytes
 
     def close(self) -> None:
-        """The terminal stays open."""
+        """Write any incomplete character. The terminal itself stays open."""
         super().close()
         self._show(self._decoder.decode(b"", final=True))
 
@@ -82,6 +85,6 @@ def escaping_output() -> Iterator[None]:
 
 
 def unescaped_output() -> TextIO:
-    """Stdout for the colours of zkv itself."""
+    """Return stdout without the escaping, for zkv's own colours."""
     sys.stdout.flush()
     return sys.stdout.terminal if isinstance(sys.stdout, _Output) else sys.stdout

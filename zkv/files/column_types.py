@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 from zkv.errors import InvalidRequest
 
 _INT64_MAX: Final = 2**63 - 1
-_CHARACTERS_MAX: Final = 64  # of a number
+_CHARACTERS_MAX: Final = 64  # a longer cell is never a number
 _SHOWN_CHARACTERS_MAX: Final = 40
 _SPACES: Final = " \u00a0\u202f\u2009'\u2019"  # between thousands; apostrophes in Switzerland
 _AROUND: Final = r"[-+\u2212()$€£¥%\s]*"
@@ -19,14 +19,17 @@ _LIKE_A_NUMBER: Final = re.compile(rf"{_AROUND}[\d.,{_SPACES}]*\d(?:[eE][-+]?\d+
 
 
 class Mark(StrEnum):
-    """What stands before the decimals."""
+    """The decimal mark of a number."""
 
     point = "point"
     comma = "comma"
 
 
 def _grammar(mark: str, other: str) -> re.Pattern[str]:
-    """A leading zero or plus sign makes text, as in a postal code or phone number."""
+    """Return the pattern of numbers with this decimal mark.
+
+    A cell with a leading zero or plus sign does not match, because it may be a postal code or a phone number.
+    """
     grouped = rf"[1-9][0-9]{{0,2}}(?P<group>[{other}{_SPACES}])[0-9]{{3}}(?:(?P=group)[0-9]{{3}})*"
     whole = rf"0|[1-9][0-9]*|{grouped}|(?=[{mark}][0-9])"
     return re.compile(rf"[-\u2212]?(?:{whole})(?P<decimals>(?:[{mark}][0-9]+)?(?:[eE][-+]?[0-9]{{1,3}})?)")
@@ -36,7 +39,7 @@ _GRAMMARS: Final = {Mark.point: _grammar(".", ","), Mark.comma: _grammar(",", ".
 
 
 class _Number(NamedTuple):
-    """`text`: as Python reads it. `group`: what stood between its thousands."""
+    """A parsed cell. `text` is the number in Python's syntax, and `group` is its thousands separator, or ""."""
 
     text: str
     has_decimals: bool
@@ -44,7 +47,10 @@ class _Number(NamedTuple):
 
     @property
     def fits_a_float(self) -> bool:
-        """Whether a float has all its digits. Programs write floats in the shortest way, or with 17 digits."""
+        """Whether a float keeps all digits of the number.
+
+        Programs print floats in the shortest form or with 17 digits.
+        """
         value = float(self.text)
         is_short = len(self.text) <= 15 and "e" not in self.text
         return is_short or Decimal(self.text) in (
@@ -63,7 +69,12 @@ def _number(text: str, mark: Mark) -> _Number | None:
 
 
 class _Interpretation:
-    """The cells so far, read with one decimal mark. Each text names the first cell of its kind; "": there is none."""
+    """What the cells of a column have shown so far, when they are read with one decimal mark.
+
+    Each text field quotes the first cell of its kind for a message, or is "". `no_number` is a cell that does not
+    parse. `no_integer` exceeds 64 bits, and `no_float` would lose digits as a float. `grouped` has spaces or points
+    between its thousands.
+    """
 
     def __init__(self) -> None:
         self.no_number = self.no_integer = self.no_float = self.grouped = ""
@@ -83,7 +94,11 @@ class _Interpretation:
 
 
 class Column:
-    """`add` gets all cells, `decide` chooses the type, and `convert` then gives the values. `mark` None: unknown."""
+    """Infers the type of one column, and converts its cells.
+
+    Call `add` for every cell, then `decide` once, and then `convert` for each cell. If `mark` is None, the decimal mark
+    is inferred too.
+    """
 
     def __init__(self, name: str, mark: Mark | None) -> None:
         self.name = name
@@ -113,9 +128,10 @@ class Column:
         return self._possible() == [Mark.comma] and self._readings[Mark.comma].has_decimals
 
     def decide(self, *, expects_points: bool) -> str:
-        """Choose the type, and return what the user must know of it, or "". Raises InvalidRequest if it is ambiguous.
+        """Choose the type, and return a note on it for the user, or "". Raises InvalidRequest if it is ambiguous.
 
-        `expects_points`: nothing in the file hints at decimal commas, so 1.300 is as programs write it.
+        `expects_points` says that nothing in the file hints at decimal commas. A cell such as 1.300 is then read as
+        1.3.
         """
         possible, remark = self._possible(), ""
         if not self._has_numbers:

@@ -1,8 +1,9 @@
 """Encodes and decodes rows as csv (RFC 4180).
 
-`zkv export` writes two columns without a header, and invalid UTF-8 unchanged. `DLE b` before a key states that the row
-has exactly these bytes, if an import could take it for text in another encoding, or for guarded text. In a file for
-spreadsheets, DLE and a guard state the same of the row without its guards.
+`zkv export` writes two columns without a header, and leaves invalid UTF-8 unchanged. An import could mistake some rows
+for text in another encoding, or for text with formula guards (see `formula_guards`). The export marks these rows with
+`DLE b` before the key, where DLE is the byte 0x10; the import then keeps their bytes exactly. In a file for
+spreadsheets, the mark is DLE and a guard: the import removes the guards, and keeps all other bytes.
 """
 
 import csv
@@ -42,7 +43,10 @@ _LONG_KEY = re.compile(f'{_LONG_START}({_IN_QUOTES.pattern})","')
 
 
 class _Record(NamedTuple):
-    """The fields of one row, or the reason why there are none. With `parts` of a value, the only field is its key."""
+    """The fields of one csv row, or in `fault` the reason why it cannot be parsed.
+
+    For a row with a large value, `fields` has only the key, and `parts` yields the value.
+    """
 
     number: int
     fields: list[str]
@@ -58,13 +62,13 @@ def write_csv(key: bytes, value: bytes) -> bytes:
 
 
 def write_spreadsheet(key: bytes, value: bytes) -> bytes:
-    """As `write_csv`, but a spreadsheet finds no formula in the line."""
+    """Return the row as `write_csv` does, but with guards so that a spreadsheet runs no cell as a formula."""
     is_marked = has_other_encoding(key, value) or key.startswith(EXACT[:1])
     return _line(_EXACT_GUARDED * is_marked + guarded(_text(key)), guarded(_text(value)))
 
 
 def refuse_long_row(key: bytes, parts: Iterable[bytes]) -> Iterator[bytes]:
-    """Raises InvalidRequest: a spreadsheet would cut the value, and read its rest as cells without guards."""
+    """Raise InvalidRequest, because a spreadsheet would cut a large value and read its rest as unguarded cells."""
     what = (
         f"the value of {_text(key)!r} is too large for a spreadsheet: it has more than {limits.VALUE_BYTES_MAX:,} bytes"
     )
@@ -90,7 +94,7 @@ def write_long_csv(key: bytes, parts: Iterable[bytes]) -> Iterator[bytes]:
 
 
 def csv_layout(source: io.BufferedReader, reading: Reading) -> Layout:
-    """The layout, by the head of the file. Raises InvalidRequest if it is ambiguous."""
+    """Infer the layout from the beginning of the file. Raises InvalidRequest if it is ambiguous."""
     head = source.peek()
     return layout_of(_text(head), reading, is_whole=len(head) < HEAD_BYTES)
 
@@ -120,7 +124,7 @@ def read_csv(source: io.BufferedReader, reading: Reading) -> Iterator[Line]:
 
 
 def _fields_without_guards(record: _Record) -> _Record:
-    """For a file with named columns, which has no marks."""
+    """Remove the formula guards from all fields. This is for files with named columns, whose rows have no marks."""
     return record._replace(fields=list(map(unguarded, record.fields)))
 
 
@@ -184,7 +188,7 @@ def _check_text(record: _Record, reading: Reading) -> None:
 
 
 class _LongRow(Exception):
-    """The row is one of `write_long_csv`. `begun`: its text so far, from the value on."""
+    """Raised when the reader finds a row of `write_long_csv`. `begun` is the text of its value that was read so far."""
 
     def __init__(self, key: str, begun: str) -> None:
         super().__init__(key)
@@ -193,7 +197,10 @@ class _LongRow(Exception):
 
 
 class _Lines:
-    """The input of a csv reader. `quotes`: those of the present row. Raises _LongRow if `has_long_rows`."""
+    """Feeds lines to a csv reader, and counts the lines and the quotes of the current row.
+
+    With `has_long_rows`, a row with a large value raises _LongRow, and `value_parts` then streams that value.
+    """
 
     def __init__(self, text: io.TextIOWrapper, number: int, *, has_long_rows: bool) -> None:
         self.number = number  # of the last line

@@ -24,7 +24,7 @@ Rows = list[list[str]]
 
 
 class Layout(NamedTuple):
-    """How the rows of a file are written. `skipped`: lines before the first row."""
+    """How the rows of a csv file are written. `skipped` is the number of lines before the first row."""
 
     delimiter: str
     skips_spaces: bool  # after a delimiter
@@ -35,7 +35,7 @@ class Layout(NamedTuple):
 def layout_of(head: str, reading: Reading, *, is_whole: bool) -> Layout:
     """Return the layout. Raises InvalidRequest if the file is ambiguous and no option settles it.
 
-    `head`: the beginning of the file, and perhaps all of it.
+    `head` is the beginning of the file, and `is_whole` says that it is the whole file.
     """
     if reading.key is not None and reading.header is False:
         raise InvalidRequest("--key names a column of the header", advice="use --key without --no-header")
@@ -79,7 +79,7 @@ def has_titles(key: str, value: str) -> bool:
 
 
 def _check_spaces(head: str, delimiter: str, *, is_whole: bool) -> None:
-    """Raises InvalidRequest if a space follows most delimiters: it can be part of the text or not."""
+    """Raise InvalidRequest if a space follows the delimiter in most rows: it may or may not belong to the text."""
     kept = _rows(head, delimiter, is_whole=is_whole)
     omitted = _rows(head, delimiter, is_whole=is_whole, skips_spaces=True)
     if len(kept) > 1 and sum(map(ne, kept, omitted)) * 2 > len(kept):
@@ -114,7 +114,7 @@ def _check_header(rows: Rows) -> None:
 def _is_header(rows: Rows, head: str) -> bool:
     """Whether the first row names the columns: by common titles, or because all other keys are numbers."""
     first, _, second = head.partition("\n")
-    if first.startswith('"') and not second.startswith('"'):  # `zkv export` writes titles that are a row like this
+    if first.startswith('"') and not second.startswith('"'):  # `zkv export` quotes a data row that looks like titles
         return False
     keys = [row[0] for row in rows[1:]]
     is_word = rows[0][0].strip().isidentifier()
@@ -133,7 +133,11 @@ def _rows(head: str, delimiter: str, *, is_whole: bool, skips_spaces: bool = Fal
 
 
 def _delimiter(head: str, *, is_whole: bool) -> str:
-    """Return the only delimiter with which all rows have equally many columns, or else that of most rows."""
+    """Infer the delimiter. Raises InvalidRequest if several fit.
+
+    A delimiter fits if it gives all rows the same number of columns. If none does, one fits that divides most rows. The
+    default is the comma.
+    """
     rows_of = {one: _rows(head, one, is_whole=is_whole) for one in _DELIMITERS}
     likely = [one for one, rows in rows_of.items() if _is_regular(rows) and not _has_stray_quotes(head, one)]
     if not likely:

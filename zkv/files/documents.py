@@ -30,7 +30,10 @@ class DocumentLine(NamedTuple):
 
 
 class Typing(NamedTuple):
-    """How the columns of a csv file get their types. `mark` None: as each column shows. `texts`: these stay text."""
+    """The options that decide the types of csv columns.
+
+    `mark` is the decimal mark, or None to infer it for each column. The columns in `texts` stay text.
+    """
 
     mark: Mark | None = None
     texts: tuple[str, ...] = ()
@@ -164,7 +167,7 @@ def _cell(value: object) -> str:
 
 
 def _csv_line(cells: list[str], form: Format) -> bytes:
-    """With quotes around all cells, if one has what an import could take for the delimiter."""
+    """Encode one csv line. All cells are quoted if one contains what an import could mistake for the delimiter."""
     cells = list(map(guarded if form is Format.spreadsheet else escaped, cells))
     has_delimiter = any(cell.startswith(" ") or ";" in cell or "\t" in cell or "|" in cell for cell in cells)
     out = io.StringIO()

@@ -18,7 +18,7 @@ _MARKS = (
 
 
 def utf8_source(source: BinaryIO, encoding: str | None) -> io.BufferedReader:
-    """Return the file as UTF-8 without a byte order mark. `peek` returns its head.
+    """Return the file as a UTF-8 stream without a byte order mark. Its `peek` returns the beginning of the file.
 
     Without an encoding, the byte order mark decides, and bytes that are invalid UTF-8 are kept. Raises InvalidRequest
     if the encoding is unknown or does not fit.
@@ -71,7 +71,11 @@ def _is_text(head: bytes, encoding: str) -> bool:
 
 
 class _Utf8(io.RawIOBase):
-    """The head and the rest of a source as UTF-8. `encoding` None: keep the bytes. `skip`: a prefix to omit."""
+    """Converts a source to UTF-8 while it is read.
+
+    `head` has the bytes that were already read from the source. With `encoding` None, the bytes are kept. The prefix
+    `skip` is omitted.
+    """
 
     def __init__(self, source: BinaryIO, head: bytes, encoding: str | None = None, skip: bytes = b"") -> None:
         self._source = source

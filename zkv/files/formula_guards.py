@@ -1,6 +1,7 @@
 """Keeps a spreadsheet from running text of a csv file as a formula, in a way that an import can undo.
 
-The guard is an apostrophe and a word joiner, which is invisible. It tells our apostrophes from those of the data.
+A guard is put before such text: an apostrophe and an invisible word joiner (U+2060). By the word joiner, an import
+tells a guard from an apostrophe in the data.
 """
 
 import re

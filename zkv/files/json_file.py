@@ -107,7 +107,10 @@ def _long_row(number: int, text: bytes, rest: Iterator[bytes]) -> Line:
 
 
 def _decoded_parts(chunks: Iterable[bytes]) -> Iterator[bytes]:
-    """Raises ValueError. The last bytes wait, since they can be the end of the object."""
+    """Decode the chunks of a base64 value. Raises ValueError.
+
+    The last bytes of each chunk are held back, because they can be the end of the JSON object.
+    """
     waiting = b""
     for chunk in chunks:
         text = waiting + chunk

@@ -14,7 +14,8 @@ from zkv.files.row import Line
 
 _BATCH_LINES = 500
 _BATCH_BYTES = limits.BATCH_BYTES_MAX // 4
-_WAITING_LINES_MAX = 100 * _BATCH_LINES  # of a batch that waits for earlier writes of its keys
+# a batch that waits for earlier writes of its keys absorbs at most this many lines
+_WAITING_LINES_MAX = 100 * _BATCH_LINES
 _OUTSTANDING = 8  # batches in flight: enough to keep every leader busy while the next rows are read
 _ERRORS_KEPT = 100_000
 
@@ -38,11 +39,13 @@ class _Batch:
 
 
 class Loader:
-    """Writes rows with several batches in flight.
+    """Writes the rows of a file to a table, with several batches in flight.
+
+    Invariant: no key is in two batches in flight, so the last line with a key determines its value.
 
     `stored` counts the acknowledged rows, and `errors` has the line and the reason of each rejected row. `failure` is
-    set if the cluster does not answer, and `refusal` if the file as a whole cannot be read. Loading stops then, and
-    after Ctrl-C.
+    set if the cluster does not answer, and `refusal` if the file as a whole cannot be read. Loading stops in both
+    cases, and after Ctrl-C.
     """
 
     def __init__(self, driver: CallbackClient, table: str, is_interrupted: Callable[[], bool]) -> None:

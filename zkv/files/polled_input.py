@@ -1,4 +1,4 @@
-"""A pipe or terminal as input of a command that uses a client in the same thread."""
+"""Reads a pipe or terminal without stalling a client that runs in the same thread."""
 
 import io
 import os
@@ -13,9 +13,9 @@ class InputStopped(Exception):
 
 
 class PolledInput(io.RawIOBase):
-    """While the source has no data, the client sends, retries and receives.
+    """An input stream that lets the client send, retry and receive while it waits for data.
 
-    `on_pause` is called when there is no data at the moment. `stops` tells whether to raise InputStopped.
+    `on_pause` is called when a read has to wait. If `stops` returns True during the wait, the read raises InputStopped.
     """
 
     def __init__(
@@ -27,7 +27,7 @@ class PolledInput(io.RawIOBase):
         self._stops = stops
 
     def readable(self) -> bool:
-        """As RawIOBase has it."""
+        """Return True: the stream can be read."""
         return True
 
     def readinto(self, buffer: bytearray | memoryview) -> int:  # type: ignore[override]  # wider in typeshed

@@ -7,18 +7,18 @@ from typing import IO, Final, NamedTuple
 from zkv import limits
 from zkv.errors import InvalidRequest
 
-_LINE_MAX = 8 * limits.VALUE_BYTES_MAX  # bytes or characters of a line in memory
+_LINE_MAX = 8 * limits.VALUE_BYTES_MAX  # at most this many bytes or characters of one line are read at once
 _CONTROL = re.compile(rb"[\x00-\x08\x0e-\x19\x7f]")  # text files have none
 _BYTE_ORDER_MARKS = (b"\xef\xbb\xbf", b"\xff\xfe", b"\xfe\xff")
-ALL_FIELDS: Final = ""
+ALL_FIELDS: Final = ""  # as `Reading.key`: no field is the key
 EXACT: Final = b"\x10b"  # before a key: the row has exactly these bytes
 
 
 class Line(NamedTuple):
     """One row of a file. `fault` is the reason why the line is not a valid row, or an empty string.
 
-    `parts`: the value of a very long line, which `value` then only describes. Read them before the next line. They can
-    raise ValueError.
+    For a very long line, `parts` yields the value and `value` is only a placeholder. Read the parts before the next
+    line; that can raise ValueError.
     """
 
     number: int
@@ -29,10 +29,10 @@ class Line(NamedTuple):
 
 
 class Reading(NamedTuple):
-    """How to read a file. None: as the file shows it.
+    """The options that say how to read a file. An option that is None is inferred from the file.
 
-    `encoding`: the name of a codec, or BINARY. `key`: the column or field that has the key; the others are the value.
-    With ALL_FIELDS, all of them are the value, and the key has no meaning.
+    `encoding` is the name of a codec, or BINARY. `key` names the column or field with the key, and the others become
+    the value. If `key` is ALL_FIELDS, all fields become the value, and the row's key has no meaning.
     """
 
     encoding: str | None = None

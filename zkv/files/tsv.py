@@ -102,7 +102,11 @@ def _long_row(number: int, text: bytes, rest: Iterator[bytes], *, is_windows: bo
 
 
 def _unescaped_parts(chunks: Iterable[bytes], before_newline: bytes) -> Iterator[bytes]:
-    """Raises ValueError. The last two bytes wait, since they can be the line end. No escape is cut in two."""
+    """Unescape the chunks of a large value. Raises ValueError.
+
+    The last two bytes of a chunk are held back, because they can be the line end. So is a DLE whose escape continues in
+    the next chunk.
+    """
     waiting = b""
     try:
         for chunk in chunks:
@@ -137,7 +141,11 @@ def _check_line_ends(head: bytes) -> None:
 
 
 def _has_quotes(key: bytes, value: bytes, *, is_windows: bool) -> bool:
-    """Whether a field looks quoted by a spreadsheet. A value in quotes can also be JSON, without TAB and `""` in it."""
+    """Whether a field looks as if a spreadsheet had quoted it.
+
+    A quoted value can also be a JSON string. So outside files from Windows, a value with paired quotes counts only if
+    it contains a TAB or a doubled quote.
+    """
     if not key.startswith(b'"') and not value.startswith(b'"'):
         return False
     if is_windows or _QUOTED.fullmatch(key):

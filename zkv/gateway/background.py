@@ -1,4 +1,4 @@
-"""Work that a gateway does for as long as it runs."""
+"""Helpers for the periodic tasks that a gateway runs in the background."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -8,7 +8,7 @@ from zkv.gateway import client_log
 from zkv.net import machine
 
 _PAUSE_S: Final = 1.0
-_EARLY_S: Final = 0.005  # a timer can end that much before its time
+_EARLY_S: Final = 0.005  # a timer can fire this much too early
 
 
 def until_multiple_s(period_s: float) -> float:
@@ -22,7 +22,10 @@ def until_multiple_s(period_s: float) -> float:
 
 
 def keep_running(protocol: str, work: Callable[[], Awaitable[None]]) -> "asyncio.Task[None]":
-    """Run `work` in a task. After an unexpected error it begins again, so that a bug does not end it unnoticed."""
+    """Run `work` in a task.
+
+    After an unexpected error, log it and start `work` again, so that no bug ends it unnoticed.
+    """
 
     async def run() -> None:
         while True:

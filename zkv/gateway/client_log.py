@@ -1,4 +1,7 @@
-"""Log lines that clients can cause. A gateway writes one line of a kind each minute, so clients cannot fill a disk."""
+"""Writes the log lines that clients can cause, at a limited rate so that clients cannot fill a disk.
+
+Each line has a kind. A gateway writes at most one line of each kind in a minute.
+"""
 
 import logging
 from pathlib import Path
@@ -21,7 +24,11 @@ class UnexpectedError(ZkvError):
 
 
 def warn(kind: str, text: str) -> None:
-    """Log what a client has caused. `kind` has few different values, and nothing that a client sent."""
+    """Log a warning that a client has caused.
+
+    The rate limit keeps a record for each `kind`. So `kind` must have few different values, and contain no text from a
+    client.
+    """
     log.warning("%s", _one_line(text), extra={"kind": kind})
 
 
@@ -45,7 +52,10 @@ def _one_line(text: str) -> str:
 
 
 class RateLimit(logging.Filter):
-    """Drops the lines of this module that follow one of their kind too soon. The next line has their number."""
+    """A log filter that lets one line of each kind pass in LOG_PAUSE_S.
+
+    The next line that passes says how many were dropped. Lines without a kind always pass.
+    """
 
     def __init__(self) -> None:
         super().__init__()

@@ -12,7 +12,10 @@ from zkv.monitoring.gateways import Gateway
 
 
 async def read_cluster_state(client: AsyncClient, statuses: Mapping[str, Statistics | None]) -> ClusterState:
-    """The state with the gateways. This gateway is among them also if their table cannot be read. Raises ZkvError."""
+    """Return the state of the cluster, including its gateways. Raises ZkvError.
+
+    This gateway is always listed, even if the table with the gateways' reports cannot be read.
+    """
     state = await run_async(client.ask, with_gateways(state_of(statuses, await client.shard_map())), GATEWAYS_S)
     reporter = REPORTERS.get(client)
     if reporter is None:

@@ -17,11 +17,12 @@ COMMAND_BEFORE_LOGIN_BYTES_MAX = 64 * 1024
 # This limits the memory of all connections of a gateway. Above it, those without a login are closed first, then the
 # largest.
 GATEWAY_BYTES_MAX = 256 * 1024 * 1024
-CONNECTIONS_SHARE_BYTES = 64 * 1024 * 1024  # the connections always get this; more only while zkv.budget has room
+# The connections can always use this much memory. They get more only while zkv.budget has room.
+CONNECTIONS_SHARE_BYTES = 64 * 1024 * 1024
 # This limits the size of the commands that a client sends before it reads its replies. Above it, the gateway reads no
 # more until it does.
 READ_AHEAD_BYTES_MAX = 64 * 1024 * 1024
-# The default of `zkv gateway --cache`. Up to this size, the cached rows are a part of WORK_BYTES_MAX.
+# This is the default of `zkv gateway --cache`. Up to this size, the cached rows are a part of WORK_BYTES_MAX.
 READ_CACHE_BYTES = 32 * 1024 * 1024
 CACHED_READ_KEYS_MAX = 32  # A read of more keys than this skips the gateway's cache, which seldom has all of them.
 
@@ -38,8 +39,8 @@ HANDSHAKES_MAX = 2_000  # This limits the number of TLS handshakes at the same t
 # This limits the number of TLS handshakes of one client address at the same time. Further connections are closed.
 HANDSHAKES_PER_ADDRESS_MAX = 1_000
 
-TIME_SLICE_S = 0.001  # how long the commands of one connection run before the other connections have their turns
-LOG_PAUSE_S = 60.0  # between two log lines of one kind that clients cause
+TIME_SLICE_S = 0.001  # The commands of one connection run for this time before the other connections are served.
+LOG_PAUSE_S = 60.0  # At least this time passes between two log lines of one kind that clients cause.
 
 # Logins
 

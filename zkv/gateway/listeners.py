@@ -28,7 +28,10 @@ def parse_listeners(texts: Iterable[str]) -> list[Listener]:
 
 
 def parse_announced(texts: Iterable[str], listeners: Iterable[Listener]) -> dict[int, Listener]:
-    """Return the addresses of PORT=HOST:PORT by their first port, which one of `listeners` has. Raises StartError."""
+    """Parse the values of `--announce`, each of the form PORT=HOST:PORT. Raises StartError.
+
+    Returns the announced address for each local PORT. That port must belong to one of `listeners`.
+    """
     ports, found = {str(listener.port) for listener in listeners}, {}
     for text in texts:
         port, _, address = text.partition("=")

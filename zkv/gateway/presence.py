@@ -19,7 +19,10 @@ _PUT_S_MAX: Final = 10.0
 
 
 class Renewal(NamedTuple):
-    """The rows expire after `ttl_s`. They are renewed after each `every_s`, by requests that end within `timeout_s`."""
+    """The timing of a `Presence`.
+
+    The rows expire after `ttl_s`, and are renewed every `every_s`. `timeout_s` limits a request that extends a TTL.
+    """
 
     ttl_s: float
     every_s: float
@@ -32,7 +35,13 @@ async def create_settings_table(client: AsyncClient) -> None:
 
 
 class Presence:
-    """`rows` returns the present values. A missing table is created only if it is SETTINGS_TABLE."""
+    """Keeps rows with a TTL in a table while this gateway runs, so that other processes can see the gateway.
+
+    A renewal only extends the TTL of the rows. It writes them again if their values have changed, if one is missing, or
+    if the last renewal has failed. If the gateway crashes, the rows expire.
+
+    `rows` returns the keys and their current values. A missing table is created only if it is SETTINGS_TABLE.
+    """
 
     def __init__(
         self,
@@ -41,7 +50,7 @@ class Presence:
         renewal: Renewal,
         table: str = SETTINGS_TABLE,
     ) -> None:
-        self.failure: ZkvError | None = None  # of the last renewal
+        self.failure: ZkvError | None = None  # the error of the last renewal
         self._client = client
         self._rows = rows
         self._renewal = renewal
@@ -60,7 +69,7 @@ class Presence:
         except NoSuchTable:
             if self._table != SETTINGS_TABLE:
                 raise
-            await create_settings_table(self._client)  # not before: it needs a leading coordinator
+            await create_settings_table(self._client)  # only on demand: it needs a leading coordinator
             await self._put()
 
     async def keep(self, name: str, then: Callable[[], Awaitable[None]] | None = None) -> None:
@@ -79,7 +88,7 @@ class Presence:
                 self.failure = error
 
     async def leave(self) -> None:
-        """Delete the rows, after the end of `keep`."""
+        """Delete the rows. Call this after the task that runs `keep` has ended."""
         with suppress(ZkvError):  # they expire by themselves
             for key in self._rows():
                 await self._client.delete(key, table=self._table, timeout_s=LEAVE_S)
@@ -92,7 +101,7 @@ class Presence:
         self._written, self._renewed_s = rows, began_s
 
     async def _extend(self) -> bool:
-        """Whether all rows were still there."""
+        """Extend the TTL of each row. Returns False if a row no longer exists."""
         began_s, (ttl_s, _, timeout_s) = machine.monotonic_s(), self._renewal
         for key in self._rows():
             if not await self._client.expire(key, ttl_s, table=self._table, timeout_s=timeout_s):

@@ -1,4 +1,7 @@
-"""Answers the port of `zkv gateway --metrics`. Its threads ask, and the event loop of the gateway answers."""
+"""Supplies the metrics and the readiness for the port of `zkv gateway --metrics`.
+
+Threads serve that port. They pass each question to the gateway's event loop, and wait for its answer.
+"""
 
 import asyncio
 from collections.abc import Coroutine
@@ -14,9 +17,10 @@ T = TypeVar("T")
 
 
 class Supervision(NamedTuple):
-    """`metrics`: the address, or "". `drain_s`: how long the gateway serves on after a signal, until a second one.
+    """The options by which a gateway is monitored and stopped.
 
-    `name`: that of the gateway in `zkv status`.
+    `name` is the gateway's name in `zkv status`. `metrics` is the address of `--metrics`, or "". After SIGTERM or
+    SIGINT, the gateway keeps serving for `drain_s`, or until a second signal.
     """
 
     name: str
@@ -25,18 +29,18 @@ class Supervision(NamedTuple):
 
 
 class GatewayProbes:
-    """The metrics and the readiness, as on the HTTP port. Until `begin`, the gateway waits for its cluster."""
+    """Gives the same metrics and readiness as the HTTP port. Until `begin`, it reports that the gateway is starting."""
 
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
         self._overview: Overview | None = None
 
     def begin(self, client: AsyncClient, access: Access) -> None:
-        """The gateway listens on all its addresses."""
+        """Report the real state from now on. Call this when the gateway listens on all its addresses."""
         self._overview = Overview(shared_statuses(client), (), client, access)
 
     def readiness(self, timeout_s: float) -> str | None:
-        """As `Probes.ask`."""
+        """Return why the gateway is not ready, or "" if it is. None means that no answer came in time."""
         return self._ask(self._unready_reason(), timeout_s)
 
     def metrics(self, timeout_s: float) -> bytes | None:

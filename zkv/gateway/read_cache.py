@@ -1,4 +1,7 @@
-"""The read cache of a gateway. Only reads that need nothing but the present rows use it; a hit is linearizable."""
+"""The read cache of a gateway.
+
+A read uses the cache only if it needs nothing but the current rows. A cache hit is linearizable.
+"""
 
 import asyncio
 from typing import Any, TypeVar
@@ -13,7 +16,10 @@ T = TypeVar("T")
 
 
 def ask_cached(client: AsyncClient, read: KeyRequest[T], timeout_s: float) -> "asyncio.Future[T]":
-    """As `client.ask`. After a hit, the future is done. The caller has checked the right to read."""
+    """Answer a read from the cache, or else send it with `client.ask`.
+
+    After a cache hit, the returned future is already done. The caller must have checked the right to read.
+    """
     found: Any = cache_of(client).answer(read) if len(read.items) <= limits.CACHED_READ_KEYS_MAX else MISS
     if found is MISS:
         return client.ask(read, timeout_s=timeout_s)
@@ -23,5 +29,8 @@ def ask_cached(client: AsyncClient, read: KeyRequest[T], timeout_s: float) -> "a
 
 
 def count_in_budget(client: AsyncClient) -> None:
-    """Let the cached rows count for the process. What exceeds the default size needs further memory instead."""
+    """Count the cached rows in the memory budget of the process, up to the default size of the cache.
+
+    A larger cache needs memory in addition to that budget.
+    """
     PROCESS.cached_bytes = lambda: min(client.cache_statistics().size_bytes, limits.READ_CACHE_BYTES)

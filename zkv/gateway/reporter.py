@@ -30,12 +30,16 @@ from zkv.server.metrics import memory_bytes
 
 log = logging.getLogger("zkv")
 
-REPORTERS: Final["WeakKeyDictionary[AsyncClient, Reporter]"] = WeakKeyDictionary()  # of the gateways that run
+# by the client of each running gateway
+REPORTERS: Final["WeakKeyDictionary[AsyncClient, Reporter]"] = WeakKeyDictionary()
 _UNSPECIFIC: Final = (*ANY_ADDRESS, "127.0.0.1", "localhost", "[::1]")
 
 
 def gateway_name(given: str | None, listeners: Mapping[str, Sequence[Listener]]) -> str:
-    """The given name, or the first address, with the machine's name for a host that each has. Raises StartError."""
+    """Return the name from `--id`, or else the gateway's first address. Raises StartError.
+
+    A loopback or wildcard host is the same on every machine, so the machine's host name replaces it.
+    """
     host, port = next(address for some in listeners.values() for address in some)
     if given is None:
         return re.sub(r"[^\w.:\[\]-]", "-", f"{socket.gethostname() if host in _UNSPECIFIC else host}:{port}")[-200:]
@@ -45,7 +49,11 @@ def gateway_name(given: str | None, listeners: Mapping[str, Sequence[Listener]])
 
 
 class Reporter:
-    """Writes the report of this gateway. A gateway serves also while that fails."""
+    """Writes this gateway's report to the settings table at regular intervals.
+
+    A gateway keeps serving while its report cannot be written. A gateway that starts under a new name deletes the
+    report of at most one failed gateway, which it replaces.
+    """
 
     def __init__(
         self, client: AsyncClient, cluster: int, name: str, listeners: Mapping[str, Sequence[Listener]], access: Access
@@ -90,7 +98,7 @@ class Reporter:
         self._task = keep_running("status", self._run)
 
     async def stop(self) -> None:
-        """Report an orderly stop. The row stays, so that this name is no new one at the next start."""
+        """Report an orderly stop. The row stays, so that the next start under this name replaces no other gateway."""
         if self._task is None:
             return
         del REPORTERS[self._client]
@@ -113,7 +121,10 @@ class Reporter:
         await self._presence.keep("status", self._replace)
 
     async def _replace(self) -> None:
-        """With a new name, take the place of one failed gateway. That may be down only DOWN_S after this start."""
+        """If this gateway's name is new, delete the report of one failed gateway that it replaces.
+
+        A failed gateway counts as down only after DOWN_S. So the search is repeated for that long after the start.
+        """
         if not self._may_replace:
             return
         is_last_look = machine.monotonic_s() - self._began_s > gateways.DOWN_S

@@ -9,7 +9,7 @@ METRICS: Final[dict[str, "RequestMetrics"]] = {}  # by the name of the protocol
 
 
 class RequestMetrics:
-    """The requests of one protocol since the start of the process. `connections`: those that are open."""
+    """Counts the requests of one protocol since the start of the process, and its open connections."""
 
     def __init__(self) -> None:
         self.connections = 0
@@ -17,7 +17,7 @@ class RequestMetrics:
         self.counts: Counter[tuple[str, str]] = Counter()  # by command and outcome
 
     def add(self, command: str, outcome: str, seconds: float, count: int = 1) -> None:
-        """Requests were answered. `command` and `outcome` must have few different values."""
+        """Count answered requests. `command` and `outcome` must have few different values."""
         self.counts[command, outcome] += count
         self.latencies.add(seconds, count)
 

@@ -34,7 +34,7 @@ _BACKLOG: Final = 2_048  # connections that wait while the gateway is busy; with
 
 
 def run(serving: Coroutine[Any, Any, None]) -> None:
-    """Run `serve`. If uvloop is installed, it saves CPU time for each connection."""
+    """Run the coroutine of `serve` in a new event loop. It uses uvloop if installed, which needs less CPU time."""
     raise_open_files_limit()  # each connection needs one
     tune_malloc()  # otherwise the memory of large replies stays in the heap, where queries cannot use it
     if find_spec("uvloop") is None:
@@ -56,10 +56,11 @@ async def serve(
     only_free: bool = False,
     options: Mapping[str, Mapping[str, Any]] = MappingProxyType({}),
 ) -> None:
-    """Serve the protocols until SIGTERM or SIGINT. `listeners`: by name of the protocol.
+    """Connect to the cluster, and serve the protocols until SIGTERM or SIGINT.
 
-    `only_free`: skip addresses that are in use. Otherwise they raise StartError. `options`: further arguments of the
-    services, by name of the protocol. `cache`: the bytes of the read cache; None: the default.
+    `listeners` has the addresses of each protocol, and `options` has further arguments for its service. An address that
+    is in use raises StartError, or is skipped with `only_free`. `cache` is the size of the read cache in bytes, or None
+    for the default.
     """
     stopping = asyncio.Event()
     loop = asyncio.get_running_loop()
@@ -104,7 +105,7 @@ async def serve(
 
 
 async def _drain(access: Access, signalled: asyncio.Event, drain_s: float) -> None:
-    """Fail the readiness probe, and serve on while load balancers notice that."""
+    """Fail the readiness probe, and keep serving for `drain_s` so that load balancers can notice it."""
     access.connections.is_draining = True
     if drain_s:
         log.info("draining for %g s", drain_s)
@@ -119,7 +120,7 @@ async def _stop_all(services: Mapping[str, Service | Reporter]) -> None:
 
 
 def _log_unhandled(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-    """Log what has reached the event loop, in one line."""
+    """Log, in one line, an error that no task or callback has handled."""
     error = context.get("exception")
     is_of_request = "future" in context and not isinstance(context["future"], asyncio.Task)
     if error is None or isinstance(error, OSError):  # such as too many open files
@@ -146,7 +147,7 @@ def _warn_if_exposed(listeners: Mapping[str, Sequence[Listener]], access: Access
 async def _connect(
     stack: AsyncExitStack, connect: Callable[[], Awaitable[AsyncClient]], access_options: AccessOptions
 ) -> tuple[AsyncClient, Access]:
-    """Connect and read the users as soon as the cluster answers. `stack` ends both."""
+    """Connect and read the users as soon as the cluster answers. `stack` closes the client and stops the `Access`."""
     client = await stack.enter_async_context(await _answered(connect))
     count_in_budget(client)
     access = Access(client.access_rules, access_options)
@@ -173,7 +174,7 @@ async def _answered(ask: Callable[[], Awaitable[T]]) -> T:
 async def listen_on_all(
     service: Service, name: str, addresses: Sequence[Listener], *, accept: Accept = accept_plain, only_free: bool
 ) -> list[asyncio.Server]:
-    """Listen on the addresses. `only_free`: report those that are in use. Otherwise they raise StartError."""
+    """Listen on the addresses. An address in use raises StartError; with `only_free`, it is logged and skipped."""
     servers, in_use = [], []
     for address in addresses:
         server = await listen(service, address, partial(accept, name), only_free=only_free)

@@ -1,4 +1,4 @@
-"""What each protocol of the gateway provides, and where its class is."""
+"""The interface that each protocol of the gateway implements, and the loader of the protocols' classes."""
 
 import asyncio
 from collections.abc import Callable, Sequence
@@ -9,7 +9,8 @@ from zkv.client.aio import AsyncClient
 from zkv.gateway.access.access import Access
 from zkv.monitoring import gateways
 
-# The addresses to which clients are sent, and what only administrators change. A grant on `redis-*` does not cover it.
+# This table has the gateway addresses to which clients are sent, and the settings that only administrators change.
+# A grant on `redis-*` does not cover it.
 SETTINGS_TABLE: Final = gateways.TABLE
 
 
@@ -47,7 +48,7 @@ class ClosesServers(Protocol):
     """A service that stops listening on an address for a while."""
 
     def adopt_server(self, listener: Listener, server: asyncio.Server) -> None:
-        """The server listens on this address now."""
+        """Take over the server that now listens on this address, so that the service can close it."""
 
 
 _CLASSES: Final = {

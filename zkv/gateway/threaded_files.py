@@ -18,9 +18,10 @@ _ONLY_CACHED: Final[int | None] = getattr(os, "RWF_NOWAIT", None)  # Linux has i
 
 
 class _FileThread(Executor):
-    """Calls functions in their order. Unlike the standard pool, it does not delay the exit, and a finalizer may use it.
+    """The one thread that runs all file operations, in the order of their submission.
 
-    The order keeps the write of an ended command before the next one, and frees space before it is used again.
+    Because of that order, the write of a cancelled command cannot overtake a later write, and space is freed before it
+    is used again. Unlike the standard pool, this thread does not delay the exit, and a finalizer may use it.
     """
 
     def __init__(self) -> None:
@@ -53,7 +54,8 @@ class _FileThread(Executor):
 
 
 _THREAD: Final = _FileThread()
-_OPEN: Final[set[BinaryIO]] = set()  # otherwise the garbage collector can close one, on the event loop
+# keeps files referenced; otherwise the garbage collector could close one on the event loop
+_OPEN: Final[set[BinaryIO]] = set()
 
 
 def _wait_for(function: Callable[[], T]) -> T:
@@ -64,10 +66,11 @@ def _wait_for(function: Callable[[], T]) -> T:
 
 
 class ThreadedFile:
-    """A File that is written only at its end. Its operation pauses while it waits, and can be ended then.
+    """An append-only temporary file whose disk operations run in the file thread.
 
-    After an error of any kind, all earlier writes can still be read. `create` returns the file on the disk, which
-    stays until `close`.
+    While the thread works, the calling query is paused and can be cancelled. After an error of any kind, all earlier
+    writes can still be read. Small writes are collected in memory. The first write to the disk calls `create`, which
+    returns the real file; that file stays until `close`.
     """
 
     def __init__(self, create: Callable[[], BinaryIO]) -> None:
@@ -119,7 +122,10 @@ class ThreadedFile:
         self._unstored = bytearray()
 
     def _cached(self, position: int, size: int) -> bytes | None:
-        """The bytes, if the system has them in memory. A join reads each document by itself, and a pause costs more."""
+        """Return the bytes if the operating system has them in its page cache, or else None.
+
+        A join reads its documents one by one, and a wait for the file thread would cost more than such a read.
+        """
         if _ONLY_CACHED is not None and self._file is not None:
             content = bytearray(size)
             with suppress(OSError):  # also from a file system without this flag

@@ -6,11 +6,11 @@ from typing import Final, NamedTuple, Protocol
 
 from zkv.errors import NotPossible, ZkvError
 
-LISTED_MAX: Final = 100  # differences and refused items that a report names
+LISTED_MAX: Final = 100  # a report names at most this many differences, and as many refused items
 _CAUGHT_UP_S: Final = 15.0  # with a lower lag, the import has caught up; idle MongoDB shards report every 10 s
-_SETTLE_S: Final = 5.0  # between two calls of `Move.settle`, at least
-_SETTLE_FACTOR: Final = 10  # the same, in durations of the last call
-_LAST_ROUNDS: Final = 3  # before what is left counts as refused
+_SETTLE_S: Final = 5.0  # at least this time passes between two calls of `Move.settle`
+_SETTLE_FACTOR: Final = 10  # that pause is also at least this many times as long as the last call
+_LAST_ROUNDS: Final = 3  # at the end, `Move.settle` is tried this often before the rest counts as refused
 
 
 class Options(NamedTuple):
@@ -24,7 +24,7 @@ class Options(NamedTuple):
 
     @property
     def only_verifies(self) -> bool:
-        """Whether nothing is imported."""
+        """Whether the command only compares both sides, and imports nothing."""
         return self.verifies and not self.follows
 
     @property
@@ -37,8 +37,8 @@ class Options(NamedTuple):
 class Report:
     """What an import has done so far. The numbers count items of one `unit`, such as documents.
 
-    `total` is an estimate. `lag_s`: the age of the newest state of the source that is completely applied. `refused`:
-    what the source has and zkv did not take. `notes`: what is never imported.
+    `total` is an estimate. `lag_s` is the age of the newest state of the source that is completely applied. `refused`
+    lists the items of the source that zkv did not accept, and `notes` says what is never imported.
     """
 
     unit: str = "items"
@@ -70,11 +70,11 @@ class Display(Protocol):
         """Show a message."""
 
     def progress(self) -> None:
-        """The numbers of the report have changed."""
+        """Show the progress, because the numbers of the report have changed."""
 
 
 class Run(NamedTuple):
-    """One run of the command. `is_stopped`: the user has pressed Ctrl-C."""
+    """The context of one run of the command. `is_stopped` returns True once the user has pressed Ctrl-C."""
 
     options: Options
     report: Report
@@ -102,7 +102,10 @@ class Run(NamedTuple):
 
 
 class Move(Protocol):
-    """The import from one source. It stores its progress, so the process can be killed at any time."""
+    """The import from one source, as the steps that `run_move` calls.
+
+    An implementation stores its progress, so the process can be killed at any time and the import continued later.
+    """
 
     def check(self) -> None:
         """Report notes, and call `add_unsupported` and `add_existing`. This changes no data."""
@@ -111,7 +114,7 @@ class Move(Protocol):
         """Begin, or continue the stored import."""
 
     def set_goal(self) -> None:
-        """Let the present state of the source be the goal of `advance`."""
+        """Record the source's current position as the goal that `advance` must reach."""
 
     def advance(self) -> bool:
         """Do a short piece of work. Returns whether all is copied, and all changes up to the goal are applied."""

@@ -1,4 +1,4 @@
-"""The progress of imports, in the table `imports`. So any machine can continue one.
+"""Stores the progress of imports in the table `imports`, so that any machine can continue an import.
 
 An import holds a lock, which expires if its process is paused. Another import can then take over, so the first one must
 write nothing more (rule 62).
@@ -25,19 +25,22 @@ _LOCK_TTL_S: Final = 10
 
 
 class SavedState(Protocol):
-    """The rows of the import from one source. `name` is a hash of the source."""
+    """The stored progress of the import from one source, as named rows. `name` is a hash of the source."""
 
     name: str
 
     def load(self) -> dict[bytes, bytes]:
-        """All rows."""
+        """Return all stored rows of this import, by their names."""
 
     def save(self, name: bytes, value: bytes | None) -> None:
         """Store a row. None: delete it."""
 
 
 class StateRows:
-    """The rows of one source. `identity` names the source without a password; only its hash is stored."""
+    """The `SavedState` in the cluster, with the lock that excludes other imports from the same source.
+
+    `identity` names the source without a password; only its hash is stored.
+    """
 
     def __init__(self, client: Client, identity: str) -> None:
         self._client = client
@@ -62,7 +65,7 @@ class StateRows:
             raise NotPossible("another import from this source is running", advice="stop it first") from None
 
     def load(self) -> dict[bytes, bytes]:
-        """See SavedState."""
+        """Return all stored rows of this import, by their names."""
         prefix = self._prefix
         try:
             return {key.removeprefix(prefix): value for key, value in self._client.scan(prefix=prefix, table=TABLE)}
@@ -70,7 +73,7 @@ class StateRows:
             return {}
 
     def save(self, name: bytes, value: bytes | None) -> None:
-        """See SavedState. Raises NotPossible if another import can have taken over."""
+        """Store a row, or delete it if `value` is None. Raises NotPossible if this import has lost its lock."""
         if self._lock is None:
             raise _lost_lock()
         key = self._prefix + name
@@ -81,7 +84,10 @@ class StateRows:
             raise _lost_lock() from None
 
     def lock_checks(self) -> list[tuple[str, AtomicOperation]]:
-        """The conditions of a commit that this import still has its lock. A run without a lock has none."""
+        """Return the conditions that make a commit fail if this import has lost its lock.
+
+        Without a lock, there are none.
+        """
         return [] if self._lock is None else [(TABLE, CheckVersion(self._lock.name, self._token))]
 
     def require_lock(self) -> None:
@@ -90,7 +96,7 @@ class StateRows:
             raise _lost_lock()
 
     def ask(self, request: Request[T], *, timeout_s: Duration | None = None) -> ResultFuture[T]:
-        """As `Client.ask`, after `require_lock`."""
+        """Send a request as `Client.ask` does, but raise NotPossible if this import has lost its lock."""
         self.require_lock()
         return self._client.ask(request, timeout_s=timeout_s)
 

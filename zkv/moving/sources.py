@@ -16,7 +16,10 @@ PASSWORD_VARIABLE: Final = "ZKV_SOURCE_PASSWORD"
 def opened(
     source: str, password: str | None, client: Client, address: str, run: Run, timeout_s: float
 ) -> AbstractContextManager[Move]:
-    """Connect to a server. `password`: for a URI without one. Raises ZkvError, whose text has no password."""
+    """Connect to the server at the URI `source`. `password` is used if the URI has none.
+
+    Raises ZkvError, whose text contains no password.
+    """
     if source.startswith(("redis://", "rediss://", "valkey://", "valkeys://")):
         return _redis(source, password, client, address, run, timeout_s)
     if source.startswith(("mongodb://", "mongodb+srv://")):

@@ -88,7 +88,7 @@ def saved_access(client: zkv.Client) -> ArchivedAccess:
 def header_of(
     client: zkv.Client, snapshot: Snapshot, created_s: int, access: ArchivedAccess, *, only: Sequence[str] = ()
 ) -> Header:
-    """The header of a backup of this snapshot. `only`: its tables, unless it has all."""
+    """Return the header for a backup of this snapshot. `only` names the chosen tables, and is empty for all."""
     tables = tuple([archived_table(info, pins) for info, pins in snapshot.contents.tables.values()])
     header = Header(created_s, snapshot.contents.newest, tables, access)
     found = archived_quotas(client, {table.name for table in tables})
@@ -111,7 +111,7 @@ def _stdout(keys: Keys) -> Iterator[BinaryIO]:
 
 
 def _prune(location: Location, policy: Policy, name: str, tables: Sequence[str]) -> list[str]:
-    """Returns the deleted names. Raises InvalidRequest if the new backup cannot be read back."""
+    """Delete older backups, and return their names. Raises InvalidRequest if the new backup cannot be read back."""
     try:
         pruned = prune(location, policy, time.time(), series=series_of(tables), spared=[name])
     except OSError:

@@ -27,14 +27,14 @@ KeyOption = Annotated[
         "--encryption-key",
         envvar="ZKV_BACKUP_KEY_FILE",
         metavar="FILE",
-        help=f"The key of encrypted backups. {KEY_VARIABLE} can have the key itself.",
+        help=f"Key file of encrypted backups. Or set {KEY_VARIABLE} to the key itself.",
     ),
 ]
 KeepOption = Annotated[
     int | None, typer.Option("--keep", metavar="N", min=1, help="Delete backups, except for the N newest.")
 ]
 KeepForOption = Annotated[
-    str | None, typer.Option("--keep-for", metavar="TIME", help="Delete backups that are older, such as 30d.")
+    str | None, typer.Option("--keep-for", metavar="TIME", help="Delete backups older than this, such as 30d.")
 ]
 SourceArgument = Annotated[
     str,
@@ -46,7 +46,7 @@ SourceArgument = Annotated[
 
 
 def policy_of(keep: int | None, keep_for: str | None) -> Policy | None:
-    """None: neither option is given."""
+    """Return the retention policy of `--keep` and `--keep-for`, or None if neither is given."""
     return None if keep is None and keep_for is None else Policy(keep, o.duration_s(keep_for))
 
 
@@ -64,12 +64,12 @@ def note_refused(pruned: Pruned) -> None:
 
 
 def summary(rows: int, tables: Sequence[str], users: Sequence[str], collections: Sequence[str] = ()) -> str:
-    """Such as "2 rows of 1 table and 3 users"."""
+    """Describe the content of a backup, such as "2 rows of 1 table and 3 users"."""
     parts = [counted(len(tables), "table")] if tables or not collections else []
     parts += [counted(len(names), noun) for names, noun in ((collections, "collection"), (users, "user")) if names]
     return f"{counted(rows, 'row')} of {' and '.join(parts)}"
 
 
 def counted(count: int, noun: str) -> str:
-    """The number with its noun."""
+    """Return the number with its noun in the singular or plural, such as "3 users"."""
     return f"{count:,} {noun}{'' if count == 1 else 's'}"

@@ -44,7 +44,7 @@ def follow(
     every: Annotated[str, typer.Option(metavar="TIME", help="The time between two points.")] = "5s",
     full_every: Annotated[str, typer.Option(metavar="TIME", help="The time between two full backups.")] = "1d",
     keep_changes: Annotated[
-        str, typer.Option(metavar="TIME", help="After a longer interruption, a new full backup is needed.")
+        str, typer.Option(metavar="TIME", help="How long shards keep changes. A longer pause needs a full backup.")
     ] = "1h",
     keep: b.KeepOption = None,
     keep_for: b.KeepForOption = None,
@@ -75,7 +75,7 @@ def follow(
             with o.connected(address, _COORDINATOR_S) as client:
                 Follower(client, location, settings, note, _print_point if as_json else lambda _: None).run(thread)
         finally:
-            stopped.set()  # ends the thread's wait for the storage, as the closed client ends that for the cluster
+            stopped.set()  # ends the thread's wait for the storage; closing the client ends its other waits
 
 
 def _print_point(point: Point) -> None:
@@ -88,7 +88,7 @@ def _print_point(point: Point) -> None:
 
 
 def point_archive(path: str, keys: Keys, to: str) -> PointArchive:
-    """The point that a ToOption names. It says which one that is. Raises InvalidRequest."""
+    """Open the point that `--to` names, and print its time. Raises InvalidRequest."""
     time_ms = None if to == "latest" else parse_time(to, datetime.now(UTC))
     archive = PointArchive(_location(path, keys), time_ms)
     before = "" if time_ms is None else f", {(time_ms - archive.point.time_ms) / 1_000:.1f} s before the given time"
@@ -97,7 +97,7 @@ def point_archive(path: str, keys: Keys, to: str) -> PointArchive:
 
 
 def note_later_points(path: str, keys: Keys, archive: Archive) -> None:
-    """Without a ToOption, a restore from a location leaves out the log. That must not go unnoticed."""
+    """Warn if a restore without `--to` leaves out the later points of a continuous backup."""
     location, name = (None, path) if path == "-" else locate(path, keys)
     if location is None or name:
         return
@@ -117,7 +117,7 @@ def show_ranges(timeline: Timeline) -> None:
 
 
 def described_log(location: Location, base: str) -> dict[str, Any]:
-    """For `list --json`."""
+    """Return the fields of `zkv backups list --json` that describe the log of the backup `base`."""
     timeline = timeline_of(location, base)
     ranges = [
         {"from": shown_time(one.first_ms), "to": shown_time(one.last_ms), "points": one.points}
@@ -127,13 +127,19 @@ def described_log(location: Location, base: str) -> dict[str, Any]:
 
 
 def verified_log(location: Location | None, base: str) -> dict[str, int]:
-    """For `verify --json`; empty if the backup has no log. Raises InvalidRequest."""
+    """Verify the log of the backup `base`, and return its fields for `verify --json`. Raises InvalidRequest.
+
+    The result is empty if the backup has no log.
+    """
     points = verify_log(location, base).points if location is not None and named(base) is not None else []
     return {"points": len(points)} if points else {}
 
 
 def parse_time(text: str, now: datetime) -> int:
-    """In ms since 1970. A time without a zone is local; without a date, it is of today. Raises InvalidRequest."""
+    """Return the time in milliseconds since 1970. Raises InvalidRequest.
+
+    A time without a zone is local time, and a time without a date is today.
+    """
     try:
         if found := re.match(r"([0-9]{1,2}):", text):
             clock = time.fromisoformat(found[1].zfill(2) + text[found.end(1) :])

@@ -76,7 +76,7 @@ def _described(location: Location, backup: Backup) -> dict[str, Any]:
 @app.command()
 def verify(
     path: b.SourceArgument,
-    is_all: Annotated[bool, typer.Option("--all", help="Each backup of the location, not only the newest.")] = False,
+    is_all: Annotated[bool, typer.Option("--all", help="Verify all backups, not only the newest.")] = False,
     encryption_key: b.KeyOption = None,
     as_json: o.JsonOption = False,
 ) -> None:
@@ -152,7 +152,7 @@ def prune_backups(
 
 
 @app.command()
-def key(path: Annotated[str, typer.Argument(metavar="FILE", help="It must not exist.")]) -> None:
+def key(path: Annotated[str, typer.Argument(metavar="FILE", help="Key file to create; it must not exist.")]) -> None:
     """Write a new key for --encryption-key. Keep a copy apart from the backups: without it they cannot be read.
 
     Example: zkv backups key backup.key

@@ -96,7 +96,7 @@ def restore_archive(
 
 
 def _confirm(job: Restore, checked: Checked) -> None:
-    """Without a terminal, `--replace` alone suffices, as scripts expect. Raises typer.Abort."""
+    """Ask before data is replaced, and raise typer.Abort on no. Without a terminal, `--replace` alone suffices."""
     lost = [f"all rows of {', '.join(job.replaced)}"] if job.replaced else []
     lost += ["users and roles of the same names"] if checked.access.users or checked.access.roles else []
     if lost and is_terminal(sys.stdin) and is_terminal(sys.stderr):
@@ -105,7 +105,7 @@ def _confirm(job: Restore, checked: Checked) -> None:
 
 
 def _write(job: Restore, archive: Archive, address: str, timeout_s: float) -> int:
-    """Returns the number of rows."""
+    """Create the tables and write their rows. Returns the number of rows."""
     interruption = InterruptFlag()
 
     def is_interrupted() -> bool:

@@ -117,7 +117,7 @@ def _is_voter(row: Row) -> bool:
 
 
 def _rows(client: zkv.Client) -> list[Row]:
-    """Return the group as the leader of the latest term reports it, with the term and map version of each member."""
+    """Return a row for each coordinator, as the leader of the latest term reports them. Raises Unavailable."""
     statuses = client.status()
     leader = _leader(statuses)
     if leader is None:
@@ -162,7 +162,7 @@ def _member_rows(reporter: Row, statuses: Statuses) -> list[Row]:
 
 
 def _rows_after_election(client: zkv.Client, within_s: float) -> list[Row]:
-    """Return the group as soon as it has a leader. Raises Unavailable if it has none after `within_s`."""
+    """Return the rows of the coordinators once they have a leader. Raises Unavailable after `within_s`."""
     end = time.monotonic() + within_s
     while True:
         try:

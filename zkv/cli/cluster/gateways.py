@@ -27,7 +27,7 @@ def gateways(
 ) -> None:
     """List the gateways, or forget one.
 
-    A gateway is `down` after 10 s without a report. One that has stopped in order is not listed.
+    A gateway is `down` after 10 s without a report. A gateway that was stopped normally is not listed.
 
     Example: zkv gateways --json
     """
@@ -47,7 +47,7 @@ def forget(
     address: o.AddressOption = o.ADDRESS,
     timeout: o.TimeoutOption = o.TIMEOUT_S,
 ) -> None:
-    """Forget a gateway that is down, so that it is no problem any more.
+    """Forget a gateway that is down, so that it is no longer reported as a problem.
 
     It is listed again if it returns.
 

@@ -121,7 +121,10 @@ def wait_until_moved(client: zkv.Client, shard: int, source: str, target: str, w
 
 
 def _version_without_operator(client: zkv.Client, shard: int) -> int | None:
-    """Return the coordinator's map version if no operator runs on the shard. None: one does, or none has answered."""
+    """Return the coordinator's map version if no operator runs on the shard.
+
+    Returns None if one does, or if no leading coordinator has answered.
+    """
     for status in client.status().values():
         if status is not None and status.get("role") == "coordinator" and status.get("leading"):
             operators, version = status.get("operators"), status.get("map_version")

@@ -11,7 +11,7 @@ from zkv.errors import NotPossible, Unavailable
 
 
 def recover_drop(
-    name: Annotated[str, typer.Argument(metavar="TABLE", help="Table whose drop waits, by `zkv status`.")],
+    name: Annotated[str, typer.Argument(metavar="TABLE", help="Table whose drop waits; see `zkv status`.")],
     accept: Annotated[
         bool, typer.Option("--accept-data-loss", help="Do it. Without this option, nothing is changed.")
     ] = False,

@@ -30,7 +30,9 @@ class _Status(msgspec.Struct, frozen=True):
 
 
 def recover_map(
-    cluster: Annotated[str, typer.Option("--cluster", metavar="ID", help="Cluster, if nodes of several are up.")] = "",
+    cluster: Annotated[
+        str, typer.Option("--cluster", metavar="ID", help="Cluster to recover, if there are several.")
+    ] = "",
     yes: o.YesOption = False,
     address: o.AddressOption = o.ADDRESS,
     timeout: o.TimeoutOption = o.TIMEOUT_S,

@@ -213,7 +213,7 @@ def _node_cells(row: Row) -> Row:
 
 
 def _process_cells(row: Row) -> Row:
-    """Latencies are `median / 99th percentile` in ms."""
+    """Return the cells of a node in the table of processes. Latencies are `median / 99th percentile` in ms."""
     trips = row["round_trips_ms"]
     assert isinstance(trips, dict)
     farthest = max((peer for peer, ms in trips.items() if ms is not None), key=trips.__getitem__, default=None)
@@ -271,5 +271,5 @@ def load_cluster_state(client: zkv.Client) -> ClusterState:
 
 
 def load_whole_state(client: zkv.Client) -> ClusterState:
-    """As `load_cluster_state`, with the gateways."""
+    """Read the shard map, the status of every process, and the reports of the gateways."""
     return run(client.ask, with_gateways(load_cluster_state(client)), GATEWAYS_S)

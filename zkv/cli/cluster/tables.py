@@ -97,7 +97,7 @@ def set_quota(
 ) -> None:
     """Set the quota of a table.
 
-    Replicas do not count. An option that is not given keeps its value.
+    The quota applies to one copy of the table. An option that is not given keeps its value.
 
     Example: zkv table set events --max-bytes 200MB --when-full evict
     """
@@ -231,7 +231,7 @@ def show(
 
 
 def _table_cells(rows: list[Row]) -> list[Row]:
-    """The column `delimiter` is shown if a table has one, and so is `quota`."""
+    """Return the rows for display. The columns `delimiter` and `quota` appear only if some table has one."""
     headings = {"led": "with leader", "below_replicas": "under-replicated"}
     hidden = set() if any(row["delimiter"] for row in rows) else {"delimiter"}
     if any("max_bytes" in row for row in rows):

@@ -9,7 +9,7 @@ from zkv.cli.render import note, print_json
 from zkv.errors import ZkvError
 from zkv.files.formats import json_field
 
-_NAMED_KEYS: Final = 5  # of each outcome
+_NAMED_KEYS: Final = 5  # a message names this many keys for each outcome
 _OUTCOMES: Final = {"done": "{verb}", "unknown": "perhaps {verb}", "none": "not {verb}"}  # by effect
 
 ResultJson = Callable[[bytes, Any], dict[str, object]]
@@ -19,7 +19,7 @@ ResultJson = Callable[[bytes, Any], dict[str, object]]
 def reporting_keys(verb: str, result_json: ResultJson | None) -> Iterator[None]:
     """If the block raises the error of a batch whose keys have different outcomes, report them before that error.
 
-    `verb`: what a key is after a success, such as "written". `result_json`: for --json, the object of such a key.
+    `verb` describes a successful key, such as "written". With --json, `result_json` makes the object for such a key.
     """
     try:
         yield

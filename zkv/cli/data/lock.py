@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 LOCK_LOST: Final = 75  # EX_TEMPFAIL; few commands exit with it
 _REPORT_S_MAX: Final = 0.1  # between two checks of the lock's remaining time
-_WAIT_S: Final = 60.0  # of one request that waits for a change of the lock's row; it is repeated
+_WAIT_S: Final = 60.0  # the timeout of one wait for a change of the lock's row; the wait is repeated
 # The supervisor needs no other package, and must not import files of the working directory.
 _SUPERVISOR: Final = (
     f"import sys; sys.path.append({str(Path(__file__).parents[3])!r});"
@@ -75,7 +75,7 @@ def lock(
 
 
 class _Holding:
-    """What the supervisor must know of the lock."""
+    """Watches a held lock, so that the supervisor can be told when it expires or is lost."""
 
     def __init__(self, client: "Client", held: "Lock", table: str, ttl_s: float) -> None:
         self.ttl_s = ttl_s
@@ -88,7 +88,7 @@ class _Holding:
         return now_ms() + int(self._held.remaining_s * 1_000)
 
     def is_lost(self) -> bool:
-        """A deleted row is noticed at once, and not only at the next renewal."""
+        """Whether the lock has expired or its row has changed. A change is noticed at once, not at the next renewal."""
         if self._changed.is_done:
             if self._changed.error() is None and self._changed.result():
                 return True
@@ -100,7 +100,7 @@ class _Holding:
 
 
 def _release(release: Callable[[], None]) -> bool:
-    """Returns False if the lock was lost. Other errors do not replace the exit code of the command."""
+    """Release the lock, and return False if it was lost. Other errors are only printed, to keep the exit code."""
     try:
         release()
     except ConditionFailed:
@@ -141,7 +141,7 @@ def _run(command: list[str], environment: dict[str, str], holding: _Holding) -> 
 
 @contextmanager
 def _passing_signals(channel: Channel) -> Iterator[None]:
-    """Signals that are ignored, for example under `nohup`, stay so for the command."""
+    """Forward signals to the supervisor during the block. Ignored signals, as under `nohup`, stay ignored."""
     before = {number: signal.getsignal(number) for number in PASSED_SIGNALS}
     try:
         for number, handler in before.items():

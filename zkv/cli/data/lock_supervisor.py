@@ -27,12 +27,13 @@ from typing import Final
 from zkv.net.clock import now_ms
 
 PASSED_SIGNALS: Final = (signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM)
-BLOCKED_SIGNALS: Final = (*PASSED_SIGNALS, signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU)  # from its start on
+# the supervisor starts with these blocked
+BLOCKED_SIGNALS: Final = (*PASSED_SIGNALS, signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU)
 _TERMINAL_SIGNALS: Final = (signal.SIGINT, signal.SIGQUIT)  # a terminal sends them to the whole process group
 _GRACE_MS_MAX: Final = 10_000  # between SIGTERM and SIGKILL; at most a fifth of the TTL
 _MARGIN_MS_MAX: Final = 1_000  # between SIGKILL and the expiry of the lock; at most a tenth of the TTL
 _ENDING_MS: Final = 20  # between two searches for processes that are to end
-_IDLE_MS: Final = 1_000  # a timer does not count the time for which the machine is suspended
+_IDLE_MS: Final = 1_000  # the longest wait, because a timer does not count the time for which the machine is suspended
 _PR_SET_PDEATHSIG: Final = 1  # see prctl(2)
 _PR_SET_CHILD_SUBREAPER: Final = 36
 _IS_LINUX: Final = sys.platform == "linux"
@@ -67,7 +68,11 @@ class Channel:
 
 
 class Supervisor:
-    """Runs one command. `expires_ms`: when the lock can expire."""
+    """Runs one command, and ends it with all its descendants before the lock can expire.
+
+    `zkv lock` keeps sending the time at which the lock can expire; `expires_ms` is the first such time. When that time
+    comes near, or the lock is lost, the processes get SIGTERM, and SIGKILL after a grace period.
+    """
 
     def __init__(self, channel: Channel, ttl_ms: int, expires_ms: int) -> None:
         self._channel = channel
@@ -171,7 +176,7 @@ class Supervisor:
 
 
 def process_tree(roots: Iterable[int]) -> list[int]:
-    """Those of the processes that still run, and all of their descendants."""
+    """Return the pids of the `roots` that still run, and of all their descendants."""
     parents = _parents_in_proc() if _IS_LINUX else _parents_by_ps()
     children: dict[int, list[int]] = {}
     for pid, parent in parents.items():
@@ -212,7 +217,7 @@ def _take_pending(number: int) -> bool:
 
 
 def _prepare_command() -> None:
-    """Runs in the child before the command."""
+    """Set up the child process before it executes the command."""
     _prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)  # in case the supervisor is killed, too
     signal.pthread_sigmask(signal.SIG_UNBLOCK, BLOCKED_SIGNALS)
 

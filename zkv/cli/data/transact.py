@@ -18,7 +18,7 @@ _FILE_BYTES_MAX: Final = 2 * limits.TRANSACTION_BYTES_MAX  # JSON takes more spa
 
 
 class _Operation(msgspec.Struct, tag_field="op", forbid_unknown_fields=True):
-    """`key` or `key_base64`. `table` None: that of the command line."""
+    """One operation of the file. It needs `key` or `key_base64`. Without `table`, the option `--table` applies."""
 
     key: str | None = None
     key_base64: str | None = None

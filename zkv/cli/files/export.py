@@ -113,7 +113,7 @@ def _export_rdb(path: str, address: str, timeout_s: float) -> None:
 
 
 def _rows(client: zkv.Client, scan: Scan) -> Iterator[tuple[bytes, StoredValue]]:
-    """The next page is on its way while the caller writes one."""
+    """Yield the rows of a scan. The next page is requested before the caller writes the current one."""
     pending = client.ask(request) if (request := scan.next_request()) is not None else None
     while pending is not None:
         page = pending.result()
@@ -128,7 +128,7 @@ def _lines(client: zkv.Client, table: str, form: Format, rows: Iterable[tuple[by
         if not isinstance(value, LargeValue):
             yield write(key, value)
             continue
-        try:  # the page can be old by now
+        try:  # the row may have been deleted since its page was read
             source = client.open(key, "rb", table=table)
         except ConditionFailed:  # there is no row
             continue

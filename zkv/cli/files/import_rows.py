@@ -74,7 +74,7 @@ TextOption = Annotated[
 
 
 def row_format(path: str, form: FileFormat | None, documents: str | None) -> Format | None:
-    """The format that the option names, or else the name of the file. None: it is RDB."""
+    """Return the format from `--format`, or else from the file's name. None means an RDB file."""
     if form is None:
         return (
             None
@@ -113,7 +113,7 @@ def import_rows(
         bool,
         typer.Option(
             "--replace",
-            help="Replace whole collections or Redis databases: what only zkv has is deleted. A file replaces keys.",
+            help="Delete and replace whole collections or Redis databases. An RDB file replaces only its keys.",
         ),
     ] = False,
     skip_unsupported: Annotated[

@@ -22,7 +22,7 @@ _LOG_S: Final = 10.0
 
 
 class _Lines:
-    """The Display on stderr. It repeats no line, so an idle import is quiet."""
+    """Shows the progress of an import on stderr. It skips an unchanged line, so an idle import is quiet."""
 
     def __init__(self, report: Report) -> None:
         self._report = report
@@ -31,11 +31,11 @@ class _Lines:
         self._last = ""
 
     def say(self, line: str) -> None:
-        """See Display."""
+        """Print a message."""
         note(line)
 
     def progress(self) -> None:
-        """See Display."""
+        """Print a line of progress if it has changed, and enough time has passed since the last one."""
         if time.monotonic() >= self._next_s and (line := _progress(self._report)) != self._last:
             self._next_s, self._last = time.monotonic() + self._pause_s, line
             note(line)

@@ -75,10 +75,10 @@ ShardsOption = Annotated[
     ),
 ]
 AgainstOption = Annotated[
-    bool, typer.Option("--against-ceiling", help="Also measure bare sockets, in turns, and print the ratio.")
+    bool, typer.Option("--against-ceiling", help="Alternate with bare sockets, and print the ratio.")
 ]
 TurnsOption = Annotated[
-    int, typer.Option("--turns", metavar="N", min=1, help="Turns of --against-ceiling; the median counts.")
+    int, typer.Option("--turns", metavar="N", min=1, help="Rounds of --against-ceiling; the median counts.")
 ]
 OwnOption = Annotated[bool, typer.Option("--own-cluster", help="Start a cluster of three nodes on this machine.")]
 PlotOption = Annotated[

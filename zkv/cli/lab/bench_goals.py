@@ -15,10 +15,10 @@ from zkv.testing.cluster import Cluster
 
 ShortOption = Annotated[
     bool,
-    typer.Option("--short", help="Smoke test: one turn, fewer keys, clients, shards and minutes."),
+    typer.Option("--short", help="Smoke test: one round, fewer keys, clients, shards and minutes."),
 ]
 TurnsOption = Annotated[
-    int | None, typer.Option("--turns", metavar="N", min=1, help="Turns of each measurement; the median counts.")
+    int | None, typer.Option("--turns", metavar="N", min=1, help="Rounds of each measurement; the median counts.")
 ]
 SecondsOption = Annotated[
     float | None,
@@ -88,7 +88,7 @@ def growth(
 ) -> None:
     """Compare puts to a large and a small table.
 
-    The small table has 10,000 keys. The measurements take turns on a new cluster.
+    The small table has 10,000 keys. The two measurements alternate on a new cluster.
 
     Example: zkv bench growth --keys 500000 --turns 3
     """

@@ -33,7 +33,7 @@ def peers(
     ] = None,
     store: Annotated[list[StoreName] | None, typer.Option(help="Measure only this store; can be repeated.")] = None,
     turns: Annotated[
-        int, typer.Option("--turns", metavar="N", min=1, help="Turns of each measurement; the median counts.")
+        int, typer.Option("--turns", metavar="N", min=1, help="Rounds of each measurement; the median counts.")
     ] = 1,
     seconds: Annotated[
         float, typer.Option("--seconds", metavar="S", min=0.1, callback=o.finite, help="Duration of each measurement.")
@@ -44,7 +44,7 @@ def peers(
 ) -> None:
     """Compare zkv with etcd and Redis Cluster.
 
-    All stores run on this machine and are measured in turns. zkv has three nodes, a table with the default number of
+    All stores run on this machine and are measured in rounds. zkv has three nodes, a table with the default number of
     shards and the asyncio client. Stores that are not installed are skipped with a message. A full run with --turns 5
     takes about 15 minutes.
 

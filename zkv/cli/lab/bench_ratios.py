@@ -23,22 +23,34 @@ def ratios(
     build: Annotated[
         list[Build] | None, typer.Option(help="Measure only this build; by default both, if zkv is compiled.")
     ] = None,
-    turns: Annotated[int, typer.Option("--turns", metavar="N", min=1, help="Turns of each row.")] = 5,
+    turns: Annotated[
+        int, typer.Option("--turns", metavar="N", min=1, help="Rounds in which each row is measured.")
+    ] = 5,
     seconds: Annotated[
         float,
         typer.Option(
-            "--seconds", metavar="S", min=0.1, callback=o.finite, help="Of a turn; twice with 64 outstanding."
+            "--seconds",
+            metavar="S",
+            min=0.1,
+            callback=o.finite,
+            help="Duration of one measurement. Rows with 64 outstanding requests run twice as long.",
         ),
     ] = 0.4,
     warmup: Annotated[
         float,
-        typer.Option("--warmup", metavar="S", min=0, callback=o.finite, help="Longest wait for gathered leaders."),
+        typer.Option(
+            "--warmup",
+            metavar="S",
+            min=0,
+            callback=o.finite,
+            help="Run the load until the leaders have gathered on one node, for at most this time.",
+        ),
     ] = 10.0,
     as_json: o.JsonOption = False,
 ) -> None:
     """Measure zkv as a multiple of Redis and etcd, and print a Markdown table with the targets.
 
-    All stores run on this machine and are measured in alternating turns. A row is skipped with a message if its store
+    All stores run on this machine and are measured in alternating rounds. A row is skipped with a message if its store
     is not installed. All rows of one build take under four minutes.
 
     Example: zkv bench ratios --row get --row put --turns 9

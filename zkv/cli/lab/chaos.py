@@ -51,7 +51,9 @@ def chaos(
     rate: Annotated[
         float, typer.Option(metavar="N", min=1, callback=finite, help="Operations per second, over all load processes.")
     ] = 400.0,
-    lone: Annotated[bool, typer.Option("--lone", help="Send series of single requests, for shortcut turns.")] = False,
+    lone: Annotated[
+        bool, typer.Option("--lone", help="Send requests one at a time, so that nodes take their shortcuts.")
+    ] = False,
     namespaces: Annotated[bool, typer.Option(help="Use network namespaces if the system permits it.")] = True,
     keep: Annotated[
         Path | None, typer.Option(metavar="DIR", help="Directory for the history and the logs; it must be empty.")

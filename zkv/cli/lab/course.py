@@ -30,7 +30,8 @@ KeysOption = Annotated[int, typer.Option("--keys", metavar="N", min=1, max=1_000
 @app.command()
 def keys(
     by: Annotated[
-        Literal["node", "shard"], typer.Option(help="node: the keys of which it has a replica; shard: its keys.")
+        Literal["node", "shard"],
+        typer.Option(help="Count the keys that each node has a copy of, or the keys of each shard."),
     ] = "node",
     prefix: Annotated[str | None, typer.Option(metavar="TEXT", help="Count only keys with this prefix.")] = None,
     table: o.TableOption = o.TABLE,

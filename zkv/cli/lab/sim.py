@@ -34,13 +34,17 @@ def sim(
     elastic: Annotated[bool, typer.Option("--elastic", help="Also add, drain, replace and remove nodes.")] = False,
     cache: Annotated[bool, typer.Option("--cache", help="Short runs in which all clients have read caches.")] = False,
     crossed: Annotated[
-        bool, typer.Option("--crossed", help="Short runs in which uses share tables, and events are aimed at them.")
+        bool,
+        typer.Option("--crossed", help="Short runs in which workloads share tables, and cluster events target them."),
     ] = False,
     coverage: Annotated[
-        bool, typer.Option("--coverage", help="Print how often each event hit each use. It implies --crossed.")
+        bool, typer.Option("--coverage", help="Print how often each event hit each workload. It implies --crossed.")
     ] = False,
     lone: Annotated[
-        bool, typer.Option("--lone", help="Lone callers, and a twin of each node that checks its shortcut turns.")
+        bool,
+        typer.Option(
+            "--lone", help="Send requests one at a time, and check each node's shortcuts against a twin node."
+        ),
     ] = False,
     coordinators: Annotated[
         int | None,

@@ -1,4 +1,4 @@
-"""`--config`: the options of a process from a TOML file. An option itself and its variable have precedence."""
+"""`--config`: reads the options of a process from a TOML file. The command line and variables have precedence."""
 
 import tomllib
 from difflib import get_close_matches

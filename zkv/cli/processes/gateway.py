@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 
 def _between_commas(texts: list[str] | None) -> list[str] | None:
-    """Option callback. A variable can have several values, between commas or spaces."""
+    """Option callback that splits each value at commas, so that one variable can give several values."""
     return texts and [part.strip() for text in texts for part in text.split(",") if part.strip()]
 
 
@@ -38,7 +38,7 @@ def _repeatable(name: str, meaning: str, metavar: str = "HOST:PORT") -> object:
 
 
 Texts = list[str] | None
-HttpOption = Annotated[Texts, _repeatable("http", "Serve HTTP here. Can be repeated, as all of these.")]
+HttpOption = Annotated[Texts, _repeatable("http", "Serve HTTP here. This and the other protocols can be repeated.")]
 RedisOption = Annotated[Texts, _repeatable("redis", "Serve the Redis protocol here.")]
 RedisClusterOption = Annotated[
     Texts, _repeatable("redis_cluster", "Serve the Redis protocol here as a node of a Redis Cluster.")
@@ -48,7 +48,7 @@ MasterNameOption = Annotated[
     Texts, _repeatable("master_name", "The name of the master of --sentinel. The default is mymaster.", "NAME")
 ]
 AnnounceOption = Annotated[
-    Texts, _repeatable("announce", "How Redis clients reach this port, if differently.", "PORT=HOST:PORT")
+    Texts, _repeatable("announce", "Address that Redis clients are told for a port, as behind NAT.", "PORT=HOST:PORT")
 ]
 RedeliverOption = Annotated[
     Texts,
@@ -76,7 +76,7 @@ MongosOption = Annotated[
     Texts, _repeatable("mongos", "Serve the MongoDB protocol here as a mongos: drivers use all of them.")
 ]
 AdvertiseOption = Annotated[
-    Texts, _repeatable("advertise", "How MongoDB clients reach each address of --mongo, if differently.")
+    Texts, _repeatable("advertise", "Address that MongoDB clients are told for each --mongo, as behind NAT.")
 ]
 CourseOption = Annotated[
     Texts, _repeatable("course", "Serve the course's HTTP routes here, one port for each node.", "HOST:FIRST-LAST")
@@ -110,7 +110,7 @@ AnonymousOption = Annotated[
     bool, typer.Option("--anonymous", help="Serve clients without a login, too, until all programs have passwords.")
 ]
 RequireUsersOption = Annotated[
-    bool, typer.Option("--require-users", help="Serve no client, instead of all, until the cluster has a user.")
+    bool, typer.Option("--require-users", help="Refuse all clients until the cluster has a user.")
 ]
 DrainOption = Annotated[
     float,
@@ -257,7 +257,10 @@ def _redis_roles(
 
 
 def _possible(listeners: "dict[str, list[Listener]]") -> "dict[str, list[Listener]]":
-    """The listeners without MongoDB addresses that are in use: its clients connect to all that are reported."""
+    """Return the listeners without the MongoDB addresses that are in use.
+
+    They must be left out beforehand, because MongoDB clients connect to every address that the gateway reports.
+    """
     from zkv.gateway.run import warn_in_use
     from zkv.local.ports import is_free
 

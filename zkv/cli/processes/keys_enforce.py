@@ -68,7 +68,7 @@ def _require(answers: Mapping[Process, KeyStepAnswer | None], step: KeyStep, pro
 
 
 def _connected(processes: list[Process]) -> list[str]:
-    """Wait until all processes are connected with keys. Returns the hosts that still connect without."""
+    """Wait until all processes connect to each other with keys. Returns the hosts that still connect without keys."""
     began_s = time.monotonic()
     while True:
         answers = _ask(processes, None)

@@ -80,7 +80,10 @@ SLOW_MS = 1_000
 
 
 def current_log_level(context: typer.Context, config: Path | None, at_start: LogLevel) -> LogLevel:
-    """The log level that a start would have now: only the file of `--config` can change. Raises StartError."""
+    """Return the log level for a reload, by reading the file of `--config` again. Raises StartError.
+
+    A level from the command line or the environment has precedence, and stays as it was at the start.
+    """
     source = context.get_parameter_source("log_level")
     if config is None or (source is not None and source.name in ("COMMANDLINE", "ENVIRONMENT")):
         return at_start

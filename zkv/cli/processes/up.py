@@ -1,4 +1,4 @@
-"""`zkv up`: check ports and data directory, run the processes, print its addresses when it serves, and stop it."""
+"""`zkv up`: runs a local cluster. It checks the ports, starts the processes, and prints their addresses."""
 
 import logging
 import os
@@ -110,8 +110,8 @@ def _run_cluster(
 ) -> int:
     """Run until SIGINT or SIGTERM and return the exit status. Raises StartError if the cluster cannot start.
 
-    `procfile`: run its commands, which must start the same processes. `secure`: make keys if there are none. A data
-    directory with keys is always secured.
+    With `procfile`, its commands run instead of the built-in ones, and must start the same processes. `secure` makes
+    keys if there are none. A data directory with keys is always secured.
     """
     lock = lock_data_dir(data)
     try:

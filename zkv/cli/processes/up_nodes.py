@@ -1,4 +1,4 @@
-"""`zkv up add|stop|kill|start`: give the order, and wait until the cluster shows its effect."""
+"""`zkv up add|stop|kill|start`: asks the running `zkv up` to change a node, and waits for the effect."""
 
 import time
 from collections.abc import Callable
@@ -21,7 +21,7 @@ _POLL_S: Final = 0.2
 
 
 def change_node(data: Path, action: Action, node: str | None) -> None:
-    """Raises InvalidRequest, NotPossible, Timeout."""
+    """Request the change, and wait until the shard map shows it. Raises InvalidRequest, NotPossible, Timeout."""
     if (action is Action.ADD) != (node is None):
         raise InvalidRequest("`add` takes no NODE; `stop`, `kill` and `start` need one, such as node3")
     done = give_order(data, Order(action, node or ""))
@@ -45,7 +45,7 @@ def change_node(data: Path, action: Action, node: str | None) -> None:
 
 
 def _wait(condition: Callable[[], bool], within_s: float, for_s: float = 0.0) -> bool:
-    """Whether the condition has held for `for_s` in time."""
+    """Wait until the condition has held for `for_s` without a break. Returns False if `within_s` passes first."""
     end_s, since_s = time.monotonic() + within_s, inf
     while (now_s := time.monotonic()) < end_s:
         since_s = min(since_s, now_s) if condition() else inf

@@ -56,7 +56,7 @@ def shell(
 
 @contextmanager
 def _lending(client: "zkv.Client", address: str) -> Iterator[None]:
-    """Meanwhile each command has this address, and uses the connections of this client."""
+    """During the block, make each command use this address and the connections of this client."""
     from zkv.client.borrowed import BorrowedClient  # imported here because `--help` does not need ZeroMQ
 
     before = os.environ.get(_ADDRESS_VARIABLE)
@@ -83,7 +83,7 @@ def _interact(client: "zkv.Client", history: Path | None) -> None:
 
 
 def _run_script() -> int:
-    """Returns the exit code of the first line that fails."""
+    """Run the lines of stdin until one fails. Returns its exit code, or 0."""
     lines, stdin = data_input(), sys.stdin
     sys.stdin = io.TextIOWrapper(io.BufferedReader(_NoInput()))
     try:
@@ -96,7 +96,7 @@ def _run_script() -> int:
 
 
 class _NoInput(io.RawIOBase):
-    """The stdin of a command in a script. It would read the further commands as its data."""
+    """Replaces stdin for the commands of a script, which would otherwise read the following lines as their data."""
 
     def readable(self) -> bool:
         return True
@@ -106,7 +106,7 @@ class _NoInput(io.RawIOBase):
 
 
 def _run_line(line: str) -> int:
-    """Words are split and quoted as in a POSIX shell, and nothing is expanded. Returns the exit code."""
+    """Run one line and return its exit code. Words are split as in a POSIX shell, but nothing is expanded."""
     try:
         words = [] if line.lstrip().startswith("#") else shlex.split(line)
     except ValueError as error:

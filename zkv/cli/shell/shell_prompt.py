@@ -20,7 +20,7 @@ from zkv.cli.main import SHELL_COMMANDS, app_for
 from zkv.cli.render import note
 from zkv.errors import ZkvError
 
-_LINES_MAX: Final = 1_000  # that a shell loads
+_LINES_MAX: Final = 1_000  # a shell loads this many lines of the history
 _MAP_S: Final = 1.0
 _PASSWORD: Final = re.compile(
     r":[^\s@]*@|://\S*@|://[^\s/:]*:(?!\d+(?:[,/?\s'\"]|\Z))|(?:password|secret|token)\w*=", re.IGNORECASE
@@ -28,7 +28,7 @@ _PASSWORD: Final = re.compile(
 
 
 class History:
-    """A file that only its owner can read, with one command a line. `path` None: the default."""
+    """The history file, with one command on each line. Only its owner can read it."""
 
     def __init__(self, path: Path | None) -> None:
         state = Path(os.environ.get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state"))
@@ -63,7 +63,10 @@ def _open_private(path: str, flags: int) -> int:
 
 
 class Words(Completer):
-    """Completes commands, their options, and tables. `own`: further commands. `hidden`: options to leave out."""
+    """Completes commands, their options, and table names.
+
+    `own` has the shell's own commands, such as `exit`. The options in `hidden` are never offered.
+    """
 
     def __init__(self, tables: Callable[[], Iterable[str]], own: Sequence[str], hidden: Sequence[str]) -> None:
         self._tables = tables
@@ -110,7 +113,10 @@ def _command(name: str) -> Any:
 
 
 class Prompt:
-    """Reads lines. The arrow keys find all lines of this shell; later shells find those that were kept."""
+    """Reads command lines from a terminal.
+
+    The arrow keys recall every line of this shell. Later shells recall only the lines that `keep` has saved.
+    """
 
     def __init__(self, client: "zkv.Client", history: Path | None, own: Sequence[str], hidden: Sequence[str]) -> None:
         self._client = client

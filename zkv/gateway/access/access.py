@@ -21,17 +21,19 @@ from zkv.server.audit import AuditLog
 
 log = logging.getLogger("zkv")
 
-READ_S: Final = 0.5  # between two looks at the rules, so that a change has an effect within a second
+READ_S: Final = 0.5  # the interval between two reads of the rules, so that a change takes effect within a second
 _RESTART: Final = "if that is intended, restart the gateway"
 _NO_SECRETS: Final = "the gateway may read the users, but not check their passwords"
 
 
 class AccessOptions(NamedTuple):
-    """How a gateway was started. `certificate`: all connections use TLS.
+    """The options of `zkv gateway` that control access.
 
-    `audit` gets logins, refusals and administrative commands. `serves_anonymous`: also with users, a client without a
-    login may do everything. `allowed_hosts`: further names that HTTP clients may use for a loopback address.
-    `requires_users`: until the cluster has had a user, no client is served.
+    - `certificate`: if it is set, all connections use TLS.
+    - `audit`: the log for logins, refusals and administrative commands.
+    - `serves_anonymous`: a client without a login may do everything, even if the cluster has users.
+    - `allowed_hosts`: further host names that HTTP clients may use for a loopback address.
+    - `requires_users`: no client is served until the cluster has had a user.
     """
 
     certificate: Certificate | None = None
@@ -42,9 +44,18 @@ class AccessOptions(NamedTuple):
 
 
 class Access:
-    """The rules of the cluster, as this gateway knows them. `read` reads them; None: there are no users.
+    """This gateway's copy of the cluster's users and roles, by which all protocols decide what a client may do.
 
-    `failure`: why no client is served. Meanwhile `rules` demand a login and have no user, so each decision is no.
+    `read` fetches the rules every READ_S; without it, there are no users. During an outage of the cluster, the last
+    known rules apply.
+
+    Invariants:
+
+    - Rules are accepted only if they can follow the last accepted ones: same cluster, and no lower version.
+    - While `failure` is set, `rules` demand a login and have no user, so every request is refused.
+
+    `failure` says why the gateway serves no client. `logins` checks passwords, `connections` has the connections of all
+    protocols, and `accept` begins TLS on a new connection if there is a certificate.
     """
 
     def __init__(
@@ -68,7 +79,7 @@ class Access:
             self._close(Unavailable("the users of the cluster are not read yet", advice="try again"))
 
     def require_rules(self) -> None:
-        """Raise an error that says why the gateway serves no client, if that is so."""
+        """If the gateway currently serves no client, raise an error with the reason."""
         if self.failure is not None:
             raise type(self.failure)(self.logins.refusal, advice=self.failure.advice)
 
@@ -85,7 +96,10 @@ class Access:
         return self.options.serves_anonymous and self.failure is None if login is None else login.is_valid(self.rules)
 
     def decide(self, login: Login | None, right: Right, tables: Sequence[str], host: str, command: str) -> bool:
-        """Whether a client may run a command that needs the right on one of these tables. The audit log gets it."""
+        """Return whether a client has the right on at least one of the tables, for a command.
+
+        The audit log records each refusal, and each command that needs the right ADMIN.
+        """
         is_permitted = any(self.permits(login, right, table) for table in tables)
         audit = self.options.audit
         if audit is not None and self.has_users and (right == Right.ADMIN or not is_permitted):
@@ -109,12 +123,16 @@ class Access:
         self._following.add_done_callback(self._followed)
 
     def stop(self) -> None:
-        """Follow the rules no more."""
+        """Stop reading the rules."""
         if self._following is not None:
             self._following.cancel()
 
     def use(self, rules: AccessRules) -> None:
-        """Decide by these rules from now on, also for connections that are open, if they can follow the last ones."""
+        """Decide by these rules from now on, also for open connections.
+
+        If the rules cannot follow the last accepted ones, or lack the users that `--require-users` demands, the gateway
+        serves no client instead.
+        """
         if objection := _objection(self._accepted.policy, rules.policy):
             self._fail(Unavailable(objection, advice=_RESTART))
             return
@@ -145,7 +163,11 @@ class Access:
             self._close(failure)
 
     async def _follow(self, read: Callable[[], Awaitable[AccessRules]]) -> None:
-        """An outage changes nothing, and is logged once. Each other error means that the cluster refuses or is gone."""
+        """Read the rules every READ_S.
+
+        During an outage, the last rules stay in force, and one warning is logged. Any other error means that the
+        cluster refuses this gateway or was replaced, so the gateway serves no client.
+        """
         while True:
             await asyncio.sleep(until_multiple_s(READ_S))
             try:
@@ -159,7 +181,7 @@ class Access:
                 self._fail(error)
 
     def _followed(self, task: "asyncio.Task[None]") -> None:
-        """The task has ended: at a stop, or because of a bug."""
+        """Serve no client once the task of `_follow` has ended, whether by `stop` or because of a bug."""
         failure = Unavailable("it has stopped reading the users of the cluster", advice="restart the gateway")
         if not task.cancelled() and (error := task.exception()) is not None:
             client_log.unexpected(f"the gateway serves no client: {failure.what}; {failure.advice}", error)
@@ -167,7 +189,7 @@ class Access:
 
 
 def _objection(last: AccessPolicy, policy: AccessPolicy) -> str:
-    """Why the policy cannot be a later one of the same cluster, or "". A cluster never changes its secret."""
+    """Return why `policy` cannot follow `last` in one cluster, or "" if it can. A cluster never changes its secret."""
     if policy.had_users and not policy.secret:
         return _NO_SECRETS
     if (last.had_users and not policy.had_users) or (last.secret and policy.secret not in (last.secret, b"")):

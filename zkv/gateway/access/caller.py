@@ -7,7 +7,10 @@ from zkv.gateway.access.logins import Login
 
 
 class Caller:
-    """`login` None: the client has not logged in. `host` is its address, `command` what it has sent."""
+    """Checks the rights of one client for one command.
+
+    `login` is None if the client has not logged in. The audit log gets `host`, the client's address, and `command`.
+    """
 
     __slots__ = ("_command", "_host", "access", "login")
 
@@ -23,13 +26,13 @@ class Caller:
         return self.access.is_admitted(self.login)
 
     def may(self, right: Right, *tables: str) -> bool:
-        """Whether the client has the right on one of these tables. CLUSTER: on all of them."""
+        """Whether the client has the right on at least one of these tables. The name CLUSTER stands for all tables."""
         return any(self.access.permits(self.login, right, table) for table in tables)
 
     def require(self, right: Right, *tables: str) -> None:
-        """Raise AccessDeniedError if the client does not have the right on one of these tables.
+        """Raise AccessDeniedError unless the client has the right on at least one of these tables.
 
-        Raises the error of `Access.require_rules`.
+        While the gateway serves no client, this raises the error of `Access.require_rules`.
         """
         self.access.require_rules()
         if not self.access.decide(self.login, right, tables, self._host, self._command):

@@ -14,9 +14,10 @@ _Stamp = tuple[tuple[int, int, int], ...]
 
 
 class Certificate:
-    """A certificate chain with its private key, in PEM files. `key_file` None: `chain_file` has both.
+    """A certificate chain with its private key, in PEM files.
 
-    Raises StartError if they cannot be used. `refresh` and `reload` wait for the disk: call them in a thread.
+    If `key_file` is None, `chain_file` has both. The constructor raises StartError if the files cannot be used.
+    `refresh` and `reload` wait for the disk, so call them in a thread.
     """
 
     def __init__(self, chain_file: Path, key_file: Path | None = None) -> None:
@@ -33,7 +34,7 @@ class Certificate:
             ) from error
 
     def context(self) -> ssl.SSLContext:
-        """What a new connection uses."""
+        """The TLS context for a new connection."""
         return self._context
 
     def expiry_s(self) -> int | None:
@@ -46,7 +47,7 @@ class Certificate:
             log.info("using the new certificate %s", self._chain_file)
 
     def reload(self) -> bool:
-        """Read the files, and return whether they can be used. If not, that is reported, and the old ones stay."""
+        """Read the files, and return whether they can be used. If not, log a warning and keep the old certificate."""
         self._stamp = self._look()
         try:
             self._context = self._load()
@@ -57,7 +58,7 @@ class Certificate:
         return True
 
     def _look(self) -> _Stamp:
-        """What differs once a file has changed."""
+        """Return the inode, modification time and size of both files, by which a change is detected."""
         stamps = []
         for path in (self._chain_file, self._key_file or self._chain_file):
             try:
@@ -77,7 +78,7 @@ class Certificate:
 
 
 def reason_of(error: Exception) -> str:
-    """The cause without numbers and places in the source of OpenSSL."""
+    """Return the cause of an error as text, without OpenSSL's error numbers and source locations."""
     if isinstance(error, ssl.SSLError):
         return (error.reason or str(error)).replace("_", " ").lower()
     return (error.strerror if isinstance(error, OSError) else None) or str(error) or type(error).__name__

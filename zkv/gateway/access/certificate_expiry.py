@@ -11,7 +11,7 @@ _SEQUENCE, _UTC_TIME = 0x30, 0x17
 
 
 def earliest_expiry_s(chain: bytes) -> int | None:
-    """The time since 1970 at which the first certificate of a PEM file expires. None: it cannot be read."""
+    """Return the earliest expiry of the certificates in a PEM file, in seconds since 1970, or None if unreadable."""
     try:
         return min([_expiry_s(b64decode(text)) for text in _PEM.findall(chain)])
     except (ValueError, IndexError):

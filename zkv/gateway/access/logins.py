@@ -1,4 +1,4 @@
-"""Checks passwords, within limits for each address."""
+"""Checks passwords, and limits the failed logins from each client address."""
 
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
@@ -15,16 +15,17 @@ from zkv.gateway import limits
 from zkv.net import machine
 from zkv.server.audit import AuditLog
 
-FAILED_S: Final = 0.3  # the reply to a failed login waits
+FAILED_S: Final = 0.3  # the reply to a failed login is delayed by this time
 _THREADS: Final = 2
 _RETRY_S: Final = 1.0
-_KNOWN_MAX: Final = 10_000  # right passwords, and wrong ones
+_KNOWN_MAX: Final = 10_000  # how many users with a proved password are remembered, and how many wrong attempts
 
 
 class Login(NamedTuple):
-    """A user that has logged in. The login ends with its password, or when the user is removed.
+    """A user that has logged in. The login becomes invalid when its password ends or the user is removed.
 
-    `expires_s`: it is that of a token, which expires at this time. 0: it does not expire.
+    `proof` is the stored key of the password's verifier. `expires_s` is the expiry time of the login's token, or 0 if
+    the login does not expire.
     """
 
     user: str
@@ -43,7 +44,7 @@ class Login(NamedTuple):
 
 
 class LoginPostponed(LoginRefused):
-    """The password was not checked. The text is for the client. `wait_s`: when it may log in again."""
+    """The password was not checked; the client may try again after `wait_s`. The error's text is for the client."""
 
     def __init__(self, what: str, wait_s: float) -> None:
         super().__init__(what)
@@ -58,7 +59,11 @@ class TooManyFailures(LoginPostponed):
 
 
 class _Attempt(NamedTuple):
-    """A password from one address. `digest`: of the user and the password. `proofs`: of the user's verifiers."""
+    """Identifies the attempts that can share one check: the same user and password from the same network.
+
+    `digest` is a hash of the user and the password. `proofs` has the stored keys of the user's verifiers, so that an
+    attempt is checked again after a change of the password.
+    """
 
     network: str
     digest: bytes
@@ -69,18 +74,22 @@ _Check = asyncio.Future[Verifier | None]
 
 
 class Logins:
-    """The logins of all connections of a gateway. `host` is the address of the client.
+    """Checks the logins of all connections of a gateway, and limits the guessing of passwords.
 
-    A password that was right before is recognized without the work of a check, so each other one is revealed as wrong
-    at once. Therefore the limit is asked first, and an attempt counts as failed until its check has succeeded.
-    A wrong password counts once: its repetitions, as from the pool of a program with an old one, are no new guesses.
+    A check is slow and runs in a thread, so a password that was right before is remembered and accepted at once. That
+    speed would also show at once that a guess is wrong. Hence these invariants:
 
-    `refusal`: why no login is possible now; "": logins are possible.
+    - The limit on failures is applied before a password is compared.
+    - An attempt counts as a failure until its check has succeeded.
+    - A wrong password counts only once. Its repetitions, as from a connection pool with an old password, are no new
+      guesses.
+
+    `refusal` says why no login is possible now, or is "". In all methods, `host` is the client's address.
     """
 
     def __init__(self, audit: AuditLog | None = None) -> None:
         self.refusal = ""
-        self.refused = 0  # logins since the start of the process
+        self.refused = 0  # the number of refused logins since the start of the process
         self._audit = audit
         self._failures = FailedLogins(_now_s)
         self._pool = ThreadPoolExecutor(_THREADS, "logins")  # no other work can delay a login
@@ -90,7 +99,7 @@ class Logins:
         self._checks: dict[_Attempt, _Check] = {}  # in progress
 
     async def check(self, user: str, password: str, rules: AccessRules, host: str) -> Login:
-        """Check a password. Raises LoginRefused, after a while."""
+        """Check a password and return the login. A wrong password raises LoginRefused after a delay of FAILED_S."""
         await self._require_below_limit(host, user)
         if len(f"{user}{password}".encode(errors="replace")) > limits.LOGIN_BYTES_MAX:
             self.count_failure(user, host)
@@ -102,7 +111,7 @@ class Logins:
         raise LoginRefused("the user is unknown or the password is wrong")
 
     def count_failure(self, user: str, host: str) -> None:
-        """A client has learned that a password is wrong."""
+        """Count a failed login towards the limit for this user and address."""
         self._failures.add(host, user)
 
     def is_limited(self, user: str, host: str) -> bool:
@@ -110,11 +119,11 @@ class Logins:
         return self._failures.wait_s(host, user) > 0
 
     def begin_scram(self, rules: AccessRules) -> ServerLogin:
-        """Begin a conversation. `finish_scram` ends it."""
+        """Begin a SCRAM login, which `finish_scram` completes."""
         return ServerLogin(rules.verifiers, nonce=token_urlsafe(24), secret=rules.policy.secret)
 
     async def finish_scram(self, conversation: ServerLogin, proof: bytes, host: str) -> tuple[Login, bytes]:
-        """Check the client's proof. Returns the login and the reply. Raises LoginRefused, after a while."""
+        """Check the client's SCRAM proof, and return the login and the reply. Raises LoginRefused after FAILED_S."""
         await self._require_below_limit(host, conversation.user)
         try:
             reply = conversation.verify(proof)
@@ -129,14 +138,17 @@ class Logins:
         raise refusal
 
     async def _login(self, user: str, password: str, rules: AccessRules, host: str) -> Login | None:
-        """None: the password is wrong, and the failure is counted. Attempts with one password share a check."""
+        """Return the login, or None if the password is wrong. This method counts the failure itself.
+
+        Concurrent attempts with the same password share one check.
+        """
         digest, proved = self._digest(user, password), self._proved.get(user, [])
         for known, login in proved:
             if compare_digest(known, digest) and login.is_valid(rules):
                 return login
         found = rules.verifiers(user)
         verifiers = found or (decoy_verifier(user, self._secret),)
-        attempt = _Attempt(network_of(host), digest, b"".join([one.stored_key for one in verifiers]))
+        attempt = _Attempt(network_of(host), digest, b"".join([verifier.stored_key for verifier in verifiers]))
         if attempt in self._wrong:
             return None
         check = self._checks.get(attempt)
@@ -153,7 +165,7 @@ class Logins:
         return Login(user, verifier.stored_key) if verifier is not None and found else None
 
     def _checked(self, attempt: _Attempt, user: str, host: str, check: _Check) -> None:
-        """A check has ended. Its client may have disconnected."""
+        """Remember the outcome of a finished check, even if its client has disconnected."""
         del self._checks[attempt]
         if check.cancelled() or check.exception() is not None:
             return
@@ -175,7 +187,11 @@ class Logins:
             self._audit.write(event, user, host)
 
     async def _require_below_limit(self, host: str, user: str) -> None:
-        """Checks in progress count as failures. So at the limit, an attempt waits for those of its address."""
+        """Raise LoginPostponed if the user has failed too often from this address, or if no login is possible now.
+
+        Checks in progress count as failures, but may still succeed. So at the limit, this first waits for the checks of
+        the same network.
+        """
         while (wait_s := self._failures.wait_s(host, user)) and (check := self._last_check(network_of(host))):
             await asyncio.wait([check])
         if self.refusal:
@@ -185,7 +201,7 @@ class Logins:
             raise TooManyFailures(wait_s)
 
     def _last_check(self, network: str) -> _Check | None:
-        return next((check for one, check in reversed(self._checks.items()) if one.network == network), None)
+        return next((check for attempt, check in reversed(self._checks.items()) if attempt.network == network), None)
 
     def _digest(self, user: str, password: str) -> bytes:
         text = f"{len(user)} {user}{password}".encode(errors="surrogatepass")

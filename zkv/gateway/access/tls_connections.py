@@ -20,7 +20,7 @@ def accept_plain(protocol: str, make: NewProtocol) -> asyncio.Protocol:
 
 
 class TlsConnections:
-    """The handshakes of all listeners of a gateway."""
+    """Runs the TLS handshakes of all listeners of a gateway, and limits how many run at the same time."""
 
     def __init__(self, certificate: Certificate, connections: Connections) -> None:
         self._certificate = certificate
@@ -29,7 +29,7 @@ class TlsConnections:
         self._tasks: set[asyncio.Task[None]] = set()
 
     def accept(self, protocol: str, make: NewProtocol) -> asyncio.Protocol:
-        """Return the protocol object of an accepted connection. `make` returns the one that follows the handshake."""
+        """Return the protocol object for an accepted connection. `make` creates the service's object for it."""
         return _Accepted(lambda transport: self._begin(transport, self._connections.of(protocol), make))
 
     def _begin(self, transport: asyncio.BaseTransport, connections: ConnectionSet, make: NewProtocol) -> None:

@@ -1,4 +1,4 @@
-"""What the commands of all protocols do when they change users."""
+"""Helpers for the commands of all protocols that change users and roles."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -14,7 +14,7 @@ from zkv.gateway.service import SETTINGS_TABLE
 from zkv.net import machine
 
 _ROLES_LOCK: Final = b"users/lock"
-_LOOKS: Final = 20  # for the changed rules, which the gateway reads by itself
+_LOOKS: Final = 20  # how often `await_changed_rules` checks whether the gateway has read the new rules
 
 
 async def new_verifier(password: str) -> Verifier:
@@ -24,7 +24,10 @@ async def new_verifier(password: str) -> Verifier:
 
 @asynccontextmanager
 async def changing_roles(client: AsyncClient) -> AsyncIterator[None]:
-    """Exclude the changes of other gateways and protocols: roles are read and then replaced. Raises ZkvError."""
+    """Hold a cluster-wide lock during a change of roles. Raises ZkvError.
+
+    A change reads the roles and then replaces them, so it must exclude other gateways and protocols.
+    """
     await create_settings_table(client)
     async with client.lock(_ROLES_LOCK, table=SETTINGS_TABLE):
         yield

@@ -1,7 +1,7 @@
-"""The part of a connection that is the same for all protocols. Only it uses the transport.
+"""The base class of all client connections. No other code of a protocol uses the asyncio transport.
 
-Input stays as it has arrived until the protocol wants more, and is parsed in slices. So a long pipeline costs its own
-size in memory, and other connections have their turns between its parts.
+Input stays unparsed until the protocol has room for more commands, and is then parsed in chunks. So a long pipeline
+costs only its own size in memory, and other connections are served between its chunks.
 """
 
 import asyncio
@@ -18,50 +18,62 @@ from zkv.gateway.connections.unsent_replies import PART_BYTES, Unsent
 from zkv.net import machine
 from zkv.server.slow_log import SLOW_LOG
 
-CHUNK_BYTES: Final = 16 * 1024  # parsed at once at most
-_OBJECT_BYTES: Final = 64  # the memory of a slice beside its content
-_UNREAD_BYTES: Final = 64 * 1024  # with more, the socket is not read
+CHUNK_BYTES: Final = 16 * 1024  # at most this much is parsed at once
+_OBJECT_BYTES: Final = 64  # the memory of a chunk beside its content
+_UNREAD_BYTES: Final = 64 * 1024  # with more unparsed input, the socket is normally not read
 UNCOUNTED_BYTES: Final = 2 * 1024  # a usual command is too small to be worth counting
 _PARTS_PER_FLUSH: Final = 8
-_LINGER_S: Final = 2.0  # without input; then a client that was still sending has had time to read the last reply
+# a closing connection waits until no input has come for this long, so its client can read the last reply
+_LINGER_S: Final = 2.0
 
 
 class Connection(asyncio.Protocol, ABC):
-    """One client. A protocol implements the abstract methods, and calls `advance` when a command has ended.
+    """The connection of one client: it buffers input and replies, and applies the limits on memory and time.
 
-    `held_bytes`: its part of the budget. `can_write`: the client reads its replies, so further commands may begin.
-    `active_s`: when bytes last arrived, or the client was seen to read. `written_bytes`: the sum of all writes.
+    A protocol implements the abstract methods, and calls `advance` when a command has ended. `advance` parses input and
+    begins commands as far as there is room.
+
+    Invariants:
+
+    - `advance` is never nested: a call during another call returns at once.
+    - `held_bytes` is exactly what this connection has added to the memory budget of all connections.
+    - A connection stays in its `ConnectionSet` until the transport is lost and all its commands have ended.
+
+    `can_write` is true while the client reads its replies, so that further commands may begin. `active_s` is the last
+    time at which bytes arrived or the client was seen to read. `written_bytes` is the sum of all writes.
     """
 
     _transport: asyncio.Transport
     _loop: asyncio.AbstractEventLoop
 
     def __init__(self, connections: ConnectionSet) -> None:
-        self.held_bytes = self.written_bytes = 0
+        self.held_bytes = 0
+        self.written_bytes = 0
         self.can_write = True
-        self.host, self.port = "", 0  # of the client
+        self.host = ""  # of the client
+        self.port = 0
         self.opened_s = self.active_s = machine.monotonic_s()
         self._connections = connections
         self._metrics = connections.metrics
-        self._unread: deque[bytes] = deque()
+        self._unread: deque[bytes] = deque()  # chunks of input that are not parsed yet
         self._unread_bytes = 0
         self._unsent = Unsent()
-        self._buffered_bytes = 0  # in the transport, while it takes no more
-        self._queued_bytes: int | None = None  # in the socket, at the last look
+        self._buffered_bytes = 0  # the size of the transport's buffer while writing is paused; otherwise 0
+        self._queued_bytes: int | None = None  # the size of the socket's send queue at the last check
         self._state_bytes = 0  # see `hold`
-        self._worked_s = 0.0  # since the last time that it let the others run
+        self._worked_s = 0.0  # the used part of the current time slice
         self._writable: asyncio.Event | None = None
-        self._is_member = False
+        self._is_member = False  # the `ConnectionSet` has accepted this connection
         self._has_tls = False
         self._is_reading = True
-        self._is_blocked = False
+        self._is_blocked = False  # see `set_blocked`
         self._is_advancing = False
-        self._is_scheduled = False  # `advance` runs in the next turn of the event loop
+        self._is_scheduled = False  # `advance` runs in the next pass of the event loop
         self._has_input = True  # further bytes can arrive, and are used
         self._lingers = False  # input was dropped, so the client may still be sending
-        self._still_sends = False  # input was dropped since the last look
+        self._still_sends = False  # input was dropped since the last call of `_linger`
         self._is_closed = False  # no further replies are accepted
-        self._is_lost = False
+        self._is_lost = False  # the transport has ended
 
     def log_slow(self, seconds: float, command: str, outcome: str, **about: str | int) -> None:
         """Log a request that has taken `SLOW_LOG.after_s` or longer. No text may have a key, value or password."""
@@ -78,7 +90,7 @@ class Connection(asyncio.Protocol, ABC):
     @property
     @abstractmethod
     def is_busy(self) -> bool:
-        """Whether a command is in progress, or waits for its turn."""
+        """Whether a command is in progress or waits to begin."""
 
     @abstractmethod
     def _wants_input(self) -> bool:
@@ -98,11 +110,11 @@ class Connection(asyncio.Protocol, ABC):
 
     @abstractmethod
     def _drop_commands(self) -> None:
-        """Forget the commands that have not begun. The connection is closed at once."""
+        """Forget the commands that have not begun, because the connection is being aborted."""
 
     @abstractmethod
     def _finish(self) -> None:
-        """The gateway stops: begin no further command, and end those that only wait. Can be called again."""
+        """Begin no further command, and end those that only wait, because the gateway stops. Can be called again."""
 
     @abstractmethod
     def _check_times(self, now_s: float) -> None:
@@ -110,25 +122,25 @@ class Connection(asyncio.Protocol, ABC):
 
     @abstractmethod
     def _input_ended(self) -> None:
-        """The client has closed its side, or the connection is lost. Can be called again."""
+        """React when the client has closed its side, or the connection is lost. Can be called again."""
 
     def _begin(self) -> None:
-        """The connection is open."""
+        """Set up the protocol's state for an accepted connection."""
 
     def _refuse_connection(self) -> None:
-        """There are too many connections. Called in place of `_begin`."""
+        """Refuse the client because there are too many connections. This is called in place of `_begin`."""
         self.abort()
 
     def _refuse_memory(self, reason: str) -> None:
-        """The connection holds too much."""
+        """End the connection because it holds too much memory."""
         self.abort()
 
     def _break_off(self, error: UnexpectedError) -> None:
-        """There was a bug outside a command, so the state of the connection is unknown."""
+        """End the connection after a bug outside a command, which leaves its state unknown."""
         self.abort()
 
     def _end(self) -> None:
-        """The connection and its commands have ended."""
+        """Release the protocol's state, after the connection and all its commands have ended."""
 
     def _bytes_max(self) -> int:
         return limits.CONNECTION_BYTES_MAX if self.is_admitted else limits.BEFORE_LOGIN_BYTES_MAX
@@ -184,14 +196,14 @@ class Connection(asyncio.Protocol, ABC):
         self.advance()
 
     def pause_writing(self) -> None:
-        """The client reads too slowly."""
+        """Begin no further command, because the transport's buffer is full: the client reads too slowly."""
         self.can_write = False
         self.active_s = machine.monotonic_s()
         self._buffered_bytes = max(self._transport.get_write_buffer_size(), 1)
         self.advance_later()
 
     def resume_writing(self) -> None:
-        """The client has read. asyncio fails if its transport is closed within this call."""
+        """Continue writing soon, but not in this call: asyncio fails if the transport is closed within it."""
         self.active_s = machine.monotonic_s()
         self._buffered_bytes = 0
         self._loop.call_soon(self._continue_flush)
@@ -211,7 +223,10 @@ class Connection(asyncio.Protocol, ABC):
             self._check_times(now_s)
 
     def _notice_reading(self, now_s: float) -> None:
-        """A socket holds megabytes, so a slow client reads for long before the transport can write again."""
+        """Count the client as active if the socket's send queue has changed.
+
+        A socket holds megabytes, so a slow client can read for a long time before the transport resumes writing.
+        """
         before, self._queued_bytes = self._queued_bytes, queued_bytes(self._transport)
         if self._queued_bytes != before:
             self.active_s = now_s
@@ -258,12 +273,12 @@ class Connection(asyncio.Protocol, ABC):
             self._close_idle()
 
     def answered_all(self) -> None:
-        """No command is left. As `advance`, but faster in the usual case."""
+        """Do what `advance` does after the last command has ended, but skip the work if there is nothing to do."""
         if self._unread or self.held_bytes or not self._has_input:
             self.advance()
 
     def advance_later(self) -> None:
-        """Advance after the other connections have had their turns."""
+        """Call `advance` after the other connections have been served."""
         if not self._is_scheduled:
             self._is_scheduled = True
             self._loop.call_soon(self._advance_scheduled)
@@ -273,7 +288,7 @@ class Connection(asyncio.Protocol, ABC):
         self.advance()
 
     def is_time_slice_over(self, seconds: float) -> bool:
-        """Count time that the connection has used. True: let the other connections run before it goes on."""
+        """Add `seconds` to the used time, and return True if the caller must now let other connections run."""
         self._worked_s += seconds
         if self._worked_s < limits.TIME_SLICE_S:
             return False
@@ -281,7 +296,10 @@ class Connection(asyncio.Protocol, ABC):
         return True
 
     def stop_input(self, *, lingers: bool = True) -> None:
-        """Ignore all further input, and close after the commands that are parsed. `lingers`: more can be arriving."""
+        """Ignore all further input, and close after the commands that are already parsed.
+
+        With `lingers`, the client may still be sending, so the close waits until it stops.
+        """
         self._lingers = self._lingers or (lingers and self._has_input)
         self._has_input = False
         self._unread.clear()
@@ -296,13 +314,21 @@ class Connection(asyncio.Protocol, ABC):
                 self.advance_later()
 
     def set_blocked(self, is_blocked: bool) -> None:
-        """While a command is blocked, all input is read, up to the budget: only its end shows that the client left."""
+        """Note whether a blocking command is waiting.
+
+        During that wait, all input is read, up to the memory limit. Only the end of the input shows that the client has
+        left.
+        """
         self._is_blocked = is_blocked
         if is_blocked and not self._is_reading:
             self._control_input()
 
     def _control_input(self) -> None:
-        """Stop reading while much input waits. But many clients read no reply until they have sent a whole pipeline."""
+        """Pause reading while much input is unparsed, and resume it otherwise.
+
+        Many clients read no reply until they have sent a whole pipeline. So while the replies of an admitted client are
+        stuck, the much higher limit READ_AHEAD_BYTES_MAX applies.
+        """
         if self._unread and self._wants_input():
             self.advance_later()
         reads_ahead = self._buffered_bytes and self.is_admitted
@@ -354,7 +380,10 @@ class Connection(asyncio.Protocol, ABC):
             await self._writable.wait()
 
     def _flush(self) -> None:
-        """Give the transport as much as it takes. It gets no long reply at once: with TLS, it would hide its size."""
+        """Pass queued replies to the transport until its buffer is full.
+
+        A long reply is passed in parts, because a TLS transport would hide how much of it is still buffered.
+        """
         for _ in range(_PARTS_PER_FLUSH):
             if self._unsent.size and not self._buffered_bytes and not self._transport.is_closing():
                 self.active_s = machine.monotonic_s()
@@ -387,7 +416,10 @@ class Connection(asyncio.Protocol, ABC):
     # Memory ---------------------------------------------------------------------------------------------------------
 
     def hold(self, size: int) -> bool:
-        """Add the bytes of some state to the budget, or release them. False: they do not fit, and nothing was added."""
+        """Count `size` bytes of state, such as subscriptions, for this connection. A negative size releases bytes.
+
+        Returns False, and counts nothing, if the bytes do not fit.
+        """
         if size > 0 and self.held_bytes + size > self._bytes_max():
             return False
         self._state_bytes = max(self._state_bytes + size, 0)
@@ -431,7 +463,10 @@ class Connection(asyncio.Protocol, ABC):
         self.advance_later()
 
     def _close_transport(self) -> None:
-        """If the client still sends, an immediate close resets the connection, which can destroy the last reply."""
+        """Close the transport, or first wait until the client has stopped sending.
+
+        A close with unread input resets the TCP connection, which can destroy the last reply.
+        """
         if self._transport.is_closing():
             return
         self._control_input()
@@ -444,7 +479,7 @@ class Connection(asyncio.Protocol, ABC):
         self._loop.call_later(_LINGER_S, self._linger)
 
     def _linger(self) -> None:
-        """Close when the client has stopped sending. `check_times` ends a member that never does."""
+        """Close when the client has stopped sending. If it never stops, `check_times` aborts the connection."""
         if self._still_sends and self._is_member:
             self._still_sends = False
             self._loop.call_later(_LINGER_S, self._linger)

@@ -1,4 +1,4 @@
-"""All connections of a gateway process: their number by protocol, the memory that they hold, and their time limits."""
+"""Limits the connections of a gateway process: their number by protocol, their memory, and their times."""
 
 import asyncio
 from typing import TYPE_CHECKING, Final
@@ -14,18 +14,22 @@ if TYPE_CHECKING:
 _TICK_S: Final = 1.0
 _POLL_S: Final = 0.02
 SMALL_BYTES: Final = 16 * 1024  # a connection that holds no more is not closed to free memory
-_EVICTED_SHARE: Final = 0.1  # of the budget is freed at once, so that the connections are seldom sorted
+_EVICTED_SHARE: Final = 0.1  # an eviction frees this part of the budget, so that the connections are seldom sorted
 
 
 class Connections:
-    """The connections of all protocols. `held_bytes`: the sum of what they hold."""
+    """The connections of all protocols, with the memory budget that they share.
+
+    `held_bytes` is the sum of the `held_bytes` of all connections. The part above CONNECTIONS_SHARE_BYTES also counts
+    in the memory budget of the process (see `zkv.budget`).
+    """
 
     def __init__(self) -> None:
         self.held_bytes = 0
         self._sets: dict[str, ConnectionSet] = {}
         self.is_draining = False  # the gateway stops soon, but still serves
         self._is_evicting = False
-        self._charge = Charge()  # for what exceeds their own share
+        self._charge = Charge()  # counts the bytes above CONNECTIONS_SHARE_BYTES
 
     def of(self, protocol: str) -> "ConnectionSet":
         """The connections of one protocol."""
@@ -34,34 +38,35 @@ class Connections:
         return self._sets[protocol]
 
     def add(self, size: int) -> None:
-        """Count further bytes of a connection, or fewer."""
+        """Count a change in the memory of one connection. `size` is negative if memory was released."""
         self.held_bytes += size
         if self._charge.size or self.held_bytes > limits.CONNECTIONS_SHARE_BYTES:
             self._charge.set(max(self.held_bytes - limits.CONNECTIONS_SHARE_BYTES, 0))
 
     def make_room(self, grown: "Connection") -> None:
-        """If the budget is exceeded, close those without a login first, and then those that hold most."""
+        """If the budget is exceeded, close connections: first those without a login, then the largest."""
         if self._is_evicting or grown.held_bytes <= SMALL_BYTES:
             return
         left = max(self._charge.size + self._charge.process.left(), 0)
         bytes_max = min(limits.CONNECTIONS_SHARE_BYTES + left, limits.GATEWAY_BYTES_MAX)
         if self.held_bytes <= bytes_max:
             return
-        large = [one for some in self._sets.values() for one in some.members if one.held_bytes > SMALL_BYTES]
+        large = [member for each in self._sets.values() for member in each.members if member.held_bytes > SMALL_BYTES]
         self._is_evicting = True
         try:
-            for one in sorted(large, key=lambda one: (one.is_admitted, -one.held_bytes)):
+            for connection in sorted(large, key=lambda one: (one.is_admitted, -one.held_bytes)):
                 if self.held_bytes <= bytes_max * (1 - _EVICTED_SHARE):
                     break
-                one.evict(f"all connections hold more than {bytes_max} bytes")
+                connection.evict(f"all connections hold more than {bytes_max} bytes")
         finally:
             self._is_evicting = False
 
 
 class ConnectionSet:
-    """The connections of one protocol. One that has closed is a member until its commands have ended.
+    """The connections of one protocol. It limits their number, and checks their time limits each second.
 
-    `handshakes`: the number of further connections, whose TLS handshake is in progress.
+    A closed connection stays in `members` until its commands have ended. `handshakes` counts the connections that are
+    still in their TLS handshake, and so are not members yet.
     """
 
     def __init__(self, protocol: str, process: Connections) -> None:
@@ -81,7 +86,7 @@ class ConnectionSet:
         return len(self.members) + self.handshakes < limits.CONNECTIONS_MAX
 
     def add(self, connection: "Connection") -> bool:
-        """A connection has begun. Returns False if there are too many."""
+        """Add a new connection. Returns False, and does not add it, if there are too many."""
         if len(self.members) >= limits.CONNECTIONS_MAX:
             what = f"{self.protocol}: refused a connection: there are {limits.CONNECTIONS_MAX}"
             client_log.warn(f"{self.protocol} connections", what)
@@ -94,7 +99,7 @@ class ConnectionSet:
         return True
 
     def remove(self, connection: "Connection") -> None:
-        """A connection and its commands have ended."""
+        """Remove a connection that has ended, together with all its commands."""
         self.members.pop(connection, None)
         self.metrics.connections = len(self.members)
 

@@ -15,9 +15,10 @@ _PART_BYTES: Final = 256 * 1024  # with so many unread bytes, the connection rea
 
 
 class Incoming:
-    """A connection adds bytes while `wants_input`, and a command reads them. None is wanted before that begins.
+    """A small buffer through which a large value streams from a connection to a command.
 
-    `on_read`: called when the reader needs further bytes.
+    The connection calls `add` while `wants_input` is true, and the command iterates over `parts`. No input is wanted
+    until the command begins to read. `on_read` is called whenever the command needs further bytes.
     """
 
     def __init__(self) -> None:
@@ -39,13 +40,13 @@ class Incoming:
         return self.is_read and not self._ready.is_set()
 
     def add(self, data: bytes) -> None:
-        """The next bytes have arrived."""
+        """Append bytes that have arrived from the client."""
         self._unread += data
         if len(self._unread) >= _PART_BYTES:
             self._ready.set()
 
     def end(self, *, is_complete: bool, error: ZkvError | None = None) -> None:
-        """No further bytes arrive. `error`: the reason, if it is not the client."""
+        """Mark the end of the input. An incomplete value makes `parts` raise `error`, or else InvalidRequest."""
         self.is_complete = self.is_complete or is_complete
         if not self.is_complete:
             cut = InvalidRequest("the input has ended amid the value", advice="send the whole request again")
@@ -67,7 +68,10 @@ class Incoming:
 
 
 def transfer_charge(*, is_forced: bool = False) -> Charge:
-    """Count the pieces that one large value has in memory while it passes through. Unless forced, raises Overloaded."""
+    """Reserve memory for the pieces that one large value has in the gateway while it passes through.
+
+    Raises Overloaded if the memory budget has no room, unless `is_forced`.
+    """
     charge = Charge()
     (charge.set if is_forced else charge.require)((PIECES_AT_ONCE + 2) * limits.PIECE_BYTES)
     return charge
@@ -76,7 +80,10 @@ def transfer_charge(*, is_forced: bool = False) -> Charge:
 async def upload_parts(
     ask: AsyncAsk, upload: Upload, parts: AsyncIterator[bytes], timeout_s: float | None = None
 ) -> StoredValue:
-    """Upload the parts, and return what a write must name. Raises ZkvError, which has no effect."""
+    """Upload the parts of a value, and return the stored form that a put then writes under the key.
+
+    After a ZkvError, no row has changed, and the uploaded pieces are discarded.
+    """
     charge = transfer_charge()
     try:
         async for part in parts:

@@ -3,16 +3,16 @@
 from collections import deque
 from typing import Final
 
-PART_BYTES: Final = 128 * 1024  # given to a transport at once
+PART_BYTES: Final = 128 * 1024  # this much is passed to a transport at once
 
 
 class Unsent:
-    """A queue of bytes. `size`: its memory; a long reply is held until its last part is taken."""
+    """A queue of reply bytes. `size` is its memory, in which a long reply counts until its last part is taken."""
 
     def __init__(self) -> None:
         self.size = 0
         self._queue: deque[bytes | bytearray] = deque()
-        self._taken = 0  # of the first one
+        self._taken = 0  # the bytes of the first reply that are already taken
 
     def add(self, data: bytes) -> None:
         """Append bytes. Short ones are joined, so that they need few objects and few writes."""

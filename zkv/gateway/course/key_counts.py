@@ -15,13 +15,16 @@ from zkv.monitoring.cluster_state import state_of
 
 
 class Counts(NamedTuple):
-    """`is_exact` False: the last counts of the nodes, which lag, and lack a shard whose nodes are all down."""
+    """The number of keys in each shard.
+
+    If `is_exact` is False, these are the nodes' last counts. They lag, and are 0 for a shard whose nodes are all down.
+    """
 
     by_shard: Counter[int]
     is_exact: bool = True
 
     def remark(self) -> dict[str, object]:
-        """What an answer with these counts must say about them."""
+        """Return the JSON field that marks a response as estimated, or no field if the counts are exact."""
         return {} if self.is_exact else {"estimated": True}
 
 
@@ -40,7 +43,7 @@ async def count_keys(client: AsyncClient, ring: Ring) -> Counts:
 
 
 async def _counted(client: AsyncClient, shard_map: ShardMap) -> Counter[int] | None:
-    """None: the table is too large."""
+    """Count the keys of each shard by a scan. Returns None if the table is too large for that."""
     (table,) = shard_map.tables.values()
     counts, rows, size = Counter[int](), 0, 0
     async for key, value in client.scan(table=table.name, limit=limits.COURSE_COUNTED_ROWS_MAX + 1):

@@ -53,12 +53,15 @@ _shard_body = a.decoder(ShardBody)
 
 
 async def current_ring(client: AsyncClient, first: int) -> Ring:
-    """The nodes now. `first`: the port of the first node."""
+    """Return the `Ring` of the current shard map. `first` is the port of the first node."""
     return Ring(first, await current_map(client))
 
 
 class Members:
-    """Changes of the nodes of the cluster, for one call. `open_table` lets the client count the keys of a table."""
+    """Handles one request that changes the nodes or moves shards.
+
+    `open_table` permits the request's client to read a table, so that a response can count its keys.
+    """
 
     def __init__(self, client: AsyncClient, first: int, open_table: Callable[[str], None]) -> None:
         self._client = client
@@ -66,13 +69,13 @@ class Members:
         self._open_table = open_table
 
     async def ring(self) -> Ring:
-        """The nodes now."""
+        """Return the `Ring` of the current shard map."""
         return await current_ring(self._client, self._first)
 
     async def join(self, body: bytes) -> Response:
-        """A node gets its share of the data. It must run, as in the course.
+        """Answer `/join`: wait until a running node has its share of the data.
 
-        The coordinator begins the moves without this call. So all keys on the node count as moved.
+        The coordinator may have begun the moves before this request. So all keys on the node count as moved.
         """
         port = a.from_json(body, _node_body).port()
         await self._admit(port)
@@ -81,7 +84,7 @@ class Members:
         return _success({"node_added": f"node:{port}", "complete": is_complete} | moved)
 
     async def leave(self, body: bytes) -> Response:
-        """A node gives all of its data to the others."""
+        """Answer `/leave`: drain a node, and wait until it has no replica."""
         port = a.from_json(body, _node_body).port()
         before = await self.ring()
         await self._drain(port)
@@ -90,13 +93,13 @@ class Members:
         return _success({"node_removed": f"node:{port}", "complete": is_complete} | moved)
 
     async def register(self, body: bytes) -> Response:
-        """The coordinator's route with the effect of `join`. Returns the shards of the node."""
+        """Answer `/register_node`, which is `/join` without the wait. The response lists the node's shards."""
         port = a.from_json(body, _node_body).port()
         await self._admit(port)
         return _success({"node_port": port, "shards": (await self.ring()).shards_of(port)})
 
     async def remove(self, body: bytes) -> Response:
-        """The coordinator's route with the effect of `leave`. Returns the shards that other nodes get."""
+        """Answer `/remove_node`, which is `/leave` without the wait. The response lists the shards that move."""
         port = a.from_json(body, _node_body).port()
         shards = await self._drain(port)
         return _success({"node_port": port, "reassigned": shards})
@@ -115,11 +118,11 @@ class Members:
         return _success({"moves": moves})
 
     async def assign(self, body: bytes, own: int) -> Response:
-        """This node gets a shard."""
+        """Answer `/assign_shard`: make the node at the port `own` the leader of a shard."""
         return await self._transfer(a.from_json(body, _shard_body).shard_id, own)
 
     async def transfer(self, body: bytes) -> Response:
-        """Another node gets a shard."""
+        """Answer `/transfer_shard`: make the node that the body names the leader of a shard."""
         asked = a.from_json(body, _shard_body)
         return await self._transfer(asked.shard_id, asked.port())
 
@@ -128,7 +131,7 @@ class Members:
         return await count_keys(self._client, ring.only(table))
 
     async def _keys_on(self, port: int, ring: Ring) -> dict[str, object]:
-        """The keys of the node, beside all keys and all their copies."""
+        """Return the JSON fields that count the keys on this node, all keys, and the copies on all nodes."""
         counts = await self._count(ring, TABLE)
         keys = counts.by_shard
         copies = sum(ring.keys_on(other, keys) for other in ring.nodes)
@@ -148,7 +151,7 @@ class Members:
             await asyncio.sleep(_POLL_S)
 
     async def _has_operators(self, ring: Ring) -> bool:
-        """Without a leading coordinator, that is unknown, and counts as yes."""
+        """Whether a move, split or merge is running. Without a leading coordinator, assume that one is."""
         state = state_of(await self._client.status(), ring.map)
         return not state.has_coordinator or bool(state.coordinator.operators)
 
@@ -178,7 +181,7 @@ class Members:
         await self._client.ask(admin.change_node(ring.nodes[port].node, "undrain"))
 
     async def _drain(self, port: int) -> list[int]:
-        """Returns the shards that the node had."""
+        """Begin to drain a node, and return the shards that it had."""
         ring = await self.ring()
         _require(ring, port)
         if reason := ring.too_few_without(port):
@@ -188,7 +191,7 @@ class Members:
 
 
 async def _in_time(moves: Awaitable[None]) -> bool:
-    """Whether the moves are known to have ended. The change of the node has taken effect in any case."""
+    """Wait for the moves, and return whether they ended in time. If not, they continue in the background."""
     try:
         await asyncio.wait_for(moves, limits.COURSE_MOVES_WAIT_S_MAX)
     except (TimeoutError, Timeout, Unavailable):

@@ -34,7 +34,7 @@ _value: msgspec.json.Decoder[Any] = msgspec.json.Decoder()
 
 
 class CourseNode:
-    """Answers at one port, as the node with this port. `first`: the port of the first node."""
+    """Answers the requests at `port` in the place of one node. `first` is the port of the first node."""
 
     def __init__(self, first: int, port: int, connect: Connect = connect_to_node) -> None:
         self.replica_reads = ReplicaReads(connect)
@@ -84,7 +84,10 @@ class CourseNode:
         return self._found(key, receipt.result, shard=receipt.shard, role=role)
 
     async def status(self, call: Call) -> Response:
-        """The keys of a table on each node, and the leaders. Without the parameter `table`: those of all tables."""
+        """Answer `/status`: the keys on each node, and the leader of each shard.
+
+        Without the parameter `table`, the keys are those of the table `default`, and the leaders those of all tables.
+        """
         table = call.query.get("table", TABLE)
         client = call.open(table)
         whole = await current_ring(client, self._first)
@@ -119,7 +122,7 @@ class CourseNode:
 
 
 def _stored_form(value: msgspec.Raw) -> bytes:
-    """Raises InvalidRequest, and TooLarge before the objects of a large value are built."""
+    """Return the bytes that store a JSON value. Raises InvalidRequest, and TooLarge before it decodes a large value."""
     text = bytes(value)
     if text[:1] != b'"' and len(text) > limits.COURSE_JSON_BYTES_MAX:
         raise TooLarge(f"the value has {len(text)} bytes of JSON; the maximum is {limits.COURSE_JSON_BYTES_MAX}")

@@ -19,7 +19,10 @@ _PAUSE_S: Final = 0.1  # a heartbeat
 
 
 class ReplicaReads:
-    """Has a client for one node, from the first read on. That client has all rights."""
+    """Reads through a client that sends all requests to one node.
+
+    The first read creates that client. It has all rights, so the caller must check those of the user.
+    """
 
     def __init__(self, connect: Connect) -> None:
         self._connect = connect

@@ -24,7 +24,7 @@ _NUMBERED: Final = re.compile(r"(.*?)0*([1-9]\d{0,4})", re.ASCII)
 
 
 def numbered(names: Iterable[str]) -> dict[int, str]:
-    """The names by their number from 1."""
+    """Return the node names by their numbers, which begin at 1."""
     names = sorted(names)
     found = {int(match[2]): name for name in names if (match := _NUMBERED.fullmatch(name)) is not None}
     return dict(sorted(found.items())) if len(found) == len(names) else dict(enumerate(names, 1))
@@ -39,7 +39,10 @@ def port_in(label: object) -> int:
 
 
 class Ring:
-    """The nodes at one version of the shard map. `first`: the port of the node with the number 1."""
+    """One version of the shard map, in which nodes are addressed by their course ports.
+
+    `first` is the port of node number 1. `nodes` maps each port to its node, and `ports` each node name to its port.
+    """
 
     def __init__(self, first: int, shard_map: MapSnapshot) -> None:
         self.map = shard_map
@@ -59,7 +62,7 @@ class Ring:
         return Ring(self._first, structs.replace(self.map, tables=tables, shards=shards))
 
     def shard_of(self, key: bytes) -> int | None:
-        """The shard of a key of the course. None: its table was dropped."""
+        """Return the shard of a key in the course's table, or None if that table was dropped."""
         table = self._index.table(TABLE)
         info = self._index.locate(table.table, partition_key(table.partitioner, key)) if table is not None else None
         return info.shard if info is not None else None
@@ -74,7 +77,7 @@ class Ring:
         return ShardMap(self.map)
 
     def keys_on(self, port: int, keys: Counter[int]) -> int:
-        """The keys with a replica on the node. `keys`: by shard."""
+        """Count the keys of all shards that have a replica on the node. `keys` has the count of each shard."""
         return sum(keys[shard] for shard in self.shards_of(port))
 
     def leaders(self) -> dict[int, str]:

@@ -33,7 +33,7 @@ from zkv.gateway.http.server import HttpServer
 from zkv.gateway.run import listen
 from zkv.gateway.service import Listener
 
-_MAP_S: Final = 0.5  # how often the nodes are looked at
+_MAP_S: Final = 0.5  # the interval at which the shard map is checked for changed nodes
 log = logging.getLogger("zkv")
 
 
@@ -100,7 +100,7 @@ class CourseService:
         self._listening[listener] = server
 
     def connection(self, listener: Listener) -> HttpConnection:
-        """A new connection to a node."""
+        """Return a new connection to the port of one node."""
         handler = self._guard.handler(self._routers[listener.port], listener)
         return self._server.connection(lambda request: self._down.get(listener.port) or handler(request))
 
@@ -131,7 +131,7 @@ class CourseService:
             await asyncio.sleep(until_multiple_s(_MAP_S))
 
     async def _adopt(self, ring: Ring) -> None:
-        """Listen for the nodes that are up, and for no other that the cluster has or had."""
+        """Open the port of each node that is up, and close the port of each node that is down or was removed."""
         for port in ring.nodes:
             if self._last_given < port <= PORT_MAX and port not in self._routers:
                 self._routers[port] = self._router(port)
@@ -167,7 +167,7 @@ class CourseService:
 
 
 def _failure(error: ZkvError) -> Response:
-    """An error in the course's form. The command or advice that helps is part of it."""
+    """Return the response for an error, in the course's JSON format. Errors that the user can mend include advice."""
     body = {"error": error.what, "effect": error.effect}
     if isinstance(error, NotPossible | InvalidRequest | LoginRequired | AccessDeniedError):
         body["advice"] = error.advice

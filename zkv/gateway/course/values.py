@@ -1,4 +1,4 @@
-"""Values of the course's routes, which can be any JSON, as bytes."""
+"""Converts between the values of the course's routes, which can be any JSON, and stored bytes."""
 
 import json
 from math import isfinite
@@ -41,5 +41,5 @@ def _finite(text: str) -> float:
 
 
 def _refuse(constant: str) -> NoReturn:
-    """`NaN` and `Infinity` are no JSON."""
+    """Reject `NaN` and `Infinity`, which Python's decoder accepts although they are not JSON."""
     raise ValueError(constant)

@@ -1,0 +1,7 @@
+"""The HTTP API of a gateway, and the HTTP/1.1 server that the console and the course's routes also use.
+
+Begin with `service`, which lists the routes. A request passes through these modules: `request_reader` parses it,
+`connection` keeps pipelined requests in order, and `request_checks` finds the route and checks the login. The handler
+then gets a `Call` (see `call`), which checks the rights on each table. The handlers are in `entries`, `tables`,
+`batches`, `transactions`, `locks`, `changes` and `monitoring`. `error_responses` chooses the status for an error.
+"""

@@ -16,7 +16,7 @@ _WAIT: Final = re.compile(r"\bwait\s*=\s*(\d{1,6})\b")
 
 
 def raw(text: str | None) -> bytes | None:
-    """The bytes of a parameter."""
+    """Return the bytes of a URL parameter, or None if it is absent."""
     return None if text is None else text.encode(errors="surrogateescape")
 
 
@@ -40,7 +40,7 @@ def number(text: str | None, what: str) -> int | None:
 
 
 def is_set(text: str | None, what: str) -> bool:
-    """A switch: `true`, `1` or without a value. Raises InvalidRequest."""
+    """Parse a boolean parameter. `true`, `1` and an empty value mean True. Raises InvalidRequest."""
     if text not in (None, "", "true", "1", "false", "0"):
         raise InvalidRequest(f"{what} must be true or false, not {text!a}")
     return text in ("", "true", "1")
@@ -53,7 +53,7 @@ def preferred_wait_s(request: Request) -> float:
 
 
 def accepts(request: Request, content_type: str) -> bool:
-    """Whether the client asks for this type by name."""
+    """Whether the header Accept names this content type explicitly. Wildcards do not count."""
     return content_type in request.header(b"accept")
 
 

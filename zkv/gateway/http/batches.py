@@ -33,7 +33,7 @@ _transaction_body = a.decoder(TransactionBody)
 
 
 async def batch(call: Call) -> Response:
-    """Execute operations, each on its own. The results have the same order, and each can be a problem."""
+    """Execute independent operations. The results are in the same order, and a failed operation has its error there."""
     if b"idempotency-key" in call.request.headers:
         raise InvalidRequest("a batch takes no Idempotency-Key", advice="use /v1/transactions")
     operations = a.from_json(call.request.body, _batch_body).operations
@@ -42,7 +42,7 @@ async def batch(call: Call) -> Response:
     try:
         if len(rounds) > 1:
             charge.require(large_bodies.ITEM_BYTES * len(operations))
-        for some in rounds[1:]:  # before the first is sent: one can be invalid
+        for some in rounds[1:]:  # validate all operations before the first round is sent
             for operation in some:
                 _request(operation)
             await asyncio.sleep(0)
@@ -59,7 +59,7 @@ class _Batch:
     def __init__(self, client: AsyncClient, budget: Budget) -> None:
         self._client = client
         self._budget = budget
-        self._unsent: ZkvError | None = None  # the error of further rounds
+        self._unsent: ZkvError | None = None  # after a fault, the error for all operations of further rounds
 
     async def results(self, operations: list[rows.Operation]) -> bytes:
         """Execute a round. Returns the JSON of its results, with commas between them."""
@@ -74,7 +74,7 @@ class _Batch:
         if self._unsent is not None:
             await asyncio.sleep(0)
             return deque([self._unsent] * len(operations))
-        refusal = self._budget.excess()  # of the reads
+        refusal = self._budget.excess()  # if the reply is too large, reads fail but writes are still sent
         requests = [_request(one) for one in operations if refusal is None or type(one) is not rows.Get]
         if not requests:
             await asyncio.sleep(0)

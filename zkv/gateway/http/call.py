@@ -40,7 +40,18 @@ class Shared(NamedTuple):
 
 
 class Call:
-    """`login` None: the client has none. `query`: the parameters of the URL, which the route has declared."""
+    """One request as its handler sees it, and the handler's only way to the cluster.
+
+    The handler opens the tables that it needs, which checks the user's rights, and gets a client for them.
+
+    Invariants:
+
+    - A handler cannot open a table with a higher right than its route declares.
+    - The client refuses requests for tables that were not opened.
+    - After a wait, `confirm` checks the opened tables again if the rules have changed.
+
+    `login` is None if the request has no login. `query` has the URL's parameters, all of which the route declares.
+    """
 
     __slots__ = ("_budgets", "_client", "_opened", "_own", "_rules", "_shared", "login", "query", "request", "route")
 
@@ -62,12 +73,12 @@ class Call:
 
     @property
     def user(self) -> str:
-        """The owner of what the request leaves behind. "": it has no login."""
+        """The name of the user, or "" without a login. It marks the locks and stored responses of this request."""
         return self.login.user if self.login is not None else ""
 
     @property
     def has_users(self) -> bool:
-        """Whether other requests can be of other users."""
+        """Whether the cluster has users, so that other requests can come from other users."""
         return self._shared.access.has_users
 
     def may(self, right: Right, table: str) -> bool:
@@ -92,15 +103,19 @@ class Call:
         return self._caller_client()
 
     def open_own(self, table: str) -> None:
-        """Let the client use a table that the gateway keeps for itself. The caller does not choose its keys freely."""
+        """Let the client use a table without a check of the user's rights.
+
+        This is for the gateway's own purposes, such as stored responses. The user must not choose the keys freely.
+        """
         self._own = table
 
     def submit(
         self, request: KeyRequest[T], convert: Callable[[T], Response | Later], failure: Failure | None = None
     ) -> Answer:
-        """Open the table of a request and send it. That needs neither a task nor a client, so it costs less.
+        """Check the right on the request's table and send the request. `convert` makes the response from its result.
 
-        As with the clients of a call, a read returns the header of a large value. It can use the read cache.
+        This is cheaper than `open`, because it needs neither a task nor a `CallerClient`. A read can be answered from
+        the read cache. For a large value, a read returns only the header, as with `open`.
         """
         is_read = request.kind == READ
         assert self.route.right is (Right.READ if is_read else Right.WRITE), "the route has declared another right"
@@ -113,12 +128,12 @@ class Call:
         return Pending(future, partial(self._confirmed, convert) if is_read else convert, failure)
 
     def budget(self) -> Budget:
-        """A new count of bytes, which ends with the call."""
+        """Return a new `Budget` for response bytes. `finish` releases it."""
         self._budgets += (Budget(self._shared.budget),)
         return self._budgets[-1]
 
     def confirm(self) -> None:
-        """After a wait: raise ZkvError if the login has ended, or the right on a table that was opened."""
+        """Raise ZkvError if the login, or the right on an opened table, has ended. Call this after a wait."""
         access = self._shared.access
         if not access.has_users or self.route.right is Needs.NO_LOGIN:
             return
@@ -131,7 +146,7 @@ class Call:
             self._rules = access.rules
 
     def finish(self) -> None:
-        """The response is complete, or the client has disconnected."""
+        """Cancel open reads and release the budgets, because the response is complete or the client has gone."""
         if self._client is not None:
             self._client.cancel_reads()
         for budget in self._budgets:

@@ -21,14 +21,17 @@ from zkv.gateway.http import limits
 from zkv.gateway.http.reply_budget import Budget
 
 T = TypeVar("T")
-Use = tuple[Right, str]  # of a table
+Use = tuple[Right, str]  # a right, and the table on which it is needed
 _LEAST_S: Final = 0.001
-_FIRST_READS: Final = 32  # in flight, until the size of a value is known
+_FIRST_READS: Final = 32  # this many reads can be in flight until the size of a value is known
 _IN_FLIGHT_BYTES: Final = 8 * 1024 * 1024  # nodes send about 1 MiB in a turn, and further reads must be repeated
 
 
 def uses_in(read: Iterable[str], written: Iterable[str]) -> list[Use]:
-    """The rights for these tables. Callers collect only names: a pair for each operation would stall other clients."""
+    """Pair each read table with the right READ, and each written table with WRITE.
+
+    Callers pass each table name once, because building a pair for each operation would stall other clients.
+    """
     return [*[(Right.READ, table) for table in read], *[(Right.WRITE, table) for table in written]]
 
 
@@ -54,11 +57,13 @@ def uses_of(request: Request[object]) -> Sequence[Use]:
 
 
 class CallerClient(AsyncClient):
-    """Uses the connections of `client`. `check` raises ZkvError if the caller may not use these tables now.
+    """The client that an HTTP handler gets. It checks the user's rights, and limits the memory of reads.
 
-    Each request is checked before it is sent, and a read again when its result arrives. The values of reads that are
-    requested together count for `budget`. Above it, further ones fail and are not sent. No read loads a large value:
-    its result has the header.
+    It sends its requests through the gateway's `client`. `check` raises ZkvError if the user may not use the tables
+    now. Each request is checked before it is sent, and a read is checked again when its result arrives.
+
+    The values of reads that are in flight together count in `budget`. Once that is exceeded, queued reads fail without
+    being sent. A read never loads a large value; its result has only the value's header.
     """
 
     def __init__(self, client: AsyncClient, check: Callable[[Sequence[Use]], None], budget: Budget) -> None:
@@ -69,7 +74,7 @@ class CallerClient(AsyncClient):
         self._loop = asyncio.get_running_loop()
         self._queued: deque[tuple[Request[Any], float, asyncio.Future[Any]]] = deque()  # with their deadlines
         self._sent: dict[asyncio.Future[Any], None] = {}
-        self._largest = -1  # of the values so far; -1: no result has arrived
+        self._largest = -1  # the size of the largest value so far; -1 until a result has arrived
 
     def ask(self, request: Request[T], *, timeout_s: Duration | None = None) -> "asyncio.Future[T]":
         """Submit a request. A refusal is the outcome of the future, like any other error."""
@@ -95,7 +100,7 @@ class CallerClient(AsyncClient):
         return result
 
     def cancel_reads(self) -> None:
-        """The request of the caller has ended."""
+        """Cancel the reads in flight and drop the queued ones, because the HTTP request has ended."""
         self._queued.clear()
         while self._sent:
             self._sent.popitem()[0].cancel()

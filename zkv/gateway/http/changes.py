@@ -15,7 +15,7 @@ from zkv.gateway.http.messages import EVENTS, NDJSON, STREAM_HEADERS, Response
 from zkv.gateway.http.router import table_name
 from zkv.gateway.http.rows import row_of
 
-_QUIET_S: Final = 5.0  # then the client gets a sign that the stream still works, and the cursor
+_QUIET_S: Final = 5.0  # after this time without a change, the client gets the cursor as a sign of life
 _encode = msgspec.json.Encoder().encode
 
 
@@ -32,7 +32,7 @@ async def watch(call: Call, table: bytes) -> Response:
 
 
 async def _parts(feed: AsyncChangeIterator, as_lines: bool) -> AsyncGenerator[bytes, None]:
-    """A part for each change, and one with the cursor after a quiet time."""
+    """Yield the body of the stream: a part for each change, and the current cursor after each quiet period."""
     yield _progress(feed.cursor, as_lines)
     while True:
         try:
@@ -53,5 +53,5 @@ def _change(change: Change, as_lines: bool) -> bytes:
 
 
 def _progress(cursor: str, as_lines: bool) -> bytes:
-    """No event: a browser only keeps the id, from which it resumes."""
+    """Encode a cursor without a change. A browser fires no event for it, but keeps the id to resume from."""
     return _encode({"cursor": cursor}) + b"\n" if as_lines else b"id: " + cursor.encode() + b"\n\n"

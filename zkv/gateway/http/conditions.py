@@ -29,16 +29,16 @@ class Conditions(NamedTuple):
         return self.match is None or _is_among(version, self.match)
 
     def is_known(self, version: int) -> bool:
-        """Whether If-None-Match does not hold."""
+        """Whether If-None-Match names this version, which means that the client already has it."""
         return self.none_match is not None and _is_among(version, self.none_match)
 
     def hold(self, version: int) -> bool:
-        """Whether both hold."""
+        """Whether both If-Match and If-None-Match hold for this version."""
         return self.matches(version) and not self.is_known(version)
 
     @property
     def only_version(self) -> int | None:
-        """The version for which they hold, if the headers name exactly one."""
+        """The one version for which the conditions hold, if the headers name exactly one. Otherwise None."""
         if self.match is None:
             return 0 if self.none_match == ANY else None
         if self.none_match is None and isinstance(self.match, frozenset) and len(self.match) == 1:
@@ -57,13 +57,16 @@ def conditions_of(request: Request) -> Conditions:
 
 
 def unmet(version: int) -> ConditionFailed:
-    """The error for an entry of this version."""
+    """Return the error for conditions that do not hold for an entry of this version."""
     what = f"the row has version {version}" if version else "there is no row under the key"
     return ConditionFailed(f"{what}, so If-Match or If-None-Match does not hold", version=version or None)
 
 
 def require_usable(request: Request, *, has_versions: bool) -> None:
-    """Raise ZkvError for a header that the handler would not honour. `has_versions`: it calls `conditions_of`."""
+    """Raise ZkvError for a header that the handler would not honour.
+
+    `has_versions` says that the handler itself evaluates If-Match and If-None-Match.
+    """
     headers, is_read = request.headers, request.method in ("GET", "HEAD")
     if not is_read and headers.get(b"content-encoding", b"").strip().lower() not in (b"", b"identity"):
         raise UnsupportedCoding("the gateway does not decode a body with a Content-Encoding")
@@ -81,7 +84,10 @@ def require_usable(request: Request, *, has_versions: bool) -> None:
 
 
 def _versions(request: Request, header: bytes) -> Versions:
-    """An entity tag is the version in quotes. Proxies that compress a response mark it as weak; that is ignored."""
+    """Parse the entity tags of a header; each is a version in quotes.
+
+    The mark `W/` of a weak tag is ignored, because proxies add it when they compress a response.
+    """
     if header not in request.headers:
         return None
     text = request.header(header).strip()

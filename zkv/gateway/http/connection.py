@@ -22,10 +22,10 @@ from zkv.server.slow_log import SLOW_LOG
 if TYPE_CHECKING:
     from zkv.gateway.http.server import HttpServer
 
-_UNANSWERED_BYTES: Final = 16 * 1024 * 1024  # of requests; with more, further input is not parsed yet
+_UNANSWERED_BYTES: Final = 16 * 1024 * 1024  # while unanswered requests hold more, further input is not parsed
 _FIRST_PARALLEL: Final = 4  # requests in progress, until small responses have shown that more need little memory
-_SMALL_BYTES: Final = 64 * 1024  # of such a response
-_JOINED_BYTES: Final = 256 * 1024  # of responses in one write
+_SMALL_BYTES: Final = 64 * 1024  # a response up to this size counts as small
+_JOINED_BYTES: Final = 256 * 1024  # responses up to this total size are joined into one write
 _CONTINUE: Final = b"HTTP/1.1 100 Continue\r\n\r\n"
 _SAFE: Final = ("GET", "HEAD", "OPTIONS")  # methods that change nothing, so that such requests can run side by side
 _NO_REQUEST: Final = Request("", b"/", {})
@@ -36,7 +36,7 @@ class Pending(NamedTuple):
 
     future: "asyncio.Future[Any]"
     convert: Callable[[Any], "Response | Later"]  # gets the result
-    failure: Callable[[ZkvError], Response] | None = None  # None: that of the server
+    failure: Callable[[ZkvError], Response] | None = None  # makes the response for an error; None: the server's default
 
 
 Later = Coroutine[object, object, Response]
@@ -64,7 +64,13 @@ class _Reply:
 
 
 class HttpConnection(Connection):
-    """Reads requests, and writes each response as soon as all earlier ones are written."""
+    """Reads requests, and writes each response as soon as all earlier ones are written.
+
+    Invariants:
+
+    - `_replies` has the begun requests in their order, and only the first of them can be streaming.
+    - Only GET, HEAD and OPTIONS run at the same time. Any other request runs alone.
+    """
 
     def __init__(self, server: "HttpServer", handle: Handler) -> None:
         super().__init__(server.connections)
@@ -73,13 +79,15 @@ class HttpConnection(Connection):
         self._reader = RequestReader()
         self._replies: deque[_Reply] = deque()
         self._reply_bytes = 0  # of the responses that wait for earlier ones
+        # how many requests may be in progress; each small response raises it, and a large one resets it
         self._parallel = _FIRST_PARALLEL
-        self._refused: Refused | None = None  # what follows the requests that have arrived cannot be read
+        # the error for unreadable input, which is sent after the responses to earlier requests
+        self._refused: Refused | None = None
         self._streaming: asyncio.Task[None] | None = None
         self._head_s: float | None = None  # since when the head of a request is awaited
         self._is_gone = False  # the client has closed its side
-        self._has_credentials = False  # a request had some, right or wrong
-        self._has_login = False  # a request had right ones
+        self._has_credentials = False  # a request had a password or token, right or wrong
+        self._has_login = False  # a request had a valid password or token
 
     @property
     def is_admitted(self) -> bool:
@@ -92,7 +100,7 @@ class HttpConnection(Connection):
         return bool(self._replies or self._reader.requests)
 
     def _bytes_max(self) -> int:
-        """A password is checked only after the body has arrived."""
+        """Apply the limit after a login to any client with credentials, which are checked only after the body."""
         return gateway_limits.CONNECTION_BYTES_MAX if self._has_credentials else super()._bytes_max()
 
     def _command_bytes(self) -> int:
@@ -256,7 +264,7 @@ class HttpConnection(Connection):
             self._wait_for(reply, answer)
 
     def _read_on(self) -> None:
-        """A handler has checked the rights, and needs further bytes of its body."""
+        """Read more of a large body. Its handler calls this when it needs bytes, after it has checked the rights."""
         if self._reader.wants_continue and self._reader.incoming is not None:
             self._reader.wants_continue = False
             self.write(_CONTINUE)
@@ -270,7 +278,7 @@ class HttpConnection(Connection):
         answer.future.add_done_callback(partial(self._finished, reply, answer))
 
     def _finished(self, reply: _Reply, pending: Pending, future: "asyncio.Future[Any]") -> None:
-        """The outcome of a request is known."""
+        """Make the response from the finished future of a request, unless the request was dropped meanwhile."""
         is_wanted, reply.future = reply.future is not None and bool(self._replies), None
         if future.cancelled():
             if is_wanted:
@@ -291,7 +299,7 @@ class HttpConnection(Connection):
             self._wait_for(reply, response)
             return
         self._complete(reply, response)
-        if len(self._replies) > 1:  # other responses may be complete in the same turn of the event loop
+        if len(self._replies) > 1:  # other responses may be complete in the same pass of the event loop
             self._count_memory()
             self.advance_later()
         elif self._replies or self._reader.requests or self._reader.wants_continue:

@@ -15,10 +15,13 @@ _KEPT_BYTES_MAX: Final = 1024  # of one header
 
 
 class Credentials:
-    """A password that the connection has proved stays valid on it, also while failures of other clients limit logins.
+    """Checks the credentials of one connection's requests, and remembers the passwords that were right.
 
-    Behind a proxy, a guess can arrive on this connection, and it is then compared in spite of the limit. So another
-    password for the same user counts as a failure, and the connection must prove the right one again.
+    A remembered password stays valid on this connection, even while the failures of other clients limit logins.
+
+    Behind a proxy, a guess can arrive on the same connection, and is compared with the remembered passwords despite the
+    limit. So another password for the same user makes the connection forget that user's password. While logins are
+    limited, it also counts as a failure.
     """
 
     def __init__(self, access: Access) -> None:
@@ -26,7 +29,7 @@ class Credentials:
         self._proved: dict[bytes, Login] = {}  # by the header
 
     def known(self, request: Request) -> Login | None:
-        """The login of a request that needs no check of a password. Raises LoginRequired."""
+        """Return the login for a token or a remembered password, or None if `check` is needed. Raises LoginRequired."""
         header, rules = request.headers.get(b"authorization", b""), self._access.rules
         login = self._proved.get(header)
         if login is not None and login.is_valid(rules):

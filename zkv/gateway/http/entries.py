@@ -71,7 +71,10 @@ def get(call: Call, table: bytes, key: bytes) -> Answer:
 async def _get_large(
     call: Call, table: str, key: bytes, entry: VersionedValue | None, conditions: Conditions, show: Show
 ) -> Response:
-    """The response for an entry that can have the header of a large value. If that is replaced, it is read again."""
+    """Make the response for an entry that may have a large value, which is then loaded or streamed.
+
+    If the value is replaced while it is being loaded, the entry is read again.
+    """
     client, budget = call.open(table), call.budget()
     for _ in range(_READS_MAX):
         value: object = entry and entry.value
@@ -107,7 +110,10 @@ async def _pieces(
 
 
 async def _get_later(call: Call, table: str, key: bytes, conditions: Conditions, wait_s: float, show: Show) -> Response:
-    """Wait for a change if the client knows the present entry, or if there is none."""
+    """Answer a GET with `Prefer: wait`. It first waits for a change if the client already has the current version.
+
+    Without If-None-Match, it waits only if there is no entry.
+    """
     client = call.open(table)
     entry = await client.get_entry(key, table=table)
     version = entry.version if entry is not None else 0
@@ -136,7 +142,10 @@ def put(call: Call, table: bytes, key: bytes) -> Answer:
 
 
 async def _put_large(call: Call, table: str, key: bytes, incoming: Incoming, conditions: Conditions) -> Response:
-    """Upload the body while it arrives. Wrong options, a missing table and an unmet condition are refused before."""
+    """Upload a large body while it arrives.
+
+    Invalid options, a missing table and an unmet condition are refused before the body is read.
+    """
     client, w = call.open(table), call.query.get("w", "majority")
     write = partial(ops.put, key, table=table, w=w, ttl_s=a.duration_s(call.query.get("ttl"), "ttl"))
     write(b"")  # checks the options
@@ -175,7 +184,10 @@ async def _write_if_met(
     over: Callable[[int], KeyRequest[T] | None],
     show: Callable[[T], Response],
 ) -> Response:
-    """Read the version, and write over it if it meets the conditions. `over` returns None if it needs an entry."""
+    """Read the version, check the conditions, and write if that version is still current. Repeat after a conflict.
+
+    `over` builds the write for a version. It returns None if the write needs an entry and there is none.
+    """
     while True:
         version = await _version(client, table, key)
         write = over(version)
@@ -211,7 +223,7 @@ async def increment(call: Call, table: bytes, key: bytes) -> Response:
 
 
 class _OfHeaders(Condition, kw_only=True):
-    """The conditions of the headers as one of a transaction."""
+    """Lets If-Match and If-None-Match act as a condition of a transaction."""
 
     headers: Conditions
 
@@ -239,14 +251,17 @@ def _if_met(entry: VersionedValue | None, conditions: Conditions, show: Show) ->
 
 
 def _raw(entry: VersionedValue | None) -> Response:
-    """The value itself. A browser shows text as text, whatever it looks like."""
+    """Return the response whose body is the value. Text is sent as `text/plain`, so a browser never runs it."""
     if entry is None:
         return missing()
     return Response(200, entry.value, _TEXT if _is_text(entry.value) else _BINARY, _headers(entry.version))
 
 
 def _is_text(value: bytes) -> bool:
-    """A large value is not: its type would depend on whether it is sent before all of it is read."""
+    """Whether the value is sent as text, because it is valid UTF-8.
+
+    A large value never is: it may be streamed before all of it is read, and its type must not depend on that.
+    """
     if len(value) > VALUE_BYTES_MAX:
         return False
     try:
@@ -278,7 +293,7 @@ def _headers(version: int) -> dict[str, str]:
 
 
 def _versioned(body: dict[str, object], version: int, status: int = 200) -> Response:
-    """`version` 0: the reply came before the commit, so there is none."""
+    """Return a JSON response with the version as its ETag. A reply before the commit has version 0, and no ETag."""
     return Response(status, to_json(body), headers={"ETag": f'"{version}"'} if version else {})
 
 

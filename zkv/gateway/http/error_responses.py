@@ -65,7 +65,7 @@ def status_of(error: ZkvError) -> HTTPStatus:
 
 
 def members(error: ZkvError, status: int) -> dict[str, object]:
-    """The members of the JSON object."""
+    """Return the fields of the JSON object that describes an error."""
     found: dict[str, object] = {
         "title": HTTPStatus(status).phrase,
         "status": int(status),
@@ -109,12 +109,12 @@ def simple_problem(status: int, what: str, **headers: str) -> Response:
 
 
 def _retry_ms(error: ZkvError, status: int) -> int | None:
-    """When to send the same request again. None: not without a check of its effect."""
+    """Return the delay after which the client may repeat the request, or None if the status invites no retry."""
     if status not in (HTTPStatus.TOO_MANY_REQUESTS, HTTPStatus.SERVICE_UNAVAILABLE):
         return None
     return error.retry_ms if isinstance(error, Overloaded) else _RETRY_MS
 
 
 def _text(text: str) -> str:
-    """Without surrogates, which JSON cannot have."""
+    """Return the text with its surrogates escaped, because JSON cannot contain them."""
     return text.encode(errors="backslashreplace").decode()

@@ -1,6 +1,7 @@
-"""Receives and decodes the large body of a transaction in slices, so that other clients are served meanwhile.
+"""Receives and decodes the large body of a transaction in chunks, so that other clients are served meanwhile.
 
-One call of the JSON decoder would hold the event loop. So this finds the end of each item, and decodes only that.
+Decoding the whole body in one call would block the event loop. So this module finds the end of each condition and
+operation, and decodes them one by one.
 """
 
 import asyncio
@@ -20,12 +21,13 @@ from zkv.gateway.http import limits, rows
 from zkv.gateway.http.transactions import TransactionBody
 
 CHUNK_BYTES: Final = 256 * 1024
-ITEM_BYTES: Final = 500  # the memory of an item with its result, beside its key and value; also its share of a slice
+# An item and its result need this memory beside key and value. An item also counts as this much of a chunk.
+ITEM_BYTES: Final = 500
 _CHARACTER_BYTES_MAX: Final = 4  # in a str
 _SPACES: Final = re.compile(rb"[ \t\r\n]*+")
 _IN_STRING: Final = re.compile(rb'(?:[^"\\]++|\\.)*+', re.DOTALL)
 _IN_OBJECT: Final = re.compile(rb'(?:[^"{}]++|"%b")*+' % _IN_STRING.pattern, re.DOTALL)
-_NAME_BYTES_MAX: Final = 32  # `else` with four escapes
+_NAME_BYTES_MAX: Final = 32  # enough for the name `else` with each letter escaped
 _name: Final = a.decoder(str)
 _operation: Final[msgspec.json.Decoder[rows.Operation]] = msgspec.json.Decoder(rows.Operation)
 _LISTS: Final[Mapping[str, msgspec.json.Decoder[Any]]] = {
@@ -47,7 +49,10 @@ async def received(incoming: Incoming, charge: Charge) -> bytearray:
 
 
 async def decoded(text: bytes | bytearray, charge: Charge) -> TransactionBody:
-    """`charge` counts the text, the items, and their bytes in the transaction. Raises ZkvError."""
+    """Decode the body of a transaction. Raises ZkvError.
+
+    `charge` counts the memory of the text, of the decoded items, and of their copies in the transaction.
+    """
     charge.require(len(text))
     reader, lists = _Reader(text, charge), dict[str, list[Any]]()
     await reader.take(b"{")
@@ -121,7 +126,11 @@ class _Reader:
         return InvalidRequest(f"the body is not the expected JSON: expected {expected} (byte {self._at})")
 
     def _item(self, start: int, decoder: msgspec.json.Decoder[Any]) -> object:
-        """A str with one wide character has four bytes for each of the others too."""
+        """Decode one item, and count its memory first.
+
+        One wide character can make a Python str use four bytes for every character, so such text counts fourfold until
+        it is decoded.
+        """
         counted = self._charge.size + ITEM_BYTES + self._at - start
         self._charge.require(counted)
         text = bytes(memoryview(self._text)[start : self._at])
@@ -134,7 +143,7 @@ class _Reader:
         return item
 
     async def _skip_object(self) -> None:
-        """Go past the end of an object that has no other one in it."""
+        """Move past the end of a JSON object, which must contain no nested object."""
         while (found := await self._after(_IN_OBJECT)) != b"}":
             if found in (b"", b"{"):
                 raise self.invalid("`}`")
@@ -150,7 +159,7 @@ class _Reader:
         self._at += 1
 
     async def _after(self, pattern: re.Pattern[bytes]) -> bytes:
-        """Skip what matches, but at most one slice. Returns the next byte."""
+        """Skip the text that matches, but at most one chunk. Returns the next byte."""
         if self._at >= self._pause_at:
             await asyncio.sleep(0)
             self._pause_at = self._at + CHUNK_BYTES

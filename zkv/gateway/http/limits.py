@@ -22,14 +22,14 @@ HALF_CLOSED_S_MAX = 5.0
 
 # Replies
 
-LOADED_VALUE_BYTES = 4 * 1024 * 1024  # a larger value is sent while it is read
+LOADED_VALUE_BYTES = 4 * 1024 * 1024  # A larger value is streamed to the client while it is read.
 # This limits the size of the rows in the reply of a batch, a transaction or a page of a list. Above it, further reads
 # of a batch get 413, a transaction gets 413 and has no effect, and a page ends with a cursor.
 REPLY_BYTES_MAX = 16 * 1024 * 1024
 # This limits the size of the rows of all batches, transactions and pages in progress. Above it, large ones get 429, and
 # a page ends early.
 REPLIES_IN_PROGRESS_BYTES_MAX = 128 * 1024 * 1024
-SMALL_REPLY_BYTES = 64 * 1024  # a reply up to this size is not refused because of the replies of other clients
+SMALL_REPLY_BYTES = 64 * 1024  # A reply up to this size is not refused because of the replies of other clients.
 READS_IN_FLIGHT = 128  # One batch or transaction has this many reads in flight. Further reads wait.
 
 # Headers
@@ -48,16 +48,16 @@ TRANSACTION_BODY_BYTES_MAX = 96 * 1024 * 1024
 # The console
 DASHBOARD_WARNINGS_MAX = 20  # The console shows at most this many problems. `zkv status` lists all.
 DASHBOARD_OPERATORS_MAX = 100  # The console shows at most this many changes in progress, such as moves of replicas.
-CONSOLE_PAGE_ITEMS = 50  # rows, keys, elements or documents in a page of the console; the next page follows
-CONSOLE_SEARCH_S = 0.5  # after this time, a search of the console begins no further read, and returns its cursor
+CONSOLE_PAGE_ITEMS = 50  # A page of the console has this many rows, keys, elements or documents.
+CONSOLE_SEARCH_S = 0.5  # After this time, a search of the console begins no further read, and returns its cursor.
 CONSOLE_QUERY_S_MAX = 10.0  # A query of the console on documents fails after this time.
 # The console edits values and documents up to this size. Larger ones can only be deleted.
 CONSOLE_VALUE_BYTES_MAX = 256 * 1024
 # The console saves at most this many characters as one value, including escapes. More get 413.
 CONSOLE_TEXT_MAX = 2_000_000
-CONSOLE_SHOWN_BYTES = 16 * 1024  # the console shows so much of a larger value
-CONSOLE_HISTORY_S = 3_600.0  # a gateway keeps the request rates of this time for the console; it drops older ones
-CONSOLE_SAMPLE_S = 10.0  # a gateway samples these rates, and looks for events of the cluster, at this interval
+CONSOLE_SHOWN_BYTES = 16 * 1024  # The console shows this much of a larger value.
+CONSOLE_HISTORY_S = 3_600.0  # A gateway keeps the request rates for the console for this time.
+CONSOLE_SAMPLE_S = 10.0  # A gateway samples the request rates at this interval.
 CONSOLE_EVENTS_MAX = 500  # A gateway keeps this many events of the cluster for the console. It drops older ones.
 # The console counts at most this many rows for each state of a queue's jobs. It marks a larger count with "+".
 CONSOLE_COUNTED_JOBS_MAX = 10_000

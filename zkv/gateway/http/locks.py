@@ -41,7 +41,11 @@ async def release(call: Call, name: bytes) -> Response:
 
 
 async def _lock(call: Call, name: bytes, ttl_s: float) -> AsyncLock:
-    """Raises AccessDeniedError for the token of another user. A version of an entry has only one value."""
+    """Return the lock that the request names, with the token from the URL if there is one.
+
+    Raises AccessDeniedError if the token belongs to another user. The token is the version of the lock's row, so the
+    owner in that row cannot change while the token stays valid.
+    """
     table = call.query.get("table", "default")
     client = call.open(table)
     lock = client.lock(name, ttl_s=ttl_s, table=table)
@@ -57,7 +61,11 @@ async def _lock(call: Call, name: bytes, ttl_s: float) -> AsyncLock:
 
 
 async def _acquire(call: Call, lock: AsyncLock, wait_s: float) -> bool:
-    """With an Idempotency-Key, the entry names the request. So its repetition gets the token through any gateway."""
+    """Take the lock, and return whether that succeeded within `wait_s`.
+
+    With an Idempotency-Key, the lock's owner is a hash of the request. So a repeated request gets the same token,
+    through any gateway.
+    """
     once, user = once_of(call.request), _USER + call.user.encode() if call.user else b""
     if once is not None:
         digest = blake2b(once.fingerprint + once.key, digest_size=16)

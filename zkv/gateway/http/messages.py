@@ -62,9 +62,10 @@ class Request:
 
 
 class Response(NamedTuple):
-    """A response. `stream` has the parts of the body, and then `body` is empty. `length`: their bytes, if known.
+    """An HTTP response, with its body either in `body` or in the parts that `stream` yields.
 
-    `endless`: only the client ends the stream, so that a gateway that stops does not wait for it.
+    `length` is the size of a streamed body, if it is known. `endless` marks a stream that only the client ends; a
+    stopping gateway does not wait for it.
     """
 
     status: int
@@ -77,7 +78,7 @@ class Response(NamedTuple):
 
 
 def encode(response: Response, *, date: str, connection: str, chunked: bool = False, is_head: bool = False) -> bytes:
-    """The bytes of the response, without the parts of a stream. `connection`: the value of this header; "": none."""
+    """Return the bytes of a response, without the parts of a stream. `connection` is the Connection header, or ""."""
     status, body, content_type, headers, stream, _, length = response
     lines = [_START[status], date]
     if status not in _WITHOUT_BODY:

@@ -21,13 +21,13 @@ from zkv.gateway.request_metrics import METRICS
 from zkv.monitoring.metrics import add_cluster
 from zkv.server.probes import STOPPING
 
-_AGE_S: Final = 1.0  # requests within this time share one look at the processes
+_AGE_S: Final = 1.0  # requests within this time share one query of the processes' status
 _TIMEOUT_S: Final = 3.0
 Statuses = SharedResult[dict[str, Statistics | None]]
 
 
 def shared_statuses(client: AsyncClient) -> Statuses:
-    """The status of each process; None for a silent one."""
+    """Return a shared query for the status of each process. A process that does not answer has the status None."""
     return SharedResult(lambda: client.ask(status(), timeout_s=_TIMEOUT_S), _AGE_S)
 
 
@@ -106,7 +106,7 @@ class Overview:
 
     @cached_property
     def _description(self) -> bytes:
-        """The schemas of the file, with the help of each route."""
+        """The document `openapi.json`, with the help text of each route added as its summary."""
         api = json.loads(self._schemas)
         for route in self._routes:
             api["paths"][route.path][route.method.lower()]["summary"] = route.help

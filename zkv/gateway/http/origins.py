@@ -1,4 +1,4 @@
-"""Keeps pages of other sites away from the gateway, which the browser of its user can reach."""
+"""Refuses requests that a page of another site makes through a user's browser (CSRF and DNS rebinding)."""
 
 import re
 from collections.abc import Iterable

@@ -1,4 +1,4 @@
-"""Counts the bytes that requests collect for their replies, before these are built."""
+"""Limits the memory of HTTP responses, by counting the rows that requests collect before they are encoded."""
 
 from zkv.budget import PROCESS, Charge, no_memory
 from zkv.errors import TooLarge, ZkvError
@@ -7,7 +7,7 @@ from zkv.gateway.large_replies import LARGE_BYTES, LargeReplies
 
 
 class SharedBudget:
-    """The bytes of all requests in progress. `turns`: those with much to encode get it one after the other."""
+    """What the budgets of all requests share: the sum of their bytes, and the queue for encoding large replies."""
 
     def __init__(self) -> None:
         self.charge = Charge()
@@ -15,12 +15,12 @@ class SharedBudget:
 
 
 class Budget:
-    """The bytes of one request. They count for all requests until `release`."""
+    """Counts the response bytes of one request. They also count in the shared budget until `release`."""
 
     def __init__(self, shared: SharedBudget) -> None:
         self._shared = shared
         self._size = 0
-        self._unpaused_bytes = 0  # since other clients were served
+        self._unpaused_bytes = 0  # the bytes encoded since other clients were last served
 
     def add(self, size: int) -> None:
         """Count more bytes."""
@@ -28,7 +28,7 @@ class Budget:
         self._shared.charge.set(self._shared.charge.size + size)
 
     async def before_work(self, size: int) -> None:
-        """Call it before encoding so many bytes. If that makes much work in a row, other clients are served first."""
+        """Call this before encoding `size` bytes. After each LARGE_BYTES of such work, it lets other clients run."""
         self._unpaused_bytes += size
         if self._unpaused_bytes > LARGE_BYTES:
             self._unpaused_bytes = 0
@@ -39,7 +39,7 @@ class Budget:
         self.add(-self._size)
 
     def excess(self) -> ZkvError | None:
-        """The error if the bytes exceed a limit."""
+        """Return the error to report if this request, or all requests together, exceed their limit. Otherwise None."""
         if self._size > limits.REPLY_BYTES_MAX:
             what = f"the rows that the request reads have more than {limits.REPLY_BYTES_MAX} bytes"
             return TooLarge(what, advice="read fewer rows in one request")

@@ -1,4 +1,4 @@
-"""What each request passes before and after its handler: host, origin, login, parameters, conditions and rights."""
+"""Checks each request before and after its handler: host, origin, login, parameters, conditions and rights."""
 
 from collections.abc import AsyncGenerator, Coroutine, Mapping, Sequence
 from contextlib import aclosing
@@ -27,7 +27,7 @@ _NO_QUERY: Final[Mapping[str, str]] = MappingProxyType({})
 
 
 class _Peer:
-    """What is known of one connection. `host`: its last header Host, which was accepted."""
+    """The state of one connection's checks. `host` is the last Host header that was accepted."""
 
     __slots__ = ("credentials", "host", "is_loopback", "router")
 
@@ -39,7 +39,11 @@ class _Peer:
 
 
 class Guard:
-    """Keeps the client of a service, which has all rights. `failure` makes the response for an error."""
+    """Stands between the connections of a service and its handlers, and checks each request.
+
+    The gateway's client has all rights, so handlers get it only through a `Call`. `failure` makes the response for an
+    error.
+    """
 
     def __init__(self, client: AsyncClient, access: Access, failure: Failure) -> None:
         self._access = access
@@ -111,7 +115,10 @@ def _query(request: Request, route: Route) -> Mapping[str, str]:
 
 
 async def finished(call: Call, handler: Coroutine[object, object, Response]) -> Response:
-    """The handler has waited, so a read needs its rights again. A write has taken effect, and its response says so."""
+    """Await a handler and finish its call. For a GET, check the rights again, since they may have ended meanwhile.
+
+    Other methods are not checked again: a write has taken effect, and its response must say so.
+    """
     try:
         response = await handler
         if call.route.method == "GET":
@@ -128,9 +135,9 @@ async def finished(call: Call, handler: Coroutine[object, object, Response]) -> 
 async def _while_permitted(
     call: Call, parts: AsyncGenerator[bytes, None], response: Response
 ) -> AsyncGenerator[bytes, None]:
-    """The parts of a stream, until the caller loses the right to it. Then the last part says why.
+    """Yield the parts of a streamed response, until the user loses the right to it. A last part then says why.
 
-    A value has no place for that, so its stream fails.
+    The stream of a value has a fixed length and no room for such a part, so it raises the error instead.
     """
     try:
         async with aclosing(parts):

@@ -12,7 +12,7 @@ from zkv.limits import LARGE_VALUE_BYTES_MAX
 
 _LENGTH_DIGITS_MAX: Final = 18
 _REQUEST_BYTES: Final = 512  # the memory of a request beside its content
-_HEADER_BYTES: Final = 128  # the same for a header
+_HEADER_BYTES: Final = 128  # the memory of a header beside its content
 
 
 class Refused(Exception):
@@ -25,10 +25,13 @@ class Refused(Exception):
 
 
 class RequestReader:
-    """Call `feed` with the bytes that arrive, and take the complete requests with their memory from `requests`.
+    """Parses the bytes of one connection into requests, and refuses those that exceed a limit.
 
-    `headers`, `body_bytes`: what has arrived of the request after these. `incoming`: the rest of the body of the last
-    of them, which goes on arriving.
+    Call `feed` with the bytes that arrive, and take each request with its size in memory from `requests`. `headers` and
+    `body_bytes` describe the next request, which is still incomplete.
+
+    A request with a body above BODY_BYTES_MAX is handed out before the end of its body. The rest of that body then
+    streams through `incoming`.
     """
 
     def __init__(self) -> None:
@@ -42,10 +45,12 @@ class RequestReader:
         self.is_between_requests = True
         self.is_in_head = False
         self._head_bytes = 0  # of the URL and of the fields that are complete
-        self._silent_bytes = 0  # of the last slices in which no request began, and no head or part of a body ended
+        # input since the parser last reported the start of a request, the end of a head, or body bytes
+        self._silent_bytes = 0
         self._body: bytes | bytearray = b""
         self._keeps_alive = True  # of the last request
-        self._head_again = b""  # of a request whose body the parser has skipped
+        # the head to parse again without `Upgrade`, because that header makes the parser skip the body
+        self._head_again = b""
         self._parser = httptools.HttpRequestParser(self)
 
     @property
@@ -115,7 +120,7 @@ class RequestReader:
         self._head_bytes += len(part)
 
     def on_header(self, name: bytes, value: bytes) -> None:
-        """A header. Several of one name are a list. A trailer is dropped: it must not pass for a header."""
+        """Store a header. Repeated headers are joined by commas. A trailer is dropped, so it cannot act as a header."""
         self._head_bytes += len(name) + len(value) + 4
         if self._head_bytes > limits.HEAD_BYTES_MAX:
             self._refuse_head()
@@ -128,7 +133,7 @@ class RequestReader:
         self.headers[name] = value if before is None else before + b", " + value
 
     def on_headers_complete(self) -> None:
-        """The body follows, if there is one."""
+        """Check the headers that describe the body. A request with a large body is handed out now."""
         self.is_in_head, self._silent_bytes = False, 0
         headers, parser = self.headers, self._parser
         if b"host" not in headers:

@@ -21,9 +21,10 @@ class _Place:
 
 
 class Router:
-    """A tree of the path segments. HEAD is answered like GET, and OPTIONS with the methods.
+    """Finds routes in a tree of path segments.
 
-    `advice`: where a client finds the routes.
+    HEAD is answered like GET, and OPTIONS with the allowed methods. A 404 response includes `advice`, which tells the
+    client where to find the routes.
     """
 
     def __init__(self, routes: Iterable[Route], advice: str) -> None:

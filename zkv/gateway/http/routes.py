@@ -18,11 +18,13 @@ class Needs(Enum):
 
 
 class Route(NamedTuple):
-    """`path`: such as /v1/tables/{table}. `handler` gets a Call, then the variable parts of the path as bytes.
+    """The declaration of one method on one path, such as GET /v1/tables/{table}.
 
-    `right`: if it is a Right, the handler can open tables with at most that one. `query`: the parameters of the URL;
-    others are refused. `has_versions`: the handler evaluates If-Match and If-None-Match. `takes_incoming`:
-    it reads `Request.incoming`.
+    - `handler` gets a `Call`, and then the variable parts of the path as bytes.
+    - `right`, if it is a `Right`, is the highest right with which the handler can open tables.
+    - `query` lists the allowed URL parameters; others are refused.
+    - `has_versions` says that the handler evaluates If-Match and If-None-Match.
+    - `takes_incoming` says that the handler can read a large body from `Request.incoming`.
     """
 
     method: str

@@ -14,7 +14,7 @@ _encode = msgspec.json.Encoder().encode
 
 
 def row_of(key: bytes, value: StoredValue | None, version: int = 0) -> Row:
-    """The JSON object of a row. `value` None: there is no row. Of a large value, it has only the size."""
+    """Return the JSON object of a row. A missing row has the value null, and a large value is shown by its size."""
     row = named("key", key)
     if isinstance(value, LargeValue):
         row["value_bytes"] = value.size
@@ -24,7 +24,7 @@ def row_of(key: bytes, value: StoredValue | None, version: int = 0) -> Row:
 
 
 async def encoded(row: Row, budget: Budget) -> bytes:
-    """The row as a part of a reply. The budget gets its size, which can be six times that of the value."""
+    """Encode a row for a response, and count its size in the budget. Escapes can make a value six times as large."""
     await budget.before_work(sum([len(one) for one in row.values() if isinstance(one, str | bytes)]))
     data = _encode(row)
     budget.add(len(data))
@@ -32,7 +32,7 @@ async def encoded(row: Row, budget: Budget) -> bytes:
 
 
 def named(name: str, data: bytes) -> Row:
-    """Bytes as text, or else as base64 under another name."""
+    """Return the JSON field `name` with the bytes as text, or `name`_base64 if they are not UTF-8."""
     try:
         return {name: data.decode()}
     except UnicodeDecodeError:

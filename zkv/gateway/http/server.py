@@ -16,7 +16,10 @@ _TICK_S: Final = 1.0
 
 
 class HttpServer:
-    """The connections of the service `name`. `failure` and `refusal` make the responses for errors."""
+    """Creates the connections of the service `name`.
+
+    `failure` makes the response for an error of a handler, and `refusal` that for a request that cannot be read.
+    """
 
     def __init__(
         self,
@@ -34,16 +37,16 @@ class HttpServer:
         self._timer: asyncio.TimerHandle | None = None
 
     def start(self) -> None:
-        """Begin, before the first connection."""
+        """Set the Date header, and renew it each second. Call this before the first connection."""
         self.date = f"Date: {formatdate(usegmt=True)}\r\n"
         self._timer = asyncio.get_running_loop().call_later(until_multiple_s(_TICK_S), self.start)
 
     async def stop(self) -> None:
-        """Wait for the responses in progress, but not long."""
+        """Wait up to STOP_S_MAX for the responses in progress, and close all connections."""
         if self._timer is not None:
             self._timer.cancel()
         await self.connections.stop()
 
     def connection(self, handle: Handler) -> HttpConnection:
-        """A new connection, of which `handle` gets the requests."""
+        """Return a new connection that passes its requests to `handle`."""
         return HttpConnection(self, handle)

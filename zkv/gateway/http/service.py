@@ -122,7 +122,7 @@ def routes(client: AsyncClient, access: Access, console: Console | None = None) 
 
 
 class HttpService:
-    """The API on all its addresses. `siblings`: see Console."""
+    """Serves the HTTP API and the console. `siblings` has the gateway's other services, for the console."""
 
     def __init__(
         self,

@@ -8,7 +8,7 @@ T = TypeVar("T")
 
 
 class SharedResult(Generic[T]):
-    """The result of `read`. Callers within `age_s` of its begin share it, so that many pages cost no more than one."""
+    """Caches the result of `read` for `age_s` from the start of the call, so that many callers cost one read."""
 
     def __init__(self, read: Callable[[], Awaitable[T]], age_s: float) -> None:
         self._read = read

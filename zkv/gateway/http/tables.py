@@ -114,10 +114,10 @@ async def _rows(client: AsyncClient) -> list[Row]:
 
 
 async def current_map(client: AsyncClient) -> MapSnapshot:
-    """The shard map as the cluster has it now. The client's own map can lack a change that another gateway has made.
+    """Return the cluster's current shard map. The client's cached map can lack a change by another gateway.
 
-    A client reads the map again before it reports a missing table, and no table has the empty name. So only the
-    request for the map is sent, which needs no right.
+    To force a refresh, this asks for a table with the empty name, which never exists. A client fetches the map again
+    before it reports a missing table. Only that request for the map is sent, and it needs no right.
     """
     try:
         with suppress(NoSuchTable):

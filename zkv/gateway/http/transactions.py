@@ -27,8 +27,9 @@ from zkv.gateway.http.messages import Request
 from zkv.limits import BATCH_OPERATIONS_MAX, VALUE_BYTES_MAX
 
 REQUESTS_TABLE: Final = "http-requests"  # by Idempotency-Key
-_HASHED_BYTES: Final = 1024 * 1024  # between two pauses
-_OPERATION_BYTES: Final = 16 * 1024  # take as long to encode as an operation can: it applies earlier writes again
+_HASHED_BYTES: Final = 1024 * 1024  # this much of a large body is hashed before other clients are served
+# An operation counts as the encoding of this many bytes, because it applies earlier writes again.
+_OPERATION_BYTES: Final = 16 * 1024
 
 
 class TransactionBody(msgspec.Struct, forbid_unknown_fields=True):
@@ -47,9 +48,9 @@ class Result(msgspec.Struct):
 
 
 class Stored(msgspec.Struct):
-    """The response to an earlier request, and what identifies that request.
+    """The stored response to a request with an Idempotency-Key, and the fingerprint of that request.
 
-    `user` "": it had no login, or release 0.2.0 has stored it. Any user can then repeat it.
+    `user` is "" if the request had no login, or if release 0.2.0 stored it. Any user can then repeat the request.
     """
 
     fingerprint: bytes
@@ -58,7 +59,7 @@ class Stored(msgspec.Struct):
 
 
 class Once(NamedTuple):
-    """A request that must take effect once, however often it is sent."""
+    """The Idempotency-Key of a request, with a fingerprint by which a repetition is told from another request."""
 
     key: bytes
     fingerprint: bytes
@@ -68,7 +69,10 @@ _stored = msgspec.msgpack.Decoder(Stored)
 
 
 def once_of(request: Request, body: bytes | bytearray | None = None) -> Once | None:
-    """What the header `Idempotency-Key` asks for. `body`: in place of that of the request. Raises InvalidRequest."""
+    """Return the request's `Once`, or None without an Idempotency-Key. Raises InvalidRequest.
+
+    If `body` is given, it is hashed in place of `request.body`.
+    """
     if (key := _key_of(request)) is None:
         return None
     digest = _digest_of_head(request)
@@ -77,7 +81,7 @@ def once_of(request: Request, body: bytes | bytearray | None = None) -> Once | N
 
 
 async def once_of_large(request: Request, body: bytes | bytearray) -> Once | None:
-    """As `once_of`, while other clients are served."""
+    """Do the same as `once_of`, but hash the body in chunks, between which other clients are served."""
     if (key := _key_of(request)) is None:
         return None
     digest = _digest_of_head(request)
@@ -108,7 +112,7 @@ def open_tables(call: Call, *lists: Sequence[rows.Operation | rows.Condition]) -
 
 
 async def run(call: Call, body: TransactionBody, once: Once | None, body_bytes: int = 0) -> Result:
-    """Execute the transaction; after a conflict with another write, again. Raises Conflict after the timeout."""
+    """Execute the transaction, and repeat it after a conflict with another write. Raises Conflict after the timeout."""
     parts: tuple[Sequence[rows.Operation | rows.Condition], ...] = (body.conditions, body.then, body.otherwise)
     require_transaction_size(max(map(len, parts)), 0)
     client = open_tables(call, *parts)
@@ -167,10 +171,10 @@ class _Attempts:
         return result
 
     async def _earlier(self, txn: AsyncTransaction, once: Once) -> Result | bytes:
-        """The response to an earlier request of the user with this key, or else the key of the row for the response.
+        """Return the stored response to this user's earlier request, or else the row key for storing a new response.
 
-        The first user of a key gets the row of that name, where gateways of release 0.2.0 look. Each further user gets
-        a row of its own, with a line end in its key, which no header has.
+        The first user of an Idempotency-Key gets the row of that name, where gateways of release 0.2.0 look. Each
+        further user gets a separate row. Its key contains a line end, so it differs from every Idempotency-Key.
         """
         user = self._call.user
         keys = [once.key, b"%b\n%b" % (once.key, user.encode())][: 2 if self._call.has_users else 1]
@@ -189,7 +193,7 @@ class _Attempts:
 
 
 def _decoded(value: bytes | None) -> Stored | None:
-    """None: there is no row, or another program has written it."""
+    """Decode a stored response. Returns None if there is no row, or if another program has written it."""
     try:
         return _stored.decode(value) if isinstance(value, bytes) else None
     except (msgspec.DecodeError, ValueError, RecursionError):

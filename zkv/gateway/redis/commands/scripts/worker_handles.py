@@ -133,7 +133,7 @@ class WorkerProcess(asyncio.Protocol):
             self._outcome.set_result(None)
 
     def data_received(self, data: bytes) -> None:
-        """Handle the messages that are complete. Questions are answered here, which saves a turn of the loop."""
+        """Handle the messages that are complete. Questions are answered here, which saves a pass of the loop."""
         self._input += data
         time_slice = TimeSlice()
         try:

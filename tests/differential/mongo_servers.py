@@ -18,7 +18,7 @@ from zkv.core.shardmap.messages import ClusterSettings
 from zkv.gateway.mongo.call import Gateway
 from zkv.gateway.mongo.connection import Connection
 from zkv.gateway.mongo.fail_points import FailPoints
-from zkv.gateway.mongo.replica_set import ReplicaSet, View
+from zkv.gateway.mongo.replica_set import ReplicaSet, Topology
 
 Document = dict[str, Any]
 
@@ -104,7 +104,7 @@ class InMemory:
             Gateway(client, ReplicaSet(client, [_ADDRESS]), fail_points=FailPoints()) for _ in range(gateways)
         ]
         for gateway in self._gateways:
-            gateway.replica_set.set_view(View((_ADDRESS,), _ADDRESS, 1))
+            gateway.replica_set.set_topology(Topology((_ADDRESS,), _ADDRESS, 1))
 
     def link(self, gateway: int = 0) -> Link:
         chosen = self._gateways[gateway % len(self._gateways)]

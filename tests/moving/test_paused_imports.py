@@ -12,7 +12,7 @@ from zkv.errors import NotPossible
 from zkv.gateway.redis.cluster.cluster_rows import ClusterRows
 from zkv.gateway.redis.model.rdb.files import Record
 from zkv.moving import sources
-from zkv.moving.mongo import server
+from zkv.moving.mongo import pymongo_source
 from zkv.moving.move import Options, Report, Run, run_move
 from zkv.moving.redis.stored_keys import read_records
 from zkv.moving.redis.target import Target
@@ -103,7 +103,7 @@ class Source(Model):
 
 def test_delayed_write_of_a_document_fails_after_another_import_has_taken_over(cluster, client, monkeypatch):
     source, ask = Source(), Client.ask
-    monkeypatch.setattr(server, "Server", lambda *_: source)
+    monkeypatch.setattr(pymongo_source, "Server", lambda *_: source)
 
     def import_documents(**options):
         run = new_run(**options)

@@ -12,7 +12,7 @@ from pymongo.database import Database
 from tests.differential import real_servers
 from zkv.cli.main import run
 from zkv.documents.errors import Code
-from zkv.moving.mongo import server
+from zkv.moving.mongo import pymongo_source
 from zkv.moving.saved_state import TABLE
 from zkv.testing import Cluster
 
@@ -36,7 +36,7 @@ def fail(source: pymongo.MongoClient, command: str, code: int) -> None:
 def test_server_is_copied_followed_and_compared(
     port: int, zkv_cluster: Cluster, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(server, "_PAGE_DOCUMENTS", 2)
+    monkeypatch.setattr(pymongo_source, "_PAGE_DOCUMENTS", 2)
 
     def imported(*words: str, password: str = "secret") -> tuple[int, dict]:
         uri = f"mongodb://mover:{password}@127.0.0.1:{port}"
@@ -155,7 +155,7 @@ def test_kinds_of_collections_are_copied_and_followed(
     capsys: pytest.CaptureFixture[str],
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(server, "_PAGE_DOCUMENTS", 2)
+    monkeypatch.setattr(pymongo_source, "_PAGE_DOCUMENTS", 2)
     monkeypatch.setattr("zkv.moving.move._follow", lambda move, run: None)
     command = ["import", "--from", f"mongodb://127.0.0.1:{port}/{fill.__name__}", "--address", zkv_cluster.address]
     with pymongo.MongoClient("127.0.0.1", port) as source:

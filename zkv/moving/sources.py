@@ -60,7 +60,7 @@ def _redis(uri: str, password: str | None, client: Client, address: str, run: Ru
 def _mongo(uri: str, password: str | None, client: Client, run: Run, timeout_s: float) -> Iterator[Move]:
     from zkv.client import documents
     from zkv.moving.mongo.mongo_move import MongoMove
-    from zkv.moving.mongo.server import Server
+    from zkv.moving.mongo.pymongo_source import Server
     from zkv.moving.mongo.target import Target
 
     with closing(Server(uri, password, timeout_s)) as server, _state(client, server.identity, run) as state:

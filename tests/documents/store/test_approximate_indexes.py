@@ -25,7 +25,7 @@ from zkv.documents.store.catalogue.index_libraries import _numbers
 from zkv.documents.store.layout.collection import Index, Namespace
 from zkv.documents.store.layout.keys import GATEWAY_MARK, GATEWAY_MEMBERS, GATEWAY_ROUTERS
 from zkv.documents.store.planning.min_max import Bounds
-from zkv.gateway.mongo.repeated_statements import same_options
+from zkv.gateway.mongo.create_options import same_options
 
 ROWS = Path(__file__).parents[2] / "released" / "collated-31edf707.json"
 WORDS, TWINS, VISITS = (Namespace("shop", name) for name in ("words", "twins", "visits"))

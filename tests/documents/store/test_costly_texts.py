@@ -9,7 +9,7 @@ from tests.documents.store.shop import USERS, Shop
 from tests.documents.store.stepping import checked_content, keep_house
 from zkv.documents import limits
 from zkv.documents.collation import approximate_keys, icu, parse_collation
-from zkv.documents.collation.icu_effort import CostlyText, require_bounded
+from zkv.documents.collation.icu_limits import CostlyText, require_bounded
 from zkv.documents.errors import Code
 
 POLISH = {"locale": "pl", "normalization": True}

@@ -14,7 +14,7 @@ from zkv.gateway.mongo import frames
 from zkv.gateway.mongo.call import Gateway
 from zkv.gateway.mongo.connection import Connection
 from zkv.gateway.mongo.fail_points import FailPoints
-from zkv.gateway.mongo.replica_set import ReplicaSet, View
+from zkv.gateway.mongo.replica_set import ReplicaSet, Topology
 from zkv.gateway.request_metrics import request_metrics
 
 ADDRESS = "db1.example:27017"
@@ -120,7 +120,7 @@ def test_a_change_of_the_replica_set_is_sent_at_once_to_a_driver_that_streams():
         writer.write(message(section({"hello": 1, "$db": "admin"} | known), flags=frames.EXHAUST_ALLOWED))
         for election, primary in enumerate([ADDRESS, "db2.example:27017"], 1):
             await asyncio.sleep(0)
-            gateway.replica_set.set_view(View((ADDRESS, "db2.example:27017"), primary, election))
+            gateway.replica_set.set_topology(Topology((ADDRESS, "db2.example:27017"), primary, election))
             _, flags, news = await read_reply(reader)
             assert flags == frames.MORE_TO_COME
             assert (news["primary"], news["isWritablePrimary"]) == (primary, primary == ADDRESS)

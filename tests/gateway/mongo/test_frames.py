@@ -10,7 +10,7 @@ from zkv.documents.errors import Code
 from zkv.errors import BadFrame
 from zkv.gateway.mongo import frames
 from zkv.gateway.mongo.limits import MESSAGE_BYTES_MAX
-from zkv.gateway.mongo.splicing import cursor_reply
+from zkv.gateway.mongo.raw_replies import cursor_reply
 
 DOCUMENTS = [bson.encode({"_id": number, "text": "x" * number}) for number in range(3)]
 
@@ -104,7 +104,7 @@ _WITHOUT_EXTENSION = """
 import sys
 sys.modules["bson._cbson"] = None
 import bson
-from zkv.gateway.mongo.splicing import cursor_reply
+from zkv.gateway.mongo.raw_replies import cursor_reply
 assert not bson.has_c()
 sys.stdout.buffer.write(bson.encode(cursor_reply("shop.people", 12, [bson.encode({"_id": 1})])))
 """

@@ -11,7 +11,7 @@ from tests.gateway.mongo.secured import Secured, frame
 from zkv.core.access.rules import Right
 from zkv.documents.errors import Code
 from zkv.gateway.mongo import limits
-from zkv.gateway.mongo.splicing import RawDocument
+from zkv.gateway.mongo.raw_replies import RawDocument
 
 ADMIN = {"$db": "admin"}
 

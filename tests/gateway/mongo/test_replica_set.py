@@ -9,7 +9,7 @@ from zkv.core.client.request import AdminRequest
 from zkv.core.client.scan import VersionedRow
 from zkv.errors import NoSuchTable, Timeout
 from zkv.gateway.mongo import replica_set
-from zkv.gateway.mongo.replica_set import ReplicaSet, View, view_of
+from zkv.gateway.mongo.replica_set import ReplicaSet, Topology, topology_of
 
 
 def test_the_view_has_the_addresses_of_all_gateways_in_one_order():
@@ -18,12 +18,12 @@ def test_the_view_has_the_addresses_of_all_gateways_in_one_order():
         VersionedRow(b"gateways/primary", b"c:1", 9),
     ]
     for own in (["a:1"], ["b:1", "a:1"]):
-        assert view_of(rows, own) == View(("a:1", "b:1", "c:1"), "c:1", 9)
-    assert view_of([], ["a:1"]) == View(("a:1",))
+        assert topology_of(rows, own) == Topology(("a:1", "b:1", "c:1"), "c:1", 9)
+    assert topology_of([], ["a:1"]) == Topology(("a:1",))
 
 
 def test_a_later_primary_has_a_greater_election_id():
-    elections = [View((), "a:1", version).election_id for version in (1, 255, 256, 2**40)]
+    elections = [Topology((), "a:1", version).election_id for version in (1, 255, 256, 2**40)]
     assert elections == sorted(elections)
 
 
@@ -70,11 +70,11 @@ class LateCluster:
 def test_a_gateway_that_starts_without_a_leader_joins_later(answered: int, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(replica_set, "_RETRY_S", 0)
 
-    async def join() -> View:
+    async def join() -> Topology:
         member = ReplicaSet(LateCluster(answered), ["a:1"])
         await member.start()
         await member.wait_for_change(0, 10)
         await member.stop()
-        return member.view
+        return member.topology
 
-    assert asyncio.run(join()) == View(("a:1",), "a:1", 1)
+    assert asyncio.run(join()) == Topology(("a:1",), "a:1", 1)

@@ -16,7 +16,7 @@ from zkv.gateway.access import logins
 from zkv.gateway.access.access import Access
 from zkv.gateway.mongo.call import Gateway
 from zkv.gateway.mongo.connection import Connection
-from zkv.gateway.mongo.replica_set import ReplicaSet, View
+from zkv.gateway.mongo.replica_set import ReplicaSet, Topology
 
 USERS = {"reader": (Right.READ, "documents.shop.people"), "guest": (Right.READ, "*")}
 POLICY = rules_of(**USERS)
@@ -31,7 +31,7 @@ def access() -> Access:
 def port(access: Access) -> Iterator[int]:
     """The port of a gateway without a cluster."""
     replica_set = ReplicaSet(None, ["localhost:1"])  # type: ignore[arg-type]  # no client
-    replica_set.view = View(("localhost:1",), "localhost:1", 1)
+    replica_set.topology = Topology(("localhost:1",), "localhost:1", 1)
     gateway = Gateway(None, replica_set, access=access)  # type: ignore[arg-type]  # no client
     ports: Queue[int] = Queue()
     loop, is_ended = asyncio.new_event_loop(), asyncio.Event()
@@ -44,7 +44,7 @@ def port(access: Access) -> Iterator[int]:
         ports.put(server.sockets[0].getsockname()[1])
         await is_ended.wait()
         server.close()
-        replica_set.set_view(View(()))  # drivers wait for a change
+        replica_set.set_topology(Topology(()))  # drivers wait for a change
         while len(asyncio.all_tasks()) > 1:
             await asyncio.sleep(0.001)
 

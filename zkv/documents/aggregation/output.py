@@ -5,7 +5,7 @@ from typing import Any, Final, NamedTuple
 
 from zkv.documents.aggregation.stage import Document
 from zkv.documents.aggregation.stages.shaping import check_fields
-from zkv.documents.aggregation.transformation import compile_transformation
+from zkv.documents.aggregation.update_pipeline import compile_transformation
 from zkv.documents.environment import Environment
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions import compile_expression, variables_of

@@ -3,8 +3,8 @@
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
-from zkv.documents.aggregation.leading import Count, counting_stage, joins_last, leading_find
 from zkv.documents.aggregation.output import Output, compile_output
+from zkv.documents.aggregation.pushdown import Count, counting_stage, joins_last, leading_find
 from zkv.documents.aggregation.stage import (
     Collections,
     Context,

@@ -6,7 +6,7 @@ from importlib import import_module
 from types import ModuleType
 from typing import Any, Final
 
-from zkv.documents.collation.icu_effort import require_bounded
+from zkv.documents.collation.icu_limits import require_bounded
 from zkv.documents.errors import Code, DocumentError
 
 Options = tuple[tuple[str, Any], ...]  # of MongoDB, with the locale

@@ -18,6 +18,7 @@ from zkv.documents.expressions.evaluation import (
     is_true,
 )
 from zkv.documents.meter import each, grow
+from zkv.documents.scalars.array_sorting import sort_elements
 from zkv.documents.scalars.numbers import is_number, to_integer
 from zkv.documents.scalars.sizes import (
     VALUE_BYTES,
@@ -25,7 +26,6 @@ from zkv.documents.scalars.sizes import (
     check_array_size,
     produced,
 )
-from zkv.documents.scalars.sorting import sort_elements
 from zkv.documents.scalars.types import shown, type_name
 from zkv.documents.values import MISSING
 from zkv.documents.values.order import is_string

@@ -87,12 +87,12 @@ def _unwrapped(part: Part) -> Box:
     if isinstance(part, Polygon) and part.is_large:
         return WORLD
     x, south = part.points[0]
-    west, east, north, turns = x, x, south, 0
+    west, east, north, crossings = x, x, south, 0
     for (x1, y1), (x2, y2) in pairwise(each(part.points)):
-        turn = (x2 - x1 < -180) - (x2 - x1 > 180)
-        across = x2 - x1 + 360 * turn
-        turns += turn
-        west, east = min(west, x2 + 360 * turns), max(east, x2 + 360 * turns)
+        crossing = (x2 - x1 < -180) - (x2 - x1 > 180)
+        across = x2 - x1 + 360 * crossing
+        crossings += crossing
+        west, east = min(west, x2 + 360 * crossings), max(east, x2 + 360 * crossings)
         bulge = across * across / 360  # an edge bends towards its pole by at most asin(tan(across / 4) ** 2)
         low, high = min(y1, y2), max(y1, y2)
         south, north = min(south, low - bulge * (low <= 0)), max(north, high + bulge * (high >= 0))

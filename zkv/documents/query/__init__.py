@@ -1,12 +1,12 @@
 """Queries: filters, projections and sort orders, each compiled once into a function."""
 
 from zkv.documents.query.distinct import distinct_values
-from zkv.documents.query.equalities import equalities
 from zkv.documents.query.filter import EVERYTHING, Filter, compile_filter, is_plain
 from zkv.documents.query.index_ranges import intervals
 from zkv.documents.query.intervals import Interval
 from zkv.documents.query.projection import compile_projection
 from zkv.documents.query.sort import compile_sort
+from zkv.documents.query.upsert_fields import equalities
 
 __all__ = [
     "EVERYTHING",

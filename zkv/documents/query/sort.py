@@ -13,7 +13,7 @@ from zkv.documents.values.collated import sort_key
 from zkv.documents.values.order import NAN, NUMBER, SortKey
 
 Key = Callable[[Mapping[str, Any]], Any]
-Turn = Callable[[SortKey], tuple[float, Any]]
+Direction = Callable[[SortKey], tuple[float, Any]]
 
 
 class _Descending:
@@ -52,15 +52,15 @@ def compile_sort(spec: Mapping[str, Any]) -> Key:
         raise DocumentError(f"a sort order can have at most {limits.SORT_FIELDS_MAX} fields", 13103)
     paths = list(spec)
     parts = [check_path(path) for path in paths]
-    turns: list[Turn] = [
+    directions: list[Direction] = [
         _reversed if _is_descending(path, direction) else _unchanged for path, direction in spec.items()
     ]
     if len(paths) == 1 and len(parts[0]) == 1:
-        return _single_field(paths[0], turns[0])
+        return _single_field(paths[0], directions[0])
 
     def key(document: Mapping[str, Any]) -> tuple[Any, ...]:
         found = []
-        for path, turn in zip(parts, turns, strict=True):
+        for path, directed in zip(parts, directions, strict=True):
             value: Any = document
             for part in path:
                 if type(value) is not dict:
@@ -68,25 +68,25 @@ def compile_sort(spec: Mapping[str, Any]) -> Key:
                 value = value.get(part)
             else:
                 if type(value) is not list:
-                    found.append(turn(sort_key(value)))
+                    found.append(directed(sort_key(value)))
                     continue
-            return _smallest(document, paths, turns)
+            return _smallest(document, paths, directions)
         return tuple(found)
 
     return key
 
 
-def _single_field(name: str, turn: Turn) -> Key:
+def _single_field(name: str, directed: Direction) -> Key:
     def key(document: Mapping[str, Any]) -> tuple[Any, ...]:
         value = document.get(name)
         if type(value) is list and name != "_id":
-            return min(turn(sort_key(element)) for element in each(value or [MISSING]))
-        return turn(sort_key(value))
+            return min(directed(sort_key(element)) for element in each(value or [MISSING]))
+        return directed(sort_key(value))
 
     return key
 
 
-def _smallest(document: Mapping[str, Any], paths: list[str], turns: list[Turn]) -> tuple[Any, ...]:
+def _smallest(document: Mapping[str, Any], paths: list[str], directions: list[Direction]) -> tuple[Any, ...]:
     """Return the first of the document's entries in an index of this order."""
     try:
         entries = index_entries(document, paths)
@@ -95,7 +95,8 @@ def _smallest(document: Mapping[str, Any], paths: list[str], turns: list[Turn]) 
             raise DocumentError("cannot sort with keys that are parallel arrays") from None
         raise
     return min(
-        tuple(turn(sort_key(value)) for turn, value in zip(turns, entry, strict=True)) for entry in each(entries)
+        tuple(directed(sort_key(value)) for directed, value in zip(directions, entry, strict=True))
+        for entry in each(entries)
     )
 
 

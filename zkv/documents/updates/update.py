@@ -6,7 +6,7 @@ from typing import Any, Final, NamedTuple, Protocol
 from bson import Regex, Timestamp, encode
 from bson.errors import InvalidDocument
 
-from zkv.documents.aggregation.transformation import compile_transformation
+from zkv.documents.aggregation.update_pipeline import compile_transformation
 from zkv.documents.environment import Environment
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions import Variables, variables_of

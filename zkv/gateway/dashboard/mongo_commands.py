@@ -16,7 +16,7 @@ from zkv.gateway.dashboard.sources import changed
 from zkv.gateway.mongo.call import Gateway, Peer
 from zkv.gateway.mongo.dispatch import reply_to
 from zkv.gateway.mongo.frames import OPTIONS, InvalidCommand, Request, encode_reply, has_large_body, parse_request
-from zkv.gateway.mongo.large_commands import parse_in_turns
+from zkv.gateway.mongo.large_commands import parse_in_slices
 from zkv.net import machine
 
 RAW: Final = OPTIONS.with_options(document_class=RawBSONDocument)
@@ -45,7 +45,7 @@ class MongoCommands:
         if not has_large_body(frame, len(frame)):
             return parse_request(frame)
         async with self._gateway.parsing:
-            return (await parse_in_turns(frame))[0]
+            return (await parse_in_slices(frame))[0]
 
     async def first_batch(self, database: str, command: Mapping[str, Any]) -> tuple[list[bytes], bool]:
         """Return the first batch of a command with a cursor, and whether there is more. The cursor is closed."""

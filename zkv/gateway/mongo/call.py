@@ -36,7 +36,6 @@ from zkv.gateway.access.access import Access
 from zkv.gateway.access.caller import Caller
 from zkv.gateway.access.logins import Login
 from zkv.gateway.mongo import limits
-from zkv.gateway.mongo.activity import Activity
 from zkv.gateway.mongo.cursors import Cursors
 from zkv.gateway.mongo.declarations import Command, Needs, check_request, find_command
 from zkv.gateway.mongo.declarations import Reply as Reply
@@ -44,6 +43,7 @@ from zkv.gateway.mongo.fail_points import FailPoints
 from zkv.gateway.mongo.fields import GENERIC_FIELDS, INTEGER, check_value
 from zkv.gateway.mongo.frames import Request
 from zkv.gateway.mongo.owners import Killed, Owner, Selection, memory_shares, owner_of
+from zkv.gateway.mongo.profiler import Activity
 from zkv.gateway.mongo.read_concern import no_snapshot, wants_snapshot
 from zkv.gateway.mongo.replica_set import ReplicaSet
 from zkv.gateway.mongo.reply_times import ReplyTimes

@@ -24,7 +24,7 @@ from zkv.gateway.mongo.frames import (
     has_large_body,
     parse_request,
 )
-from zkv.gateway.mongo.large_commands import parse_and_count, parse_in_turns
+from zkv.gateway.mongo.large_commands import parse_and_count, parse_in_slices
 from zkv.net import machine
 from zkv.server.slow_log import SLOW_LOG
 
@@ -193,7 +193,7 @@ class Connection(AnyConnection):
         async with self._gateway.parsing:
             if not self._length:  # it was closed to free its memory
                 raise CloseConnection
-            return self._counted(*await parse_in_turns(self._take_frame()))
+            return self._counted(*await parse_in_slices(self._take_frame()))
 
     def _take_frame(self) -> bytes:
         length, self._length = self._length, 0

@@ -11,7 +11,7 @@ from zkv.budget import Charge
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.layout.retryable_writes import RetryId
 from zkv.gateway.mongo import limits
-from zkv.gateway.mongo.footprints import footprint
+from zkv.gateway.mongo.cursor_memory import footprint
 from zkv.gateway.mongo.owners import Owner, Selection, Shares, keep
 from zkv.gateway.mongo.rights import Rights
 from zkv.net import machine

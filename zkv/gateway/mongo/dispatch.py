@@ -26,13 +26,13 @@ from zkv.gateway.mongo.commands import (  # noqa: F401 - each module declares it
 )
 from zkv.gateway.mongo.commands.snapshots import run_on_snapshot
 from zkv.gateway.mongo.commands.transactions import run_in_transaction
+from zkv.gateway.mongo.computed_collections import handler_of
 from zkv.gateway.mongo.declarations import COMMANDS as COMMANDS
 from zkv.gateway.mongo.declarations import Needs, find_command
 from zkv.gateway.mongo.error_replies import Repetition, error_reply
 from zkv.gateway.mongo.fail_points import FailPoints
 from zkv.gateway.mongo.frames import Request
 from zkv.gateway.mongo.read_concern import wants_snapshot
-from zkv.gateway.mongo.reports import handler_of
 from zkv.gateway.mongo.write_concern import concern_error
 
 _NO_FAILURE: Final[Mapping[str, Any]] = {}

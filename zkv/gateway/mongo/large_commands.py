@@ -24,7 +24,7 @@ def parse_and_count(frame: bytes) -> tuple[Request, int]:
     return request, max(counter.objects, 0)
 
 
-async def parse_in_turns(frame: bytes) -> tuple[Request, int]:
+async def parse_in_slices(frame: bytes) -> tuple[Request, int]:
     """As `parse_and_count`, while other connections are served."""
     return await run_metered(at_once(partial(parse_and_count, frame)), lambda request: asyncio.sleep(0))
 

@@ -5,8 +5,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 from bson import Int64
 
-from zkv.gateway.mongo.descriptions import brief, describe
-from zkv.gateway.mongo.splicing import RawCursor
+from zkv.gateway.mongo.command_descriptions import brief, describe
+from zkv.gateway.mongo.raw_replies import RawCursor
 
 if TYPE_CHECKING:
     from zkv.gateway.mongo.call import Call

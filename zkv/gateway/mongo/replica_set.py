@@ -38,7 +38,7 @@ _RETRY_S: Final = 0.5
 log = logging.getLogger("zkv")
 
 
-class View(NamedTuple):
+class Topology(NamedTuple):
     """The set as a gateway knows it. `election` rises with each new primary; 0: there is none."""
 
     hosts: tuple[str, ...]
@@ -52,7 +52,7 @@ class View(NamedTuple):
         return ObjectId(b"\x7f\xff\xff\xff" + self.election.to_bytes(8, "big"))
 
 
-def view_of(rows: Iterable[VersionedRow], own: Iterable[str]) -> View:
+def topology_of(rows: Iterable[VersionedRow], own: Iterable[str]) -> Topology:
     """The set that the rows describe. The gateway's own addresses are always members."""
     hosts, routers = set(own), list[str]()
     primary, election = "", 0
@@ -63,16 +63,16 @@ def view_of(rows: Iterable[VersionedRow], own: Iterable[str]) -> View:
             hosts.update(row.value.decode().split())
         elif row.key.startswith(GATEWAY_ROUTERS):
             routers += row.value.decode().split()
-    return View(tuple(sorted(hosts)), primary, election, tuple(sorted(set(routers))))
+    return Topology(tuple(sorted(hosts)), primary, election, tuple(sorted(set(routers))))
 
 
 class ReplicaSet:
-    """This gateway's membership, and its view of the others. `addresses`: as drivers know them, the first preferred."""
+    """This gateway's membership in the replica set, and the topology that it reports to drivers."""
 
     def __init__(self, client: AsyncClient, addresses: Sequence[str], routers: Sequence[str] = ()) -> None:
-        self.view = View(tuple(sorted(addresses)))
+        self.topology = Topology(tuple(sorted(addresses)))
         self.process = ObjectId(machine.token_bytes(12))
-        self.changes = 0  # of the view
+        self.changes = 0  # of the topology
         self.has_others = False  # whether another gateway has a row
         self._client = client
         self._addresses = addresses
@@ -111,9 +111,9 @@ class ReplicaSet:
             await self._client.ask(create_table(machine.random))
         await self._presence.announce()
         rows = await self._read()
-        view = view_of(rows, self._addresses)
-        if view.primary in self._addresses:  # of an earlier process that did not end in order
-            await self._take_over(view.election)
+        topology = topology_of(rows, self._addresses)
+        if topology.primary in self._addresses:  # of an earlier process that did not end in order
+            await self._take_over(topology.election)
             rows = await self._read()
         await self._apply(rows)
         self._tasks.append(keep_running("mongo", self._follow))
@@ -130,7 +130,7 @@ class ReplicaSet:
             await self._presence.leave()
 
     async def wait_for_change(self, changes: int, timeout_s: float) -> None:
-        """Return when the view has changed since `changes`, or after `timeout_s`."""
+        """Return when the topology has changed since `changes`, or after `timeout_s`."""
         if self.changes == changes:
             changed = asyncio.ensure_future(self._changed.wait())
             try:
@@ -161,22 +161,22 @@ class ReplicaSet:
 
     async def _apply(self, rows: Sequence[VersionedRow]) -> None:
         self.has_others = any(row.key not in self._own_keys for row in rows)
-        view = view_of(rows, self._addresses)
-        may_be_primary = bool(self._addresses) or not view.hosts
+        topology = topology_of(rows, self._addresses)
+        may_be_primary = bool(self._addresses) or not topology.hosts
         if not may_be_primary:
             await self._resign()
-        elif not view.election:
+        elif not topology.election:
             await self._take_over(0)
-            view = view_of(await self._read(), self._addresses)
-        self.set_view(view)
+            topology = topology_of(await self._read(), self._addresses)
+        self.set_topology(topology)
 
-    def set_view(self, view: View) -> None:
-        """Report the view to drivers if it differs from the last one."""
-        if view == self.view:
+    def set_topology(self, topology: Topology) -> None:
+        """Report the topology to drivers if it differs from the last one."""
+        if topology == self.topology:
             return
-        if view.primary != self.view.primary:
-            log.info("mongo: the primary of %s is %s", NAME, view.primary)
-        self.view = view
+        if topology.primary != self.topology.primary:
+            log.info("mongo: the primary of %s is %s", NAME, topology.primary)
+        self.topology = topology
         self._report_change()
 
     def _report_change(self) -> None:

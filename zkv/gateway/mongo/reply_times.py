@@ -16,7 +16,7 @@ import bson
 from bson import Int64, Timestamp
 
 from zkv.documents.store.changes.clock import NO_TAG, Clock, Moment, reading_time, stamp_of, time_of_read, timestamp_of
-from zkv.gateway.mongo.splicing import RawDocument
+from zkv.gateway.mongo.raw_replies import RawDocument
 from zkv.net import machine
 
 _SIGNATURE: Final = {"hash": bytes(20), "keyId": Int64(0)}

@@ -101,5 +101,5 @@ def _checked_names(namespace: Namespace) -> tuple[str, ...]:
 
 def _can_begin_with(pattern: str, prefix: str) -> bool:
     """Whether the pattern of a grant matches a name with this prefix."""
-    head, star, _ = pattern.partition("*")
-    return head.startswith(prefix) or (bool(star) and prefix.startswith(head))
+    start, star, _ = pattern.partition("*")
+    return start.startswith(prefix) or (bool(star) and prefix.startswith(start))

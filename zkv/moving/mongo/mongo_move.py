@@ -16,13 +16,13 @@ from zkv.errors import HistoryGone, NotPossible
 from zkv.moving.mongo.comparison import compare
 from zkv.moving.mongo.copies import Copies, Copy
 from zkv.moving.mongo.source import VIEW, Changed, CollectionGone, Definition, Id, Source
-from zkv.moving.mongo.support import Support
 from zkv.moving.mongo.target import Target, described
+from zkv.moving.mongo.unsupported_features import Support
 from zkv.moving.move import LISTED_MAX, Run
 from zkv.moving.saved_state import SavedState
 
 REFUSED_MAX = 1_000  # documents of a collection that wait for another attempt
-_HEAD: Final = b"head"
+_PROGRESS: Final = b"head"
 _PAGES_PER_POLL: Final = 10  # the stream is also read while copying, so the oplog need not hold all of that time
 _NO_STREAM: Final = "the source has no change stream: that needs a replica set or sharded cluster of MongoDB 6.0"
 
@@ -34,10 +34,10 @@ class MongoMove:
         self._source, self._target, self._state, self._run = source, target, state, run
         self._support = Support(target, state.name if run.options.writes else f"{state.name}.reader")
         rows = state.load()
-        head = decode(rows[_HEAD]) if _HEAD in rows else {}
-        self._position: Document | None = head.get("position")
-        self._was_finished = bool(head.get("is_finished"))
-        self._continues = bool(head)
+        progress = decode(rows[_PROGRESS]) if _PROGRESS in rows else {}
+        self._position: Document | None = progress.get("position")
+        self._was_finished = bool(progress.get("is_finished"))
+        self._continues = bool(progress)
         self._copies = Copies(target, state, rows, run)
         self._pages = 0  # since the stream was drained
         self._is_outdated = True  # whether the definitions must be read again
@@ -72,7 +72,7 @@ class MongoMove:
         if self._continues:
             self._run.display.say("continuing the earlier import")
         else:
-            self._state.save(_HEAD, None)
+            self._state.save(_PROGRESS, None)
         for copy in list(self._copies.by_key.values()):
             if not self._continues or (copy.applied.is_capped and not copy.is_copied):
                 self._copies.drop(copy)
@@ -143,7 +143,7 @@ class MongoMove:
         return True
 
     def _save(self, *, is_finished: bool) -> None:
-        self._state.save(_HEAD, encode({"position": self._position, "is_finished": is_finished}))
+        self._state.save(_PROGRESS, encode({"position": self._position, "is_finished": is_finished}))
 
     def _wanted(self) -> list[Definition]:
         wanted, findings = self._support.divide(self._source.definitions())

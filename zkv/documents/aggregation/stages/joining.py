@@ -18,7 +18,7 @@ from zkv.documents.aggregation.joins import (
     expression_key,
     field_key,
 )
-from zkv.documents.aggregation.leading import leading_find
+from zkv.documents.aggregation.pushdown import leading_find
 from zkv.documents.aggregation.stage import (
     Batch,
     Chain,

@@ -14,7 +14,7 @@ from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion
 from zkv.core.shard.commands import Put, PutIf
 from zkv.core.shard.key_layout import Row
 from zkv.core.shardmap.partitioner import after_prefix
-from zkv.documents.collation.icu_effort import on_indexed_texts
+from zkv.documents.collation.icu_limits import on_indexed_texts
 from zkv.documents.errors import DocumentError
 from zkv.documents.meter import each
 from zkv.documents.store.catalogue.catalogue import check, incomplete, index_rows, name_rows

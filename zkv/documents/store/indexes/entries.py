@@ -7,7 +7,7 @@ from itertools import chain
 from typing import Any, Final, NamedTuple
 
 from zkv.documents.collation import Collation, fold
-from zkv.documents.collation.icu_effort import CostlyText, on_indexed_texts, permitting
+from zkv.documents.collation.icu_limits import CostlyText, on_indexed_texts, permitting
 from zkv.documents.collation.scopes import filter_in
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import each, ordered, tick

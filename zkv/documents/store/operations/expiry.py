@@ -7,7 +7,7 @@ from typing import Any
 from bson.datetime_ms import DatetimeMS
 
 from zkv.documents.collation import SIMPLE
-from zkv.documents.collation.icu_effort import on_indexed_texts
+from zkv.documents.collation.icu_limits import on_indexed_texts
 from zkv.documents.collation.scopes import steps_through
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout.collection import Collection, Index

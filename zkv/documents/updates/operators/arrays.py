@@ -8,8 +8,8 @@ from bson import Regex
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import each, grow
 from zkv.documents.query import compile_filter
+from zkv.documents.scalars.array_sorting import sort_elements
 from zkv.documents.scalars.numbers import is_number, to_integer
-from zkv.documents.scalars.sorting import sort_elements
 from zkv.documents.scalars.types import shown, type_name
 from zkv.documents.updates.modifiers import Modifier, Obstacle, Situation
 from zkv.documents.values import MISSING

@@ -16,6 +16,7 @@ from zkv.documents.store.layout.limits import NAMESPACE_BYTES_MAX
 from zkv.documents.store.layout.parallel import at_once
 from zkv.documents.store.operations.statistics_stages import scaled
 from zkv.gateway.mongo.call import Call, Reply
+from zkv.gateway.mongo.create_options import same_options, without_unknown_options
 from zkv.gateway.mongo.declarations import Needs, command
 from zkv.gateway.mongo.fields import (
     ARRAY,
@@ -32,8 +33,7 @@ from zkv.gateway.mongo.fields import (
     document_of,
     either,
 )
-from zkv.gateway.mongo.repeated_statements import same_options, without_unknown_options
-from zkv.gateway.mongo.splicing import cursor_reply
+from zkv.gateway.mongo.raw_replies import cursor_reply
 
 _OPTIONS: Final[Fields] = {
     "validator": DOCUMENT,

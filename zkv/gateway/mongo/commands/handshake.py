@@ -68,15 +68,15 @@ def _remember_client(call: Call) -> None:
 
 def _state(call: Call, primary_field: str) -> dict[str, Any]:
     replica_set, address = call.gateway.replica_set, call.peer.address
-    view = replica_set.view
-    is_primary = address == view.primary
+    topology = replica_set.topology
+    is_primary = address == topology.primary
     now = datetime.now(UTC)
     version = {"processId": replica_set.process, "counter": Int64(replica_set.changes)}
     if call.peer.is_mongos:
         return {primary_field: True, "msg": "isdbgrid", "topologyVersion": version}
     state: dict[str, Any] = {
         "topologyVersion": version,
-        "hosts": list(view.hosts),
+        "hosts": list(topology.hosts),
         "setName": NAME,
         "setVersion": 1,
         primary_field: is_primary,
@@ -84,10 +84,10 @@ def _state(call: Call, primary_field: str) -> dict[str, Any]:
         "me": address,
         "lastWrite": {"opTime": {"ts": Timestamp(int(now.timestamp()), 1), "t": _TERM}, "lastWriteDate": now},
     }
-    if view.primary:
-        state["primary"] = view.primary
+    if topology.primary:
+        state["primary"] = topology.primary
     if is_primary:
-        state["electionId"] = view.election_id
+        state["electionId"] = topology.election_id
     return state
 
 

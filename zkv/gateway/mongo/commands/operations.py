@@ -15,12 +15,12 @@ from zkv.documents.store.catalogue.name_rules import check_database
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.parallel import at_once
 from zkv.gateway.mongo import limits
-from zkv.gateway.mongo.activity import PROFILE_ALL
 from zkv.gateway.mongo.call import Call, Peer, Reply
+from zkv.gateway.mongo.command_descriptions import describe
 from zkv.gateway.mongo.declarations import COMMANDS, Needs, command
-from zkv.gateway.mongo.descriptions import describe
 from zkv.gateway.mongo.fields import ANY, BOOLEAN, FLAG, INTEGER, NUMBER, TEXT, Fields, check_fields
 from zkv.gateway.mongo.owners import USERS_DATABASE, Owner, owner_of
+from zkv.gateway.mongo.profiler import PROFILE_ALL
 from zkv.net import machine
 
 _IDLE: Final = ("idleConnections", "idleCursors", "idleSessions")

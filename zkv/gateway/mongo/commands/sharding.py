@@ -8,8 +8,8 @@ from zkv.documents.store.layout.collection import Namespace
 from zkv.gateway.mongo.call import Call, Reply
 from zkv.gateway.mongo.declarations import Needs, command
 from zkv.gateway.mongo.fields import DOCUMENT, FLAG, INTEGER, TEXT, Fields
-from zkv.gateway.mongo.placement import nodes_as_shards
 from zkv.gateway.mongo.replica_set import NAME
+from zkv.gateway.mongo.sharding_reports import nodes_as_shards
 from zkv.net import machine
 
 _PRIMARY: Final = 1
@@ -39,13 +39,15 @@ async def replica_set_status(call: Call) -> Reply:
     if call.peer.is_mongos:
         what = "replSetGetStatus is not supported through mongos"
         raise DocumentError(what, Code.CommandNotFound, details={"info": "mongos"})
-    view = call.gateway.replica_set.view
-    members = [_member(number, host, call, is_primary=host == view.primary) for number, host in enumerate(view.hosts)]
+    topology = call.gateway.replica_set.topology
+    members = [
+        _member(number, host, call, is_primary=host == topology.primary) for number, host in enumerate(topology.hosts)
+    ]
     return {
         "set": NAME,
         "date": datetime.fromtimestamp(machine.wall_s(), UTC),
-        "myState": _PRIMARY if call.peer.address == view.primary else _SECONDARY,
-        "term": view.election,
+        "myState": _PRIMARY if call.peer.address == topology.primary else _SECONDARY,
+        "term": topology.election,
         "heartbeatIntervalMillis": 2_000,
         "majorityVoteCount": len(members) // 2 + 1,
         "members": members,

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from zkv.documents.store.catalogue.index_usage import IndexUses
 from zkv.gateway.mongo import limits
-from zkv.gateway.mongo.descriptions import namespace_of
+from zkv.gateway.mongo.command_descriptions import namespace_of
 from zkv.gateway.mongo.profile_records import command_record, is_in_profile, statement_records
 from zkv.net import machine
 

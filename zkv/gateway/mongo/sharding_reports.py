@@ -49,7 +49,7 @@ async def _placement(call: Call, database: str | None = None) -> Placement:
     cluster = await call.gateway.client.shard_map()
     tables = [table.table for table in cluster.tables if table.name == TABLE]
     shards = sorted((shard for shard in cluster.shards if shard.table in tables), key=lambda shard: shard.start)
-    return Placement(cluster, shards, collections, call.gateway.replica_set.view.routers)
+    return Placement(cluster, shards, collections, call.gateway.replica_set.topology.routers)
 
 
 def nodes_as_shards(cluster: MapSnapshot) -> list[Document]:

@@ -15,7 +15,7 @@ from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.parallel import at_once
 from zkv.documents.store.operations.aggregates import NO_COLLECTION
 from zkv.documents.store.reading.cursors import Cursor, ResultCursor
-from zkv.gateway.mongo import placement
+from zkv.gateway.mongo import sharding_reports
 from zkv.gateway.mongo.call import Call, Reply
 from zkv.gateway.mongo.commands.operations import operations, require_profile
 from zkv.gateway.mongo.commands.reads import first_batch
@@ -33,8 +33,8 @@ def handler_of(call: Call) -> Handler:
     if type(name) is str and call.declared.is_on_data:
         if name == _PROFILE:
             return _drop_profile if call.name == "drop" else partial(_on_collection, _profile)
-        if call.peer.is_mongos and name in placement.CONFIG and call.database == "config":
-            return partial(_on_collection, partial(placement.config_documents, name))
+        if call.peer.is_mongos and name in sharding_reports.CONFIG and call.database == "config":
+            return partial(_on_collection, partial(sharding_reports.config_documents, name))
     return _with_first_stage(call) if call.name == "aggregate" else call.declared.run
 
 
@@ -43,7 +43,7 @@ def _with_first_stage(call: Call) -> Handler:
     first = stages[0] if stages and isinstance(stages[0], Mapping) and len(stages[0]) == 1 else {}
     sources: dict[str, Source] = {"$currentOp": _operations, "$listLocalSessions": _sessions}
     if call.peer.is_mongos:
-        sources |= {"$collStats": placement.collection_stats, "$shardedDataDistribution": _distribution}
+        sources |= {"$collStats": sharding_reports.collection_stats, "$shardedDataDistribution": _distribution}
     source = sources.get(next(iter(first), ""))
     return call.declared.run if source is None else partial(_aggregate, source, 1)
 
@@ -65,7 +65,7 @@ async def _sessions(call: Call) -> list[Document]:
 async def _distribution(call: Call) -> list[Document]:
     if _options_on_admin(call, "$shardedDataDistribution"):
         raise DocumentError("$shardedDataDistribution has no options", Code.FailedToParse)
-    return await placement.data_distribution(call)
+    return await sharding_reports.data_distribution(call)
 
 
 def _options_on_admin(call: Call, stage: str) -> Mapping[str, Any]:

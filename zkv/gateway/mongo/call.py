@@ -62,7 +62,7 @@ _BRIEF_BYTES: Final = 64 * 1024  # of statements that are decoded without a paus
 
 
 def session_bytes(session: object) -> bytes:
-    """The id of a session as it is in commands: {id: UUID}. Raises DocumentError."""
+    """Return the 16 bytes of a session id, which commands give as `{id: UUID}`. Raises DocumentError."""
     identity = session.get("id") if isinstance(session, dict) and len(session) == 1 else None
     if not isinstance(identity, bytes) or len(identity) != _SESSION_BYTES:
         raise DocumentError("a session is given as {id: UUID}", Code.InvalidOptions)
@@ -79,7 +79,7 @@ def _decoded_with_ticks(statements: Sequence[bytes]) -> list[Document]:
 
 @dataclass(slots=True)
 class Counters:
-    """What `serverStatus` reports."""
+    """The counts of connections and commands since the gateway started, which `serverStatus` reports."""
 
     started: float = field(default_factory=lambda: machine.wall_s())
     connections: int = 0
@@ -89,10 +89,22 @@ class Counters:
 
 @dataclass(slots=True)
 class Gateway:
-    """The state that all connections share. `is_stopping`: no command begins. `is_stopped`: none goes on.
+    """The state that all MongoDB connections of one gateway share.
 
-    `store` has no rights: see `Call.store`. `store_without_users` has all. `running`: the commands in progress.
-    `parsing`: held while a large command is parsed.
+    Invariants:
+
+    - `store` has no rights, so code that forgets to use `Call.store` is refused.
+    - Cursors and transactions share one limit of memory.
+    - The cursors and transactions of a user end when its login is no longer valid.
+
+    Fields:
+
+    - `store_without_users`: the store with all rights, for a cluster that has no users.
+    - `is_stopping`: new commands are refused. `is_stopped`: running commands are interrupted, too.
+    - `running`: the commands in progress, as an ordered set. `peers`: the open connections by id.
+    - `times` computes the `operationTime` of replies. `activity` records finished commands.
+    - `stalls` counts how often the process was suspended for minutes.
+    - `parsing`: a lock that lets only one connection at a time parse a large command.
     """
 
     client: AsyncClient
@@ -126,12 +138,12 @@ class Gateway:
         self.access.on_change.append(self._forget_removed_users)
 
     def end_sessions(self, is_chosen: Selection) -> None:
-        """Close the cursors of some owners or sessions, and abort their transactions."""
+        """Close the cursors and abort the transactions whose owner and session `is_chosen` selects."""
         self.cursors.delete_of(is_chosen)
         self.transactions.abort_of(is_chosen)
 
     def new_file(self, peer: "Peer", login: Login | None, authority: Authority) -> File:
-        """Create a temporary file for a command. `login`: that of the connection when the command began."""
+        """Create a temporary file for a command, charged to the `login` that the command began with."""
         account = owner_of(login, peer.host).account
         return self.temporary_files.new_file(account, has_rights=authority.may_some(Right.READ))
 
@@ -146,10 +158,16 @@ class Gateway:
 
 @dataclass(slots=True)
 class Peer:
-    """A connection. `address` is the gateway's own, as drivers know it; `remote` that of the driver.
+    """What commands know about their connection and its client.
 
-    `conversation`: a login in progress. `has_last_message`: the driver ends it with one more message.
-    `closed_s`: the monotonic time at which the connection has closed. `is_mongos`: the address is of `--mongos`.
+    Fields:
+
+    - `address`: the gateway's own address, as drivers know it. `remote`: the address of the client.
+    - `application`: the name that the client has sent with `hello`.
+    - `login`: the authenticated user. `conversation`: a SCRAM exchange that is in progress.
+    - `has_last_message`: the driver will end that exchange with one more, empty message.
+    - `closed_s`: the monotonic time at which the connection closed, or None while it is open.
+    - `is_mongos`: the client has connected to an address of `--mongos`.
     """
 
     id: int
@@ -162,7 +180,7 @@ class Peer:
     closed_s: float | None = None
     is_mongos: bool = False
     awaits_data: bool = False  # the present command waits for new documents, so it is not slow
-    stalls: int = 0  # those of the gateway before the connection was made
+    stalls: int = 0  # the gateway's count of stalls when the connection was made
 
     @property
     def host(self) -> str:
@@ -171,12 +189,22 @@ class Peer:
 
 
 class Call:
-    """One command that the client may begin. The constructor raises ZkvError, as do the methods that read a field.
+    """One running command. It gives the handler its checked fields, and the store with the client's rights.
 
-    `transaction`: the one that the command is part of. `deadline`: the end of `maxTimeMS` on the event loop's clock.
-    `rights`: what it may open; None: the cluster has no users. `cursor_id`: the cursor that it opens or continues.
-    `operation_id`: for `killOp`; 0: `currentOp` has not shown the command yet. `snapshot`: the one that it reads.
-    `written`: the statements of `update` or `delete`, for the profile.
+    A Call exists only for an admitted command: the constructor checks the login, the right on the cluster and the types
+    of the fields, and raises ZkvError. The methods that read a field raise it, too. Rights can be revoked while a
+    command waits, so `confirm` checks them again before each request to the cluster.
+
+    Fields:
+
+    - `command`: the body of the request. `declared`: its entry in the table of commands.
+    - `session`: the id of its session, or empty.
+    - `transaction`, `snapshot`: the transaction that it is part of, or the snapshot that it reads.
+    - `deadline`: the end of `maxTimeMS` on the event loop's clock.
+    - `rights`: the user's rights on collections, or None if the cluster has no users.
+    - `cursor_id`: the cursor that it opens or continues, or 0.
+    - `operation_id`: its id for `killOp`, or 0 until `currentOp` has shown it.
+    - `reads`, `written`: its plan and counts, and the statements of an `update` or `delete`, for the profiler.
     """
 
     __slots__ = (
@@ -208,7 +236,7 @@ class Call:
             self.deadline = asyncio.get_running_loop().time() + limit_ms / 1_000
 
     def _admit(self) -> Rights:
-        """Check the login and the right on the cluster. The store checks those on documents when it opens them."""
+        """Check the login and the right on the cluster. The store checks rights on a collection when it opens it."""
         caller, declared = self.caller, self.declared
         if declared.right is not Needs.NOTHING and not caller.is_admitted:
             caller.access.require_rules()
@@ -218,7 +246,10 @@ class Call:
         return Rights(caller, declared.on_data)
 
     def share_rights(self, opened: Opened) -> None:
-        """Make the command one of several that need the rights of each other. Raises AccessDeniedError."""
+        """Make the command require all rights in `opened`, which earlier commands of its transaction have used.
+
+        The rights that this command uses are added to `opened`. Raises AccessDeniedError.
+        """
         if self.rights is not None:
             self.rights = Rights(self.caller, self.declared.on_data, opened)
         self.confirm()
@@ -228,7 +259,7 @@ class Call:
         (self.rights or Rights(self.caller, Right.READ)).require_cluster()
 
     def confirm(self) -> None:
-        """Raise ZkvError unless the command may go on after a wait."""
+        """Raise ZkvError if the command was killed, or its user has lost a right. Call this after each wait."""
         if self.rights is not None:
             self.rights.confirm()
         elif self.gateway.access.has_users and not self.caller.is_admitted:  # the first user was created meanwhile
@@ -242,7 +273,11 @@ class Call:
         return Allowance(self.deadline, self._interruption)
 
     def _interruption(self) -> str:
-        """Why the command must end. Without its client a read is of no use, but a write should be whole."""
+        """Return the reason why the command must end now, or an empty string.
+
+        A read ends as soon as its connection closes. A write goes on for a limited time, so that it is not left half
+        done.
+        """
         self.confirm()
         if self.gateway.is_stopped:
             return "the gateway is shutting down"
@@ -255,7 +290,7 @@ class Call:
 
     @property
     def _is_attempt(self) -> bool:
-        """Whether the command stores an outcome for its repetitions."""
+        """Whether the command is a retryable write or a commit, whose outcome is stored for a retry."""
         return "txnNumber" in self.command and self.transaction is None
 
     @property
@@ -286,12 +321,12 @@ class Call:
 
     @property
     def authority(self) -> Authority:
-        """What the command may open."""
+        """The rights that the store checks for this command. In a cluster without users, it has all."""
         return ALL_RIGHTS if self.rights is None else self.rights
 
     @property
     def store(self) -> DocumentStore:
-        """The operations on documents, with the rights of the client; `run` runs them."""
+        """The document store with the client's rights and the command's options. Pass its operations to `run`."""
         if self.transaction is not None:
             store = self.transaction.store.acting_for(self.authority)
         elif self.snapshot is not None:
@@ -328,11 +363,11 @@ class Call:
 
     @property
     def options(self) -> Mapping[str, Any]:
-        """The fields that only this command has."""
+        """The command's own options: all fields except its name and the generic fields such as `lsid`."""
         return {name: value for name, value in self.command.items() if name not in {self.name, *GENERIC_FIELDS}}
 
     def number(self, name: str, default: int, *, least: int = 0) -> int:
-        """An integer field."""
+        """Return an integer field, or `default` if it is missing. A value below `least` is refused."""
         value = self.command.get(name)
         if value is None:
             return default
@@ -351,7 +386,7 @@ class Call:
         return self._typed(name, list, "an array", None)
 
     def document(self, name: str) -> Mapping[str, Any]:
-        """A field that is a document; without it, an empty one."""
+        """Return a field that must be a document, or an empty document if the field is missing."""
         value = self.command.get(name)
         return _NO_FIELDS if value is None else self._typed(name, dict, "a document", None)
 
@@ -363,7 +398,7 @@ class Call:
         return value
 
     async def statements(self, name: str) -> Sequence[Mapping[str, Any]]:
-        """Documents that were sent in the body or beside it."""
+        """Return the statements of a write, which a driver sends as an array or as a document sequence."""
         beside = self.request.sequences.get(name)
         if beside is None:
             return self.array(name)
@@ -375,14 +410,14 @@ class Call:
         return found
 
     def refuse(self, *names: str) -> None:
-        """Refuse fields that would change the result and are not supported."""
+        """Raise DocumentError if one of these unsupported fields is set, since ignoring it would change the result."""
         for name in names:
             value = self.command.get(name)
             if value and value != {"locale": "simple"}:
                 raise DocumentError(f"{name} is not supported by the command {self.name}", Code.NotImplemented)
 
     def inner(self, command: Mapping[str, Any]) -> "Call":
-        """A command that is a field of this one."""
+        """Return the Call for a command that is nested in this one, as in `explain`."""
         name = next(iter(command), "")
         declared = find_command(name)
         if command.get("$db", self.database) != self.database:

@@ -1,4 +1,4 @@
-"""Runs coroutines by callbacks. A task of asyncio begins one turn of the event loop later, and costs more CPU time."""
+"""Runs coroutines without an asyncio task, which would begin one pass of the loop later and cost more CPU time."""
 
 import asyncio
 from collections.abc import Coroutine
@@ -7,9 +7,9 @@ from typing import Any
 
 
 def run_now(steps: Coroutine[Any, Any, None], _awaited: object = None) -> None:
-    """Run a coroutine until it waits. The event loop runs the rest.
+    """Run a coroutine at once until its first wait. Callbacks of the event loop then continue it.
 
-    It is no task, so it cannot use `asyncio.timeout`.
+    The coroutine is not a task, so it cannot use `asyncio.timeout`.
     """
     try:
         awaited = steps.send(None)

@@ -26,7 +26,7 @@ _CUT: Final = "..."
 
 
 def describe(call: "Call") -> dict[str, Any]:
-    """The fields that all descriptions of a command have."""
+    """Return the fields that `currentOp`, the profile and the log of slow commands all show for a command."""
     described: dict[str, Any] = {
         "op": _OPERATIONS.get(call.name, "command"),
         "ns": namespace_of(call),
@@ -40,7 +40,7 @@ def describe(call: "Call") -> dict[str, Any]:
 
 
 def brief(value: Any) -> Any:
-    """A copy of the value, with `...` in place of what is above the limit."""
+    """Return a copy of the value that is cut to about DESCRIBED_BYTES_MAX, with `...` in place of the rest."""
     return _Copy().of(value)
 
 

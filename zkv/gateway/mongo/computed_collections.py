@@ -28,7 +28,7 @@ _UNSUPPORTED: Final = ("collation", "hint", "min", "max", "tailable", "returnKey
 
 
 def handler_of(call: Call) -> Handler:
-    """What runs a command outside a transaction: its own handler, unless it is about computed documents."""
+    """Return the handler for a command outside a transaction: the declared one, or one for computed documents."""
     name = call.command[call.name]
     if type(name) is str and call.declared.is_on_data:
         if name == _PROFILE:
@@ -102,7 +102,7 @@ async def _on_collection(source: Source, call: Call) -> Reply:
 
 
 async def _documents(source: Source, call: Call) -> list[Document]:
-    """The documents with the types that stored ones have."""
+    """Return the documents of the source after a round trip through BSON, so that they have the stored types."""
     call.refuse(*_UNSUPPORTED)
     return [decode(encode(document)) for document in await source(call)]
 
@@ -125,7 +125,7 @@ def _cursor(call: Call, documents: list[Document]) -> Cursor:
 
 
 async def _aggregate(source: Source, skipped: int, call: Call) -> Reply:
-    """Run the pipeline on the documents of the source, which replaces `skipped` stages."""
+    """Run the command's pipeline on the documents of `source`, which take the place of its first `skipped` stages."""
     stages = [{"$documents": {"$literal": await _documents(source, call)}}, *call.array("pipeline")[skipped:]]
     database = Namespace(call.database, NO_COLLECTION)
     found = call.store.aggregate(database, stages, let=call.document("let"))

@@ -33,7 +33,23 @@ _OBJECT_BYTES: Final = 72
 
 
 class Connection(AnyConnection):
-    """Serves one connection. `address`: the gateway's own, as drivers know it."""
+    """Serves one connection of a driver. `address` is the gateway's own address, as drivers know it.
+
+    Invariants:
+
+    - At most one command runs at a time, so replies have the order of the requests.
+    - A client that still needs to log in cannot make the gateway keep a large frame.
+
+    Fields:
+
+    - `_buffer`: received bytes that are not parsed yet. It begins at the start of a frame.
+    - `_is_serving`: `_serve` is running.
+    - `_running`, `_running_bytes`: the command in progress, and the memory that it is charged.
+    - `_hello`: the task of a `hello` that waits for a change. It is cancelled when the connection closes.
+    - `_has_commands`: a first command has arrived. A connection without one is closed after a time.
+    - `_is_finishing`: the gateway is stopping.
+    - `_replies`: the id of the last reply.
+    """
 
     def __init__(self, gateway: Gateway, address: str, *, is_mongos: bool = False) -> None:
         super().__init__(gateway.access.connections.of("mongo"))
@@ -57,7 +73,10 @@ class Connection(AnyConnection):
 
     @property
     def is_busy(self) -> bool:
-        """Whether a command is in progress. A gateway that stops does not wait for the next event of a stream."""
+        """Whether a command is in progress that a stopping gateway must wait for.
+
+        A `getMore` that only waits for the next event of a change stream does not count.
+        """
         running = self._running
         if self._is_finishing and running is not None and running.name == "getMore" and "maxTimeMS" in running.body:
             return False
@@ -73,7 +92,7 @@ class Connection(AnyConnection):
         self._gateway.peers[self._peer.id] = self._peer
 
     def _input_ended(self) -> None:
-        """Commands that have arrived are still run: they can be writes without a reply. See `Call.allowance`."""
+        """Note that the client is gone. Received commands still run, since they can be unacknowledged writes."""
         if self._peer.closed_s is None:
             self._peer.closed_s = machine.monotonic_s()
             self._gateway.counters.connections -= 1
@@ -82,7 +101,7 @@ class Connection(AnyConnection):
             self._hello.cancel()
 
     def eof_received(self) -> bool:
-        """Drivers do not close only their side, so the client is gone."""
+        """Close the connection. Drivers never half-close, so the end of input means that the client is gone."""
         super().eof_received()
         return False
 
@@ -113,7 +132,11 @@ class Connection(AnyConnection):
         self._has_frame()
 
     def _has_frame(self) -> bool:
-        """Whether a whole frame begins the buffer. An invalid one closes the connection: the next cannot be found."""
+        """Return whether the buffer begins with a complete frame.
+
+        An invalid frame closes the connection, because the start of the next frame cannot be found. A large frame
+        before the login gets an error, and is skipped.
+        """
         buffer = self._buffer
         try:
             length = self._length = self._length or frame_length(buffer, 0)
@@ -189,7 +212,10 @@ class Connection(AnyConnection):
         return parse_request(frame) if len(frame) <= _MEASURED_BYTES else self._counted(*parse_and_count(frame))
 
     async def _take_large_request(self) -> Request:
-        """The same with pauses. Its objects count only at the end, so one connection at a time does this."""
+        """Parse a large frame in time slices, so that other connections are served meanwhile.
+
+        Its memory is charged only at the end. So only one connection at a time may do this.
+        """
         async with self._gateway.parsing:
             if not self._length:  # it was closed to free its memory
                 raise CloseConnection

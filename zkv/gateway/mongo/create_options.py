@@ -1,4 +1,4 @@
-"""What the statements mean that applications repeat at each start."""
+"""Interprets the options of `create` and `createIndexes`, which applications often send again at each start."""
 
 from collections.abc import Mapping
 from typing import Any, Final
@@ -21,14 +21,17 @@ _INDEX_OPTIONS: Final = frozenset(
 
 
 def without_unknown_options(spec: Mapping[str, Any]) -> dict[str, Any]:
-    """The specification of an index, as `ignoreUnknownIndexOptions` takes it."""
+    """Return an index specification without the options that MongoDB does not know.
+
+    This implements `ignoreUnknownIndexOptions`.
+    """
     return {name: value for name, value in spec.items() if name in _INDEX_OPTIONS}
 
 
 def same_options(given: Mapping[str, Any], stored: Mapping[str, Any]) -> bool:
-    """Whether a `create` with the given options repeats the one that has stored these.
+    """Return whether the options of a `create` mean the same as those of the existing collection.
 
-    Release 0.3.0 did not store `normalization` in the built-in collation of a collection.
+    Release 0.3.0 did not store `normalization` for a built-in collation, so its absence is no difference.
     """
     wanted, present = _meaning(given), _meaning(stored)
     if wanted == present:

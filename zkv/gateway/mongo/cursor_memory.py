@@ -1,6 +1,6 @@
-"""Measures the memory that a cursor keeps, by following its references.
+"""Measures the memory that an open cursor keeps, by following its references.
 
-So each kind of cursor is counted whole: its sort, the collections that it joins, and its compiled query.
+This works for every kind of cursor, and includes its sort, its joined collections and its compiled query.
 """
 
 import asyncio
@@ -21,10 +21,10 @@ from zkv.documents.store.layout.requests import Steps
 from zkv.errors import ZkvError
 
 T = TypeVar("T")
-_SLICE_OBJECTS: Final = 4_000  # between two turns of the event loop
+_SLICE_OBJECTS: Final = 4_000  # objects that are measured in one time slice
 _SMALL_BYTES: Final = 128  # a smaller number or text is counted for each reference to it
 _SCALARS: Final = frozenset({bytes, str, int, float})
-# What all operations share is not a part of one. Objects of other packages lead to the whole gateway.
+# Objects that all cursors share are not counted. Nor are those of other packages, which lead to the whole gateway.
 _SHARED: Final = (type, ModuleType, CodeType, bool, type(None), StoreState, Catalogue, Authority, RecentEntries)
 _PACKAGES: Final = frozenset(
     {"builtins", "collections", "functools", "itertools", "operator", "datetime", "decimal", "re", "bson", "pcre2"}
@@ -33,9 +33,9 @@ _OWN_MODULES: Final = ("zkv.documents.", "zkv.core.shard.", "zkv.core.client.cha
 
 
 async def footprint(root: object, bytes_max: int) -> tuple[int, int]:
-    """The bytes of an object that does not change meanwhile, and those that its Holds count for the process.
+    """Return the bytes of all objects that `root` refers to, and the bytes that Holds among them already count.
 
-    The count ends soon after `bytes_max`.
+    The measurement pauses for other tasks, so `root` must not change meanwhile. It stops soon after `bytes_max`.
     """
     waiting, size, visited = [root], 0, 0
     holds: list[Hold] = []
@@ -52,7 +52,10 @@ async def footprint(root: object, bytes_max: int) -> tuple[int, int]:
 
 
 def with_growth(steps: Steps[T]) -> Steps[tuple[T, int]]:
-    """The result of the steps, and the bytes that they have read or computed. Only by those can a cursor grow."""
+    """Run the steps, and return their result with the number of bytes that they have read or computed.
+
+    A cursor grows only by such bytes, so the number tells when to measure it again.
+    """
     answer: Any = None
     read, held = 0, held_bytes()
     while True:
@@ -78,7 +81,7 @@ def _answer_bytes(answer: object) -> int:
 
 
 def _visit(objects: list[Any], seen: set[int], waiting: list[object], holds: list[Hold]) -> int:
-    """The size of those objects that are new. What they refer to is added to `waiting`."""
+    """Return the size of the objects that were not seen yet, and append their referents to `waiting`."""
     total, others = 0, []
     for one in objects:
         kind: type = type(one)

@@ -1,4 +1,4 @@
-"""Open cursors: what is left of a result, until the client asks for it."""
+"""Keeps the open cursors of a gateway between the commands that read their batches."""
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -22,11 +22,16 @@ _GROWTH_FACTOR: Final = 8  # of the bytes that a cursor reads, as objects in mem
 
 @dataclass(slots=True)
 class OpenCursor(Generic[C]):
-    """`cursor` gives the next documents. `rights`: those that it was opened with; None: there were no users.
+    """A cursor of the document store, with what the gateway must remember between two batches.
 
-    `used`: when the client last asked. `left_s`: the rest of `maxTimeMS`. `size`: the bytes that its owner is charged.
-    `growth`: the bytes that it has read or computed since it was measured. `charge`: what its Holds do not count.
-    `transaction`, `snapshot`: the one that all of its batches belong to.
+    Fields:
+
+    - `rights`: the rights that it was opened with, or None if the cluster had no users.
+    - `transaction`, `snapshot`: the transaction or snapshot that all its batches belong to, if any.
+    - `used`: the monotonic time of its last batch. `left_s`: the rest of `maxTimeMS`.
+    - `size`: the bytes of memory that its owner is charged.
+    - `growth`: the bytes that it has read or computed since `size` was measured.
+    - `charge`: the part of `size` that no Hold counts yet, charged to the memory budget of the process.
     """
 
     cursor: C
@@ -46,9 +51,15 @@ class OpenCursor(Generic[C]):
 
 
 class Cursors(Generic[C]):
-    """The cursors of all connections, by id. A cursor that is idle for 10 minutes is deleted.
+    """The open cursors of all connections, by id.
 
-    For each owner, the cursors of others do not exist.
+    Invariants:
+
+    - A cursor is visible only to its owner. Other users get CursorNotFound.
+    - At most one command reads a cursor: from `add` or `take` until `put_back`.
+    - Each cursor counts against its owner's share of cursors and of memory until it is deleted.
+
+    A cursor that is idle for 10 minutes is deleted, unless it was opened with `noCursorTimeout`.
     """
 
     def __init__(self, memory: Shares, clock: Callable[[], float] = lambda: machine.monotonic_s()) -> None:
@@ -86,14 +97,15 @@ class Cursors(Generic[C]):
         return found
 
     def find(self, cursor_id: int, owner: Owner) -> OpenCursor[C] | None:
-        """The cursor, if it is of this owner."""
+        """Return the cursor with this id, or None if it does not exist or has another owner."""
         found = self._open.get(cursor_id)
         return found if found is not None and found.owner.id == owner.id else None
 
     async def put_back(self, cursor_id: int) -> None:
-        """Keep a cursor that has further documents, unless it was deleted. Raises DocumentError if it is too large.
+        """Keep a cursor for its next batch, and charge its memory. Raises DocumentError if it is too large.
 
-        It is measured again when it can have doubled, so that measuring takes no longer than reading.
+        Measuring is slow, so it is repeated only when the cursor may have doubled in size. A cursor that was killed
+        meanwhile stays deleted.
         """
         cursor = self._open.get(cursor_id)
         if cursor is None:
@@ -117,7 +129,7 @@ class Cursors(Generic[C]):
             cursor.charge.set(0)
 
     def delete_of(self, is_chosen: Selection) -> None:
-        """Delete the cursors of some owners or sessions."""
+        """Delete the cursors whose owner and session `is_chosen` selects."""
         for cursor_id in [number for number, one in self._open.items() if is_chosen(one.owner, one.session)]:
             self.delete(cursor_id)
 

@@ -21,10 +21,10 @@ _DUPLICATE_FIELD: Final = 40413
 
 
 class Needs(Enum):
-    """The right of a command.
+    """The right that a client needs for a command.
 
-    READ, WRITE and ADMIN are the least rights on each database and collection that the command opens. The store asks
-    for them, and for more where it writes: see `rights.Rights`.
+    READ, WRITE and ADMIN are the minimum on each database and collection that the command opens. The store checks them
+    as it opens each one, and asks for more where it writes: see `rights.Rights`.
     """
 
     NOTHING = "nothing"  # not even a login
@@ -41,7 +41,12 @@ _ON_CLUSTER: Final = {Needs.READ_CLUSTER: Right.READ, Needs.ADMIN_CLUSTER: Right
 
 
 class Command(NamedTuple):
-    """A declared command: see `command`. `fields` has the command's own name and the generic fields, too."""
+    """One entry of the table of commands. The function `command` explains the flags.
+
+    `fields` has all fields that the command accepts, including its own name and the generic fields. `is_on_data` says
+    whether it needs a right on collections, and `on_data` is that right. `on_cluster` is the right that it needs on the
+    cluster, if any.
+    """
 
     run: Handler
     help: str
@@ -71,11 +76,15 @@ def command(
     is_in_transactions: bool = False,
     ends_transaction: bool = False,
 ) -> Callable[[Handler], Handler]:
-    """Declare a command with its names. The first line of the handler's docstring is its help.
+    """Declare a handler as the command with these names. The first line of its docstring is the command's help.
 
-    `value`: the kind of the command's first field. `sequence`: the field that drivers can send beside the body.
-    `takes_other_fields`: unknown fields are no error. `is_for_admin`: only the database `admin` has the command.
-    `is_in_transactions`: it can be a part of a transaction. `ends_transaction`: it is the last part of one.
+    The options are:
+
+    - `value`: the type of the command's first field. `fields`: the types of its other fields.
+    - `sequence`: the field that drivers may send as a document sequence instead of in the body.
+    - `takes_other_fields`: unknown fields are accepted.
+    - `is_for_admin`: the command runs only in the database `admin`.
+    - `is_in_transactions`: it may be part of a transaction. `ends_transaction`: it commits or aborts one.
     """
 
     def declare(run: Handler) -> Handler:
@@ -109,9 +118,10 @@ def find_command(name: str) -> Command:
 
 
 def check_request(declared: Command, request: Request) -> None:
-    """Refuse fields that the command does not know or cannot respect. Raises DocumentError.
+    """Raise DocumentError if the request has an unknown field, a wrong type, or options that contradict each other.
 
-    The body is decoded once, so all code sees the same value of a name that occurs twice in it: the last one.
+    If a name occurs twice in the body, the last value counts. The body is decoded only once, so the check and the
+    handler see the same value.
     """
     name, body = request.name, request.body
     database = body.get("$db")

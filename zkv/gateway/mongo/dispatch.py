@@ -39,7 +39,7 @@ _NO_FAILURE: Final[Mapping[str, Any]] = {}
 
 
 class CloseConnection(Exception):
-    """The connection ends without a reply: because of a fail point, or see `stalls`."""
+    """Raised to close the connection without a reply, as after a fail point or a stall of the process."""
 
 
 async def reply_to(gateway: Gateway, peer: Peer, request: Request) -> Reply:
@@ -62,9 +62,10 @@ async def reply_to(gateway: Gateway, peer: Peer, request: Request) -> Reply:
 
 
 def _moment_of(gateway: Gateway, name: str, body: Mapping[str, Any]) -> Moment | None:
-    """Return the moment for the `operationTime` of a command, or None if its reply can show an earlier one.
+    """Return the moment from which the `operationTime` of the reply is computed.
 
-    The fields of the command are not checked yet.
+    Returns None if the command can read data from before its own start: in a transaction, a snapshot or a cursor. The
+    fields of the command are not checked yet.
     """
     if "autocommit" in body:
         shows_earlier = name != "commitTransaction"
@@ -117,7 +118,7 @@ def _is_in_transaction(request: Request) -> bool:
 
 
 def _repetition(request: Request) -> Repetition:
-    """What a driver may do after an error."""
+    """Return what a driver may send again if this request fails. That decides the labels of the error."""
     if _is_in_transaction(request):
         return Repetition.COMMIT if request.name == "commitTransaction" else Repetition.TRANSACTION
     if request.name == "getMore":
@@ -126,7 +127,7 @@ def _repetition(request: Request) -> Repetition:
 
 
 async def _planned_failure(fail_points: FailPoints, peer: Peer, request: Request) -> Mapping[str, Any]:
-    """The data of the fail point, if it makes this command fail."""
+    """Return how a fail point wants this command to fail, or nothing. Delays and disconnects happen here."""
     body = request.body
     write = (peer.login, body.get("lsid"), body["txnNumber"]) if _repetition(request) == Repetition.WRITE else None
     failure = fail_points.next_failure(request.name, peer.application, write=write)

@@ -31,10 +31,10 @@ _CODES: Final[dict[type[ZkvError], Code]] = {
     InvalidRequest: Code.BadValue,
 }
 
-# After these, a driver may repeat a write that has a number: the network, an election or the end of a server.
+# After these codes, a driver repeats a retryable write. They report a network error, an election or a shutdown.
 _RETRYABLE: Final = frozenset({6, 7, 89, 91, 189, 262, 9001, 10107, 11600, 11602, 13435, 13436})
 
-# After these, a driver continues a change stream: also the errors of reads that another member can answer.
+# After these codes, a driver resumes a change stream. The further ones are read errors that another member can avoid.
 _RESUMABLE: Final = _RETRYABLE | {63, 133, 150, 234, 13388}
 
 # After these, a driver may repeat the whole transaction: other transactions interfered.
@@ -42,7 +42,7 @@ _TRANSIENT: Final = frozenset({24, 112, 246, 251, 267})
 
 
 class Repetition(Enum):
-    """What a driver may send again after an error that passes."""
+    """What a driver may send again after a temporary error."""
 
     NONE = "nothing, or a read"
     STREAM = "the change stream, from its last event on"
@@ -54,7 +54,10 @@ class Repetition(Enum):
 def error_reply(
     error: ZkvError, repetition: Repetition = Repetition.NONE, *, has_time_limit: bool = False
 ) -> dict[str, Any]:
-    """The reply to a command that raised `error`. `has_time_limit`: the client set the deadline itself."""
+    """Return the reply to a command that raised `error`.
+
+    `has_time_limit` says that the client's own `maxTimeMS` has expired. A timeout is then MaxTimeMSExpired.
+    """
     if not isinstance(error, DocumentError):
         error = _refusal_for(error, repetition, has_time_limit=has_time_limit)
     reply: dict[str, Any] = {"ok": 0.0, "errmsg": error.what, "code": error.code, "codeName": error.code_name}
@@ -69,7 +72,7 @@ def _refusal_for(error: ZkvError, repetition: Repetition, *, has_time_limit: boo
     elif isinstance(error, Overloaded) and error.effect != "none" and repetition == Repetition.NONE:
         code = Code.HostUnreachable  # the code of an overload tells drivers to send the command again
     if isinstance(error, Unavailable | Timeout | Overloaded) and repetition in (Repetition.WRITE, Repetition.COMMIT):
-        error = ZkvError(error.what, effect="unknown", advice=error.advice)  # this can be a repetition
+        error = ZkvError(error.what, effect="unknown", advice=error.advice)  # an earlier attempt may have committed
     if isinstance(error, NoSuchTable):  # a command creates the table if it needs one
         error = ZkvError("the table of all collections was dropped during the command", effect=error.effect)
     return DocumentError(str(error), code, effect=error.effect)

@@ -23,7 +23,7 @@ DATA_FIELDS: Final[Fields] = {
 
 @dataclass(slots=True)
 class _FailPoint:
-    """One setting. `times`: how many commands still fail; -1: all. `skipped`: how many succeed before."""
+    """A configured fail point. It lets `skipped` commands pass, and then fails `times` commands, or all for -1."""
 
     data: Mapping[str, Any]
     times: int
@@ -62,11 +62,11 @@ class FailPoints:
             raise DocumentError('mode must be "off", "alwaysOn", {times: N} or {skip: N}', Code.BadValue)
 
     def next_failure(self, command: str, application: str, *, write: object = None) -> Mapping[str, Any]:
-        """How the command fails, as fields of `failCommand`. Empty: it does not.
+        """Return how the command must fail, as the fields of `failCommand`. If it must not, the result is empty.
 
-        `hasLabels`: the reply has the labels of a real error.
-        `write`: the session and number of a retryable write; its repetition does not fail. `closeAfterwards`: the
-        command takes effect, and its reply is lost.
+        `write` identifies a retryable write, so that its retry after a lost reply succeeds. The result can have two
+        further fields. With `hasLabels`, the reply gets the labels of a real error. With `closeAfterwards`, the command
+        takes effect, but its reply is lost.
         """
         point = self._set.get(_COMMAND)
         if point is not None and command in point.data.get("failCommands", ()):

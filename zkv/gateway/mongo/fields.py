@@ -15,9 +15,10 @@ _INT64_MAX: Final = 2**63 - 1
 
 
 class Kind(NamedTuple):
-    """What a field can be. `types`: as BSON decodes them; None: any. Null is the same as a missing field.
+    """The type that a field of a command must have. A null counts as a missing field.
 
-    `fields`: those of a document; None: any. `elements`: the kind of all elements of an array.
+    `what` names the type in errors. `types` are the Python types that BSON decodes it to. `fields` restricts the fields
+    of a document, and `elements` the elements of an array. For these three, None allows anything.
     """
 
     what: str
@@ -41,7 +42,7 @@ HINT: Final = Kind("a string or a document", frozenset({str, dict}))
 
 
 def document_of(**fields: Kind) -> Kind:
-    """A document with no other fields."""
+    """Return the type of a document that may have only these fields."""
     return DOCUMENT._replace(fields=fields)
 
 
@@ -51,7 +52,7 @@ def array_of(elements: Kind) -> Kind:
 
 
 def either(first: Kind, second: Kind) -> Kind:
-    """One of two kinds that have different types."""
+    """Return the type that accepts the values of both kinds. They must have different Python types."""
     assert first.types is not None
     assert second.types is not None
     what, types = f"{first.what} or {second.what}", first.types | second.types
@@ -92,7 +93,7 @@ def unknown_field(path: str, name: str) -> DocumentError:
 
 SESSION: Final = document_of(id=BYTES)
 CURSOR: Final = document_of(batchSize=INTEGER)
-# Fields that each command has. They advise, or zkv meets them in any case, or see `read_concern` and `write_concern`.
+# Every command accepts these fields. `read_concern` and `write_concern` check the two concerns.
 GENERIC_FIELDS: Final[Fields] = {
     **dict.fromkeys(("$db", "apiVersion"), TEXT),
     **dict.fromkeys(("lsid", "$clusterTime", "$readPreference", "readConcern", "writeConcern"), DOCUMENT),

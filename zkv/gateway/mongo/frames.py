@@ -40,7 +40,11 @@ OPTIONS: Final[CodecOptions[dict[str, Any]]] = CodecOptions(datetime_conversion=
 
 
 class Request(NamedTuple):
-    """One command. `sequences`: documents that were sent beside the body, as bytes, by the name of their field."""
+    """One parsed command.
+
+    `sequences` has the document sequences by field name: documents that a driver sends after the body, still as bytes.
+    `is_legacy` says that the frame was an OP_QUERY.
+    """
 
     id: int
     name: str
@@ -76,14 +80,20 @@ def frame_length(buffer: bytes | bytearray, start: int) -> int:
 
 
 def envelope_of(frame: bytes | bytearray) -> Request:
-    """A request without its content, to which an error can be sent. It needs only the first ENVELOPE_BYTES."""
+    """Return a Request with only the id and flags of a frame, which is enough to address an error reply.
+
+    The first ENVELOPE_BYTES of the frame suffice.
+    """
     _, request_id, _, operation = HEADER.unpack_from(frame)
     flags = int.from_bytes(frame[HEADER.size : ENVELOPE_BYTES], "little") if operation == OP_MSG else 0
     return Request(request_id, "", {}, {}, flags, is_legacy=operation == OP_QUERY)
 
 
 def has_large_body(buffer: bytes | bytearray, length: int) -> bool:
-    """Whether parsing the frame that begins the buffer can take long. The documents beside its body are not decoded."""
+    """Return whether the first frame of the buffer has a body so large that decoding it must pause.
+
+    Document sequences do not count, because the parser does not decode them.
+    """
     if length <= bson_pieces.WHOLE_BYTES_MAX:
         return False
     at = ENVELOPE_BYTES if HEADER.unpack_from(buffer)[-1] == OP_MSG else length
@@ -185,7 +195,7 @@ def _raw_documents(raw: bytes, name: str, field: str) -> list[bytes]:
 
 
 def _parse_query(frame: bytes, request_id: int) -> Request:
-    """The form of all requests before MongoDB 3.6. Some clients still begin with it."""
+    """Parse an OP_QUERY, the request format before MongoDB 3.6. Some drivers still use it for the handshake."""
     name_end = frame.index(0, HEADER.size + _FLAGS.size)
     namespace = frame[HEADER.size + _FLAGS.size : name_end].decode()
     database, _, collection = namespace.partition(".")

@@ -1,4 +1,7 @@
-"""Parses a large command and counts its objects: the memory of many small values is ten times their size."""
+"""Parses a large command and counts the objects that this creates, so that its memory can be charged.
+
+The size of the frame does not tell: small values need ten times their bytes once they are decoded.
+"""
 
 import asyncio
 import gc
@@ -25,12 +28,15 @@ def parse_and_count(frame: bytes) -> tuple[Request, int]:
 
 
 async def parse_in_slices(frame: bytes) -> tuple[Request, int]:
-    """As `parse_and_count`, while other connections are served."""
+    """Do what `parse_and_count` does, but in time slices, so that other connections are served meanwhile."""
     return await run_metered(at_once(partial(parse_and_count, frame)), lambda request: asyncio.sleep(0))
 
 
 class _Counter(Meter):
-    """Counts the objects that the slices of another meter add. A garbage collection in a slice would lower that."""
+    """A meter that counts the memory blocks allocated in the time slices of the meter `outer`.
+
+    Garbage collection is off during a slice, because it would lower the count.
+    """
 
     def __init__(self, outer: Meter) -> None:
         self.objects = 0

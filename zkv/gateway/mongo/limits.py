@@ -56,14 +56,14 @@ PROFILED_DATABASES_MAX = 1_000
 TOP_ROWS_MAX = 10_000
 
 REQUEST_S = 20.0  # the timeout of one request to the cluster; a failover of a shard takes 2 s
-ORPHANED_WRITE_S = 600.0  # how long a command that writes goes on after its connection has closed
+ORPHANED_WRITE_S = 600.0  # how long a write continues after its connection has closed
 HOUSEKEEPING_S = 10.0  # between two rounds of expiry, of index builds and of garbage collection
 
 SESSION_MINUTES: Final = 30
 # This limits the time of one attempt of a retryable write or a commit. Above it, the attempt ends with HostUnreachable,
 # because the stored outcome of another attempt could expire. A repetition continues the write.
 ATTEMPT_S_MAX = 1_200.0
-STALL_S: Final = 300.0  # see `stalls`; with ATTEMPT_S_MAX it is below SESSION_MINUTES
+STALL_S: Final = 300.0  # a pause this long is a stall; its sum with ATTEMPT_S_MAX is below SESSION_MINUTES
 # This limits the time that `hello` waits for a change, whatever its maxAwaitTimeMS. Then it replies.
 HELLO_WAIT_S_MAX = 60.0
 HELLO_STREAM_S = 0.5  # the least time between two replies of a streamed `hello` without a change

@@ -36,7 +36,7 @@ def local_sessions(call: Call, options: Mapping[str, Any]) -> list[dict[str, Any
 
 
 def _uses(gateway: Gateway) -> Iterator[tuple[Owner, bytes, float]]:
-    """Owner, session and monotonic time."""
+    """Yield the owner, session id and monotonic time of use of each command, idle cursor and idle transaction."""
     yield from ((call.owner, call.session, call.began_s) for call in gateway.running)
     yield from ((cursor.owner, cursor.session, cursor.used) for _, cursor in gateway.cursors.idle())
     yield from ((one.owner, one.retry.session, one.used) for one in gateway.transactions.idle())

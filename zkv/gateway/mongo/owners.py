@@ -15,10 +15,11 @@ _ID_DIGITS: Final = 24
 
 
 class Owner(NamedTuple):
-    """A user; `login` None: all clients without a login.
+    """The user to whom a cursor, transaction or session belongs. All clients without a login are one owner.
 
-    `id` is stored with the outcomes of writes. It follows only from the name, because a driver can repeat a write with
-    a new password. `account` pays for memory: the user, or without one the address of the client.
+    `id` is stored with the outcomes of retryable writes. It depends only on the user's name, because a driver can retry
+    a write after a change of the password. `account` is charged for memory and other limits: it is the user, or without
+    a login the client's host.
     """
 
     id: str
@@ -32,7 +33,7 @@ class Owner(NamedTuple):
 
 
 def owner_of(login: Login | None, host: str) -> Owner:
-    """The owner of what a connection leaves."""
+    """Return the owner of the cursors and transactions that a connection with this login opens."""
     if login is None:
         return Owner("", f"the client at {host}")
     return Owner(sha256(login.user.encode()).hexdigest()[:_ID_DIGITS], f"the user {login.user}", login)
@@ -42,15 +43,17 @@ Selection = Callable[[Owner, bytes], bool]  # chooses by the owner and the id of
 
 
 class Killed(ZkvError):
-    """The session or the cursor of a command was killed."""
+    """Raised in a running command after it, its session or its cursor was killed."""
 
     advice = "begin it again if it is still wanted"
 
 
 class Shares:
-    """An amount that all accounts use together. `limit` returns the maximum; `what` names the unit.
+    """Divides a limited resource, such as memory or open cursors, among accounts.
 
-    An account gets a part of what the others have left. So a few accounts cannot use it up.
+    An account may use at most SHARE_PERCENT_MAX percent of what the other accounts leave. So something always remains
+    for a further account. `total` is the sum over all accounts. `limit` returns the maximum, and `what` names the unit
+    in errors.
     """
 
     def __init__(self, limit: Callable[[], int], what: str) -> None:
@@ -69,7 +72,7 @@ class Shares:
         return (self._limit() - self.total + own) * limits.SHARE_PERCENT_MAX // 100 - own
 
     def add(self, account: str, amount: int) -> None:
-        """Count an amount; a negative one is given back. Raises DocumentError above the account's part."""
+        """Charge an amount to the account, or give back a negative one. Raises DocumentError above its share."""
         own = self._used.get(account, 0)
         if amount > 0 and amount > self.left(account):
             what = f"{account} would have more than its part of the gateway's {self._limit()} {self._what}"
@@ -81,7 +84,7 @@ class Shares:
 
 
 def keep(charge: Charge, size: int) -> None:
-    """Count the memory of a cursor or transaction for the process. Raises DocumentError."""
+    """Charge `size` bytes of a cursor or transaction to the memory budget of the process. Raises DocumentError."""
     if not charge.fits(size):
         raise DocumentError(f"{no_memory().what}; close cursors, or end transactions", Code.ExceededMemoryLimit)
     charge.set(size)

@@ -17,7 +17,7 @@ _ERROR_FIELDS: Final = {"errmsg": "errMsg", "codeName": "errName", "code": "errC
 
 
 def is_in_profile(call: "Call") -> bool:
-    """Whether the profile has the command. As in MongoDB, it has only those that work on collections."""
+    """Return whether the profiler may record the command. As in MongoDB, it records only work on collections."""
     if call.name == "killCursors":
         return bool(call.command.get("cursors"))
     return call.declared.is_on_data and call.name not in ("listCollections", "listDatabases")
@@ -29,9 +29,9 @@ def command_record(call: "Call", reply: Mapping[str, Any]) -> Record:
 
 
 def statement_records(call: "Call", reply: Mapping[str, Any], whole: Record) -> list[Record]:
-    """One record for each statement of `update` or `delete` that ran, or else `whole`, the record of the command.
+    """Return a record for each statement that an `update` or `delete` ran, and `[whole]` for other commands.
 
-    The store counts for the whole command, so only a single statement has counts.
+    The store counts documents for the whole command. So the records have counts only if there is a single statement.
     """
     statements = call.written
     if not statements or not reply["ok"]:

@@ -1,4 +1,4 @@
-"""What a gateway keeps of finished commands: their time for each collection, the slow ones, and the profiled ones."""
+"""Records finished commands for `top`, `getLog` and `system.profile`, and decides which of them are slow."""
 
 from collections import deque
 from collections.abc import Mapping
@@ -19,9 +19,16 @@ PROFILE_ALL: Final = 2
 
 
 class Activity:
-    """The records of one gateway, in memory. `levels`: of the databases that are profiled.
+    """The records of the commands that this gateway has finished. They are bounded, and only in memory.
 
-    `times`: for each namespace and command, [count, seconds]. `logged`: the number of all slow commands so far.
+    Fields:
+
+    - `slow_ms`, `sample_rate`: the duration from which a command is slow, and the share of slow ones to record.
+    - `levels`: the profiling level of each database that is profiled.
+    - `times`: `[count, seconds]` for each pair of a namespace and a command name.
+    - `slow`: the records of the latest slow commands. `logged` counts all so far.
+    - `profiled`: the latest entries of `system.profile`, each with its database.
+    - `index_uses`: how often queries have used each index.
     """
 
     def __init__(self) -> None:
@@ -75,5 +82,5 @@ class Activity:
 
 
 def _waits(call: "Call") -> bool:
-    """Whether the command is meant to wait for a change."""
+    """Return whether the client has asked the command to wait for a change. Such a command is not slow."""
     return "maxAwaitTimeMS" in call.command or (call.name == "getMore" and "maxTimeMS" in call.command)

@@ -52,7 +52,10 @@ def cursor_reply(
     is_first: bool = True,
     fields: Mapping[str, Any] = MappingProxyType({}),
 ) -> dict[str, Any]:
-    """The reply to a command that returns documents. `cursor_id` 0: there are no others. `fields`: further fields."""
+    """Build the reply with a batch of encoded documents.
+
+    A `cursor_id` of 0 tells the driver that no batch follows. `fields` are added to the reply's `cursor`.
+    """
     rest = bson.encode(fields)[4:] if fields else b"\0"
     elements = _array(b"firstBatch" if is_first else b"nextBatch", batch) + _identity(cursor_id, namespace) + rest
     raw = (len(elements) + 4).to_bytes(4, "little") + elements
@@ -61,7 +64,7 @@ def cursor_reply(
 
 @lru_cache
 def _identity(cursor_id: int, namespace: str) -> bytes:
-    """The fields `id` and `ns`."""
+    """Return the encoded fields `id` and `ns` of a cursor reply."""
     return bson.encode({"id": Int64(cursor_id), "ns": namespace})[4:-1]
 
 

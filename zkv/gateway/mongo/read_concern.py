@@ -1,4 +1,4 @@
-"""Checks `readConcern`. Each read sees all acknowledged writes, which meets all levels but `snapshot`."""
+"""Checks `readConcern`. Every read sees all acknowledged writes, which satisfies each level except `snapshot`."""
 
 from collections.abc import Mapping
 from typing import Any, Final
@@ -14,12 +14,12 @@ _FIELDS: Final = frozenset(("level", "afterClusterTime", "afterOpTime", "atClust
 
 
 def wants_snapshot(body: Mapping[str, Any]) -> bool:
-    """Whether a command outside a transaction asks for one moment."""
+    """Return whether the command has the read concern `snapshot`."""
     return "readConcern" in body and (body["readConcern"] or {}).get("level") == "snapshot"
 
 
 def check_read_concern(command: str, body: Mapping[str, Any]) -> None:
-    """Refuse what the command cannot respect. Raises DocumentError."""
+    """Raise DocumentError if the read concern is invalid, or if this command cannot provide it."""
     concern = body["readConcern"] or {}
     for name in concern:
         if name not in _FIELDS:

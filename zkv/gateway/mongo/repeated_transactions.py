@@ -1,7 +1,8 @@
-"""Recognizes that a transaction repeats one that has failed with a conflict.
+"""Guesses whether a new transaction is the retry of one that has failed with a conflict.
 
-Drivers mark no repetition. They begin a transaction with a higher number in the same session, and so does a program
-that has given up. A wrong guess costs only the reservation of what the new transaction reads.
+A retry reserves the rows that it reads, so that it does not lose again and again. Drivers do not mark retries: they
+just begin the next transaction of the session, as does a program that has given up. A wrong guess costs only those
+reservations.
 """
 
 from collections.abc import Callable
@@ -14,7 +15,10 @@ from zkv.gateway.mongo import limits
 
 
 class Failure(NamedTuple):
-    """`began_s`: when the first attempt began. `ended_s`: when the last one failed."""
+    """A transaction that ended with a conflict.
+
+    Its first attempt began at `began_s`, and its last ended at `ended_s`.
+    """
 
     history: History
     began_s: float
@@ -29,14 +33,17 @@ class Repetitions:
         self._failures: dict[bytes, Failure] = {}  # the oldest first
 
     def add(self, session: bytes, failure: Failure) -> None:
-        """A transaction of the session has ended with a conflict."""
+        """Remember that a transaction of the session has ended with a conflict."""
         self._failures.pop(session, None)
         self._failures[session] = failure
         if len(self._failures) > limits.TRANSACTIONS_MAX:
             del self._failures[next(iter(self._failures))]
 
     def take(self, session: bytes, disk: Disk | None) -> tuple[Repetition | None, float]:
-        """What a transaction that begins now repeats, and when its first attempt began."""
+        """Return the failed transaction that a new one of this session retries, or None, and forget it.
+
+        The second result is the time at which the first attempt began.
+        """
         failure, now_s = self._failures.pop(session, None), self._clock()
         if failure is None or now_s - failure.ended_s > limits.REPETITION_S:
             return None, now_s

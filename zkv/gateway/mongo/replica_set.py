@@ -1,11 +1,11 @@
-"""The replica set that drivers see: the addresses of all gateways, one of them as the primary.
+"""Presents the gateways to drivers as one replica set, and elects one of them as its primary.
 
-Each gateway takes writes, because zkv orders them. So the primary only decides where drivers send them, and two views
-of it may differ for a moment. Each gateway has a row with its addresses. The primary has one more, which ends if
-it is not renewed. Another gateway then takes over by a conditional put.
+Every gateway accepts writes, because the cluster orders them. The primary only decides where drivers send writes, so
+gateways may briefly disagree about it. Each gateway stores a row with its addresses. The primary stores one more row,
+which expires unless it is renewed. Another gateway then takes over with a conditional put.
 
-Addresses that answer as `mongos` are no members, and have a row of their own. A gateway with only those is the primary
-while the set is empty, because the primary does the background work.
+Addresses that answer as `mongos` are not members, and have a separate row. The primary also does the background work.
+So while the set has no member, a gateway with only such addresses becomes the primary.
 """
 
 import asyncio
@@ -39,7 +39,10 @@ log = logging.getLogger("zkv")
 
 
 class Topology(NamedTuple):
-    """The set as a gateway knows it. `election` rises with each new primary; 0: there is none."""
+    """The members and the primary of the replica set, as one gateway knows them.
+
+    `election` is the version of the primary's row, so it rises with each new primary. It is 0 without a primary.
+    """
 
     hosts: tuple[str, ...]
     primary: str = ""
@@ -48,12 +51,12 @@ class Topology(NamedTuple):
 
     @property
     def election_id(self) -> ObjectId:
-        """Drivers ignore a primary with a smaller one."""
+        """The `electionId` of `hello`. Drivers ignore a primary whose id is smaller than one that they have seen."""
         return ObjectId(b"\x7f\xff\xff\xff" + self.election.to_bytes(8, "big"))
 
 
 def topology_of(rows: Iterable[VersionedRow], own: Iterable[str]) -> Topology:
-    """The set that the rows describe. The gateway's own addresses are always members."""
+    """Return the topology that the gateways' rows describe. The addresses in `own` are always members."""
     hosts, routers = set(own), list[str]()
     primary, election = "", 0
     for row in rows:
@@ -67,7 +70,17 @@ def topology_of(rows: Iterable[VersionedRow], own: Iterable[str]) -> Topology:
 
 
 class ReplicaSet:
-    """This gateway's membership in the replica set, and the topology that it reports to drivers."""
+    """This gateway's membership in the replica set, and the topology that it reports to drivers.
+
+    `addresses` are the gateway's addresses as drivers know them. As the primary, it announces the first one.
+
+    Invariants:
+
+    - The gateway writes the primary's row only on condition of its version.
+    - `changes` rises whenever `topology` changes, which wakes each waiting `hello`.
+
+    `process` is a random id of this process. With `changes`, it forms the `topologyVersion` of `hello`.
+    """
 
     def __init__(self, client: AsyncClient, addresses: Sequence[str], routers: Sequence[str] = ()) -> None:
         self.topology = Topology(tuple(sorted(addresses)))
@@ -87,7 +100,7 @@ class ReplicaSet:
 
     @property
     def is_primary(self) -> bool:
-        """Whether this gateway is the primary, not only another one with the same address."""
+        """Whether this process holds the primary's row. Another gateway can announce the same address."""
         return bool(self._election)
 
     async def start(self) -> None:
@@ -112,7 +125,7 @@ class ReplicaSet:
         await self._presence.announce()
         rows = await self._read()
         topology = topology_of(rows, self._addresses)
-        if topology.primary in self._addresses:  # of an earlier process that did not end in order
+        if topology.primary in self._addresses:  # the row is left from a process that crashed at this address
             await self._take_over(topology.election)
             rows = await self._read()
         await self._apply(rows)
@@ -185,7 +198,7 @@ class ReplicaSet:
         self._changed = asyncio.Event()
 
     async def _take_over(self, version: int) -> None:
-        """Become the primary if its row still has this version; 0: no row."""
+        """Become the primary if the primary's row still has this version. Version 0 requires that there is no row."""
         address = self._addresses[0] if self._addresses else ""
         with suppress(ConditionFailed):  # another gateway was first
             self._election = await self._client.put(_PRIMARY, address, table=TABLE, if_version=version, ttl_s=_TTL_S)

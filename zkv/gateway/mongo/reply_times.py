@@ -1,11 +1,13 @@
-"""The times that each reply has. A change stream that begins at `operationTime` must not miss a write.
+"""Computes the `operationTime` and `$clusterTime` of replies.
 
-A write gets its stamp before it commits. So the time of a reply does not follow from the gateway's last stamp, but
-from the first one since the oldest write began that was in progress at the start of the command. Drivers send the
-latest time that they have seen with each command, and the stamps of its writes are later.
+A change stream that starts at the `operationTime` of a reply must not miss a write that the command did not see. A
+write gets its stamp (its timestamp) before it commits, so the gateway's latest stamp would be too late. Instead, the
+time comes from the first stamp issued since the oldest write began that was still in progress when the command started.
+Drivers send the latest time that they have seen with each command, and its writes get later stamps.
 
-The reply of a write has that stamp. Any other reply has the time of a read, which `changes/clock.py` of the document
-store explains. A reply that can show an earlier moment than that of its command has a time at which no stream begins.
+The reply to a write carries that first stamp. Other replies carry the time of a read, which `changes/clock.py` of the
+document store explains. A reply from a transaction, snapshot or cursor can show older data, so it carries a time at
+which no stream can begin.
 """
 
 from collections.abc import Mapping
@@ -31,11 +33,14 @@ class ReplyTimes:
         self._writes: dict[object, Moment] = {}  # the commands in progress, the oldest first
 
     def since(self) -> Moment:
-        """Return the moment after which all writes get their stamps that a command may miss if it begins now."""
+        """Return the clock's moment at the start of the oldest write in progress, or the present one.
+
+        Every write of this gateway that a command starting now can miss gets its stamp after that moment.
+        """
         return next(iter(self._writes.values())) if self._writes else self._clock.now
 
     def begin_write(self, call: object, command: Mapping[str, Any]) -> None:
-        """Note that a command begins that can write."""
+        """Register a command that may write, and advance the clock to the `$clusterTime` that it has sent."""
         self._writes[call] = self._clock.now
         given = command.get("$clusterTime") if self._clock.is_wanted else None
         if isinstance(given, Mapping) and isinstance(seen := given.get("clusterTime"), Timestamp):

@@ -1,7 +1,7 @@
-"""The rights of a user on documents, as the store asks for them when it opens a database or collection.
+"""Checks a user's rights on databases and collections as the document store opens them.
 
-A right is one on the table of all documents, or on a name such as `documents.shop.people`. `documents.shop.*` stands
-for all collections of a database. The name of a database has no dot, so each such name has one meaning.
+A grant can name the whole table `documents`, one collection as in `documents.shop.people`, or a database as in
+`documents.shop.*`. The name of a database has no dot, so these names are never ambiguous.
 """
 
 from functools import lru_cache
@@ -21,9 +21,11 @@ _RANKS: Final = {right: rank for rank, right in enumerate(Right)}
 
 
 class Rights(Authority):
-    """The rights of one command, and of the cursor that it leaves. It needs at least `least` on all that it opens.
+    """Checks the rights of one command and of its cursor, and remembers them for later checks.
 
-    `opened`: the rights that it has used. The commands of a transaction share them.
+    `least` is the minimum right on everything that the command opens. `opened` has the right that it has used on each
+    namespace. The commands of a transaction share that dict. `confirm` checks all of them again whenever the access
+    rules have changed, so a revoked right also ends work in progress.
     """
 
     __slots__ = ("_caller", "_confirmed", "_reads_cluster", "least", "opened")
@@ -36,11 +38,11 @@ class Rights(Authority):
         self._confirmed: AccessRules | None = None if opened else caller.access.rules
 
     def may(self, right: Right, namespace: Namespace) -> bool:
-        """See Authority."""
+        """Return whether the user has the right on the namespace."""
         return self._caller.may(right, *_names(namespace))
 
     def may_some(self, right: Right, database: str = ALL) -> bool:
-        """See Authority."""
+        """Return whether the user has the right on at least a part of the database, or of any database."""
         if self._caller.may(right, TABLE):
             return True
         login, policy = self._caller.login, self._caller.access.rules.policy
@@ -50,7 +52,10 @@ class Rights(Authority):
         return any(_RANKS[one.right] >= _RANKS[right] and _can_begin_with(one.tables, prefix) for one in grants)
 
     def require(self, right: Right, namespace: Namespace) -> None:
-        """See Authority. Raises DocumentError for an invalid name. `confirm` repeats the check."""
+        """Raise AccessDeniedError unless the user has the right and at least `least`. `confirm` repeats the check.
+
+        An invalid name raises DocumentError.
+        """
         if _RANKS[right] < _RANKS[self.least]:
             right = self.least
         known = self.opened.get(namespace) or self.opened.get(Namespace(namespace.database, ALL))
@@ -61,7 +66,7 @@ class Rights(Authority):
         self.opened[namespace] = right
 
     def require_only(self, right: Right, namespace: Namespace) -> None:
-        """See Authority."""
+        """Raise AccessDeniedError unless the user has the right. `least` does not apply, and nothing is remembered."""
         if not self.may(right, namespace):
             self._caller.require(right, *_checked_names(namespace))
 
@@ -87,7 +92,10 @@ class Rights(Authority):
 
 
 def _names(namespace: Namespace) -> tuple[str, ...]:
-    """The names that a grant can match. The results of `$out` are for a collection whose name they do not have yet."""
+    """Return the names by which a grant can cover the namespace.
+
+    The temporary collection of `$out` does not have its final name yet, so it needs a grant on the whole database.
+    """
     if namespace is ALL_DOCUMENTS:
         return (TABLE,)
     return TABLE, f"{TABLE}.{namespace.database}.{ALL if is_temporary(namespace) else namespace.collection}"

@@ -1,6 +1,7 @@
-"""MongoDB's roles as roles of zkv. A role is refused if the nearest right of zkv would permit more reads or writes.
+"""Maps MongoDB's built-in roles to roles of zkv.
 
-The built-in role `read` of the database `shop` is the role `read@shop`. Other roles of zkv are of the database `admin`.
+The role `read` of the database `shop` becomes the zkv role `read@shop`. Other roles of zkv appear in the database
+`admin`. A role is refused if the nearest right of zkv would permit more reads or writes than MongoDB does.
 """
 
 import re
@@ -36,7 +37,7 @@ _ACTIONS: Final = {
 
 
 def built_in(name: str) -> Grant | None:
-    """The grant that a role of zkv with this name stands for; None: it is not one of MongoDB's."""
+    """Return the grant of a built-in MongoDB role such as `read@shop`, or None for any other name."""
     role, _, database = name.partition("@")
     if role in _OF_DATABASE and _DATABASE.fullmatch(database) and len(name) <= USER_NAME_CHARACTERS_MAX:
         return Grant(_OF_DATABASE[role], f"{TABLE}.{database}.*")
@@ -49,7 +50,7 @@ def built_in_names(database: str) -> list[str]:
 
 
 def name_of(given: object, database: str) -> str:
-    """The name in zkv of a role of a command; "": there can be none. Raises DocumentError."""
+    """Return zkv's name for a role as a command gives it, or "" if no such role can exist. Raises DocumentError."""
     role, database = named(given, "role", database)
     if built_in(f"{role}@{database}") and "@" not in role:
         return f"{role}@{database}"
@@ -66,7 +67,7 @@ def named(given: object, field: str, database: str) -> tuple[str, str]:
 
 
 def existing(policy: AccessPolicy, given: object, database: str) -> str:
-    """As `name_of`, for a role that users can get. Raises DocumentError."""
+    """Return zkv's name for a role as a command gives it. Raises DocumentError unless it is built in or has grants."""
     name = name_of(given, database)
     if built_in(name) is None and not grants_of(policy, name):
         role, database = named(given, "role", database)
@@ -91,13 +92,16 @@ def require_no_excess(policy: AccessPolicy, roles: Collection[str], added: Colle
 
 
 def described(name: str) -> dict[str, str]:
-    """A role of zkv as MongoDB names it."""
+    """Return a role of zkv in MongoDB's form `{role, db}`."""
     role, _, database = name.partition("@") if built_in(name) else (name, "", USERS_DATABASE)
     return {"role": role, "db": database}
 
 
 def privileges(policy: AccessPolicy, names: Collection[str]) -> list[dict[str, Any]]:
-    """What the roles permit on documents. In the names, "" stands for all, and * for any text."""
+    """Return the roles' rights on documents as MongoDB's privileges.
+
+    In a resource, an empty name stands for all databases or collections, and `*` for any text.
+    """
     grants = [grant for name in names for grant in grants_of(policy, name) or filter(None, [built_in(name)])]
     found = [(_resource(grant.tables), list(_ACTIONS[grant.right])) for grant in dict.fromkeys(grants)]
     return [{"resource": resource, "actions": actions} for resource, actions in found if resource]

@@ -1,4 +1,4 @@
-"""The MongoDB protocol on all addresses of a gateway."""
+"""Starts and stops the MongoDB gateway, and schedules its background work."""
 
 import asyncio
 import logging
@@ -28,11 +28,15 @@ log = logging.getLogger("zkv")
 
 
 class MongoService:
-    """Serves drivers of MongoDB.
+    """Accepts MongoDB connections on the given listeners, which share one `Gateway`.
 
-    `advertised`: the address of each listener as drivers reach it; default: its own. Drivers use only these addresses,
-    also if they were given others. `mongos`: the listeners that answer as routers, and are no members of the replica
-    set. `has_test_commands`: `configureFailPoint` is allowed. `temporary_bytes`: the limit of all temporary files.
+    The options are:
+
+    - `advertised`: for each listener, the address at which drivers reach it. The default is the listener's own. Drivers
+      switch to these addresses, even if their URI has others.
+    - `mongos`: the listeners that answer as `mongos` routers instead of as members of the replica set.
+    - `has_test_commands`: allows `configureFailPoint`.
+    - `temporary_bytes`: the limit of all temporary files together.
     """
 
     def __init__(
@@ -91,9 +95,10 @@ class MongoService:
 
 
 async def keep_tidy(gateway: Gateway) -> None:
-    """Do the work that no client asks for. The primary does it, so that the gateways do not repeat each other.
+    """Run the background work: expiry, index builds, spreading of collections and garbage collection.
 
-    Each kind is repeated on its own, so that a long or failing one does not delay the others.
+    Only the primary does these, so that gateways do not duplicate them. Every gateway frees its own idle cursors. Each
+    job has its own loop, so that a slow or failing job does not delay the others.
     """
     store = gateway.store.acting_for(ALL_RIGHTS)
     await asyncio.gather(
@@ -118,7 +123,7 @@ async def _end_idle(gateway: Gateway) -> None:
 
 
 async def _repeat(gateway: Gateway, work: Callable[[], Steps[object]], what: str, *, is_own: bool = False) -> None:
-    """`is_own`: each gateway does this work for itself."""
+    """Run `work` periodically and log its errors. It runs only on the primary, or with `is_own` on every gateway."""
     while True:
         await asyncio.sleep(mongo_limits.HOUSEKEEPING_S)
         if not (is_own or gateway.replica_set.is_primary):

@@ -1,7 +1,7 @@
-"""Where collections lie, in the terms of MongoDB's sharding.
+"""Reports where collections are stored, in the terms of MongoDB's sharding, for tools such as `sh.status()`.
 
-MongoDB's shard is a node. A chunk is the part of a collection in one shard of zkv, and is on the node that leads it.
-Its bounds are keys of the table `documents`, not values of the shard key.
+A node of zkv is shown as a MongoDB shard. The part of a collection in one shard of zkv is shown as a chunk, on the node
+that leads that shard. The bounds of a chunk are keys of the table `documents`, not values of the shard key.
 """
 
 from collections import Counter
@@ -26,7 +26,11 @@ _SIZES: Final = ("size", "storageSize", "totalIndexSize", "totalSize")
 
 
 class Placement(NamedTuple):
-    """The shard map, the shards of the table `documents` in order, some collections, and the addresses of `mongos`."""
+    """The facts from which the reports are computed.
+
+    `cluster` is the shard map, and `shards` are the shards of the table `documents` in key order. `routers` are the
+    addresses that answer as `mongos`.
+    """
 
     cluster: MapSnapshot
     shards: list[ShardDescriptor]
@@ -66,7 +70,7 @@ def nodes_as_shards(cluster: MapSnapshot) -> list[Document]:
 
 
 def _version(placement: Placement) -> list[Document]:
-    """Below version 5, tools expect no history of moves. Otherwise they would report that there were none."""
+    """Return `config.version`. It says 4, because from 5 on tools expect a history of chunk moves, which zkv lacks."""
     return [{"_id": 1, "currentVersion": 4, "clusterId": ObjectId(placement.cluster.cluster.to_bytes(12, "big"))}]
 
 
@@ -81,7 +85,7 @@ def _settings(placement: Placement) -> list[Document]:
 
 
 def _databases(placement: Placement) -> list[Document]:
-    """A database has no primary shard: each of its collections can be on another node."""
+    """Return `config.databases`. No primary shard is named, because each collection can be on another node."""
     return [{"_id": name} for name in dict.fromkeys(one.namespace.database for one in placement.collections)]
 
 
@@ -104,7 +108,7 @@ def _chunks(placement: Placement) -> list[Document]:
 
 
 def _node_of(shard: ShardDescriptor) -> str:
-    """The node of the leader. During an election, as after a split, that of the first replica."""
+    """Return the node of the shard's leader, or that of its first voter while it has no leader."""
     return str(leader_of(shard) or shard.membership.voters[0].node)
 
 
@@ -176,7 +180,7 @@ async def data_distribution(call: Call) -> list[Document]:
 
 
 async def _documents_by_node(call: Call, placement: Placement, collection: Collection, total: int) -> dict[str, int]:
-    """With several nodes, the documents are counted by a scan."""
+    """Return how many documents each leading node has. With more than one node, that needs a scan."""
     leaders = {_node_of(shard) for shard in placement.chunks(collection)}
     if len(leaders) == 1:
         return dict.fromkeys(leaders, total)
@@ -187,7 +191,7 @@ async def _documents_by_node(call: Call, placement: Placement, collection: Colle
 
 
 def _part_of(stats: Mapping[str, Any], count: int, total: int) -> Document:
-    """The statistics of some of the documents."""
+    """Return the statistics of a collection, scaled down to `count` of its `total` documents."""
     sizes = {name: stats[name] * count // max(total, 1) for name in _SIZES}
     indexes = {name: size * count // max(total, 1) for name, size in stats["indexSizes"].items()}
     return {**stats, **sizes, "count": count, "indexSizes": indexes}

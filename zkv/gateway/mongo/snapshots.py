@@ -1,6 +1,7 @@
-"""The snapshots of reads with `readConcern: snapshot`, by the time that the gateway has reported as `atClusterTime`.
+"""Keeps the snapshots of reads with `readConcern: snapshot`, which clients name by their `atClusterTime`.
 
-Such a time only names a snapshot. The cluster keeps no other past, so any other time is refused.
+That time is only the name of a snapshot at this gateway. The cluster cannot read at an arbitrary past time, so any
+other `atClusterTime` is refused.
 """
 
 import asyncio
@@ -23,9 +24,14 @@ from zkv.net import machine
 
 @dataclass(slots=True)
 class KeptSnapshot:
-    """`used`: when the last command ended. `commands`: those that hold `running` or wait for it.
+    """A snapshot that the gateway keeps for further commands of its owner.
 
-    `until`: no command begins from then on.
+    Fields:
+
+    - `used`: the monotonic time at which its last command ended.
+    - `until`: the time from which new commands are refused.
+    - `running`: a lock that the command in progress holds. `commands` counts that one and the waiting ones.
+    - `cursors`: the ids of the cursors that were opened on it.
     """
 
     time: Timestamp
@@ -39,7 +45,11 @@ class KeptSnapshot:
 
 
 class Snapshots:
-    """The snapshots of all connections. No driver says when it has finished with one, so they expire or make room."""
+    """The open snapshots of all connections, by their `atClusterTime`.
+
+    Drivers never say that they have finished with a snapshot. So it ends when it expires, or when its owner needs room
+    for a new one. A snapshot is never removed while a command uses it, and only its owner can find it.
+    """
 
     def __init__(
         self, cursors: Cursors[Any], files: TemporaryFiles, clock: Callable[[], float] = lambda: machine.monotonic_s()
@@ -65,7 +75,7 @@ class Snapshots:
         return oldest
 
     def begin(self, owner: Owner, store: DocumentStore) -> KeptSnapshot:
-        """A new snapshot, which its first read takes. Raises DocumentError."""
+        """Register a new snapshot. The cluster takes it only at its first read. Raises DocumentError."""
         self._slots.add(owner.account, 1)
         time = _new_time()
         while time in self._open:
@@ -83,7 +93,7 @@ class Snapshots:
         return kept
 
     async def enter(self, kept: KeptSnapshot) -> None:
-        """Begin a command, after the one in progress."""
+        """Wait until no other command uses the snapshot, and lock it. Call `leave` afterwards."""
         kept.commands += 1
         try:
             await kept.running.acquire()
@@ -92,7 +102,7 @@ class Snapshots:
             raise
 
     def leave(self, kept: KeptSnapshot) -> None:
-        """The command has ended."""
+        """Unlock the snapshot after a command, and restart its idle time."""
         kept.running.release()
         kept.commands -= 1
         kept.used = self._clock()
@@ -117,5 +127,8 @@ class Snapshots:
 
 
 def _new_time() -> Timestamp:
-    """The time has a random part, so that the snapshots of two gateways have different ones."""
+    """Return the `atClusterTime` for a new snapshot.
+
+    It has a random part, so that two gateways choose different ones.
+    """
     return timestamp_of(time_of_snapshot(int(machine.wall_s() * 1_000), machine.random_id()))

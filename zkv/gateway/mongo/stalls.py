@@ -1,7 +1,8 @@
-"""Notices that the process has stood still, for example after SIGSTOP.
+"""Detects that the gateway's process was suspended for minutes, for example by SIGSTOP.
 
-A write can then have waited in a connection for so long that its repetition through another gateway has no stored
-outcome any more. The gateway cannot tell it from a new write, so it takes no retryable write from such a connection.
+A retryable write can wait in a socket during that time, while the driver retries it through another gateway. The stored
+outcome of the retry can expire before this gateway continues, so the old write would be applied a second time. The
+gateway therefore closes a connection from before a stall when a command with a `txnNumber` arrives on it.
 """
 
 from zkv.gateway.mongo import limits
@@ -17,9 +18,9 @@ class Stalls:
 
     @property
     def count(self) -> int:
-        """The stalls so far, with one that no beat has followed yet."""
+        """The number of stalls so far, including one that has ended but was not followed by a `beat` yet."""
         return self._ended + (self._beat_s is not None and machine.monotonic_s() >= self._beat_s + limits.STALL_S)
 
     def beat(self) -> None:
-        """The process runs."""
+        """Record that the process is running now."""
         self._ended, self._beat_s = self.count, machine.monotonic_s()

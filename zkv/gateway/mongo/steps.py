@@ -19,9 +19,10 @@ _EARLY_S = 0.01  # the timer of a request counts whole milliseconds
 
 
 class Allowance:
-    """How long an operation may go on. `deadline`: a time of the event loop that the user has set.
+    """Decides how long an operation may continue.
 
-    `interruption` says why the operation must end, or returns an empty text.
+    `deadline` is the end of the client's `maxTimeMS` on the event loop's clock. `interruption` returns another reason
+    why the operation must end now, or an empty string.
     """
 
     __slots__ = ("deadline", "interruption")
@@ -37,11 +38,11 @@ class Allowance:
 
     @property
     def is_expired(self) -> bool:
-        """Whether a timeout at this moment is that of the deadline."""
+        """Whether the deadline has passed, or is so near that a timeout now must be due to it."""
         return self.left_s < _EARLY_S
 
     def next_timeout_s(self) -> float:
-        """The time that the next step has at most. Raises ZkvError if none may begin."""
+        """Return the seconds that are left for the next step. Raises ZkvError if the operation must end."""
         if reason := self.interruption():
             raise Unavailable(f"the command was interrupted: {reason}", advice="repeat it")
         left_s = self.left_s
@@ -51,7 +52,10 @@ class Allowance:
 
 
 def run_steps(client: AsyncClient, steps: Steps[T], allowance: Allowance) -> Coroutine[Any, Any, T]:
-    """Run an operation. After the end of its allowance, its requests and long computations fail. Raises ZkvError."""
+    """Send each request that the operation yields to the cluster, and return the operation's result.
+
+    Once the allowance has ended, the next request or pause raises ZkvError.
+    """
 
     def ask(request: Request[Any]) -> Awaitable[Any]:
         left_s = allowance.next_timeout_s()

@@ -9,7 +9,10 @@ from zkv.net import machine
 
 
 class TemporaryFiles:
-    """Files that have at most `bytes_max` together. The bytes of a file count until it is closed."""
+    """Creates temporary files, and limits them to `bytes_max` together and to a share for each account.
+
+    Bytes are charged before they are written, and given back when the file is closed.
+    """
 
     def __init__(self, bytes_max: int = limits.TEMPORARY_BYTES_MAX) -> None:
         self._bytes_max = bytes_max

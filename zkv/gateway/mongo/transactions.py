@@ -1,4 +1,4 @@
-"""Transactions in progress, by session. Their writes are in memory until the commit."""
+"""Keeps the open transactions of a gateway. Their writes stay in its memory until the commit."""
 
 import asyncio
 from collections.abc import Callable
@@ -21,11 +21,16 @@ from zkv.net import machine
 
 @dataclass(slots=True)
 class OpenTransaction:
-    """A transaction with its number in the session. `used`: when the client last sent a command of it.
+    """A transaction of the document store, with what the gateway must remember between its commands.
 
-    `running` is held by a command. A driver that got no answer can send the next one meanwhile. `opened`: the
-    rights that its commands have used. `cursors`: those that end with it. `size`: the bytes that its owner is charged.
-    `began`: when its first attempt began.
+    Fields:
+
+    - `retry`: its session and its number.
+    - `used`: the monotonic time at which its last command ended. `began`: when its first attempt began.
+    - `running`: a lock that the command in progress holds. A driver that got no answer can already send the next.
+    - `opened`: the rights that its commands have used.
+    - `cursors`: the ids of its cursors, which are closed with it.
+    - `size`, `charge`: its memory, as charged to its owner and to the process.
     """
 
     retry: RetryId
@@ -41,9 +46,16 @@ class OpenTransaction:
 
 
 class Transactions:
-    """The transactions of all connections. One that is idle for 60 seconds is aborted.
+    """The open transactions of all connections.
 
-    `start` runs steps in the background.
+    Invariants:
+
+    - A session has at most one open transaction. One with a higher number aborts the earlier one.
+    - The commands of a transaction run one at a time: from `enter` until `leave`, `end` or `fail`.
+    - Removing a transaction frees its memory and closes its cursors.
+
+    A transaction that is idle for 60 seconds is aborted. `start` runs steps in the background, to release the
+    reservations of a removed transaction.
     """
 
     def __init__(
@@ -79,7 +91,7 @@ class Transactions:
         self._open[retry.owned_session] = transaction
 
     async def enter(self, retry: RetryId) -> OpenTransaction:
-        """Begin a command of the transaction, after the one in progress. Raises DocumentError if it has ended."""
+        """Wait until no other command uses the transaction, and lock it. Raises DocumentError if it has ended."""
         self.abort_idle()
         found = self._find(retry)
         await found.running.acquire()
@@ -89,7 +101,7 @@ class Transactions:
         return found
 
     def leave(self, retry: RetryId, transaction: OpenTransaction) -> None:
-        """The command has ended, and the transaction continues."""
+        """Unlock the transaction after a successful command, and restart its idle time."""
         transaction.running.release()
         transaction.used = self._clock()
         if self._open.get(retry.owned_session) is transaction:
@@ -111,7 +123,7 @@ class Transactions:
             del self._aborted[next(iter(self._aborted))]
 
     def abort_of(self, is_chosen: Selection) -> None:
-        """Abort the transactions of some owners or sessions. A commit that has begun still decides its outcome."""
+        """Abort the transactions that `is_chosen` selects. A commit that has already begun can still succeed."""
         for transaction in [one for one in self._open.values() if is_chosen(one.owner, one.retry.session)]:
             self._remove(transaction)
 
@@ -160,7 +172,7 @@ class Transactions:
             self._start(documents.repeated.release())
 
     def _close_cursors(self, transaction: OpenTransaction) -> None:
-        """They would keep the caches of the transaction in memory."""
+        """Close the cursors of a transaction, which would otherwise keep its caches in memory."""
         while transaction.cursors:
             self._close_cursor(transaction.cursors.pop())
 

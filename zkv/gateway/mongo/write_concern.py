@@ -1,4 +1,4 @@
-"""Which `writeConcern` a write has met. It is on disk on a majority of the replicas, whatever `w` says."""
+"""Checks `writeConcern`. Every acknowledged write is on disk on a majority of the replicas, whatever `w` says."""
 
 from collections.abc import Mapping
 from typing import Any, Final
@@ -12,7 +12,7 @@ _UNKNOWN_MODE: Final = 79
 
 
 async def concern_error(call: Call) -> dict[str, Any]:
-    """The field `writeConcernError` of the reply, if `w` asks for what no write can have; otherwise nothing."""
+    """Return a `writeConcernError` if `w` is an unknown mode or exceeds the number of replicas, and else nothing."""
     concern = call.command.get("writeConcern")
     wanted = concern.get("w") if isinstance(concern, Mapping) else None
     if isinstance(wanted, str) and wanted != "majority":

@@ -1,4 +1,4 @@
-"""Compares the definitions and the bytes of all documents of both sides, with one page in memory."""
+"""Compares the source with zkv: definitions, and the bytes of every document. It keeps one page in memory."""
 
 from collections.abc import Iterator, Sequence
 from hashlib import blake2b
@@ -17,7 +17,7 @@ _EXACT: Final = ("validator", "pipeline", "partialFilterExpression")  # for ==, 
 
 
 def compare(source: Source, target: Target, wanted: Sequence[Definition], run: Run) -> None:
-    """Report each difference. Databases that only zkv has are none."""
+    """Add each difference between the source and zkv to the report. Databases that only zkv has are ignored."""
     report = run.report
     listed = {name: one for database in source.databases() for name, one in target.listed(database).items()}
     report.total = sum(source.count(one) for one in wanted if one.kind != VIEW)
@@ -48,7 +48,10 @@ def _of_definitions(original: Definition, copy: Definition) -> Iterator[str]:
 
 
 def _meaning(options: Document) -> dict[str, Any]:
-    """Options of a collection or an index, without defaults and versions. The fields of a key have an order."""
+    """Return the options of a collection or index in a form that compares equal if they mean the same.
+
+    Defaults and format versions are removed. The order of the fields in an index key counts.
+    """
     meant = {name: value for name, value in options.items() if name not in _VERSIONS and name not in _FLAGS}
     meant = {name: value for name, value in meant.items() if name not in MODIFIABLE or value != MODIFIABLE[name]}
     meant |= {name: True for name in _FLAGS if options.get(name)}

@@ -1,7 +1,8 @@
-"""The collections of zkv that an import owns, and how their definitions follow those of the source.
+"""Creates, renames, changes and drops the imported collections, so that their definitions follow the source.
 
-The import applies the difference between the present definitions and those that it has applied last. So it needs no
-order of events, and leaves alone what users have added in zkv. A step that a kill has interrupted is repeated.
+The import compares the source's present definitions with those that it applied last, and applies the difference. So the
+order of events does not matter, and what users have added in zkv is left alone. A step that a kill has interrupted is
+repeated by the next run.
 """
 
 from collections.abc import Iterable, Sequence
@@ -29,10 +30,15 @@ MODIFIABLE: Final[Document] = {
 
 @dataclass
 class Copy:
-    """One collection or view. `applied`: as zkv has it; an empty index is one that is being created or dropped.
+    """The state of one imported collection or view. All fields except `blocked` are stored.
 
-    `own_key`: the key of the copy in zkv; empty until it is created. `last`: the document after which the copying
-    continues. `blocked`: why indexes are missing that the documents do not allow yet; it is not stored.
+    Fields:
+
+    - `applied`: the definition as zkv has it. An index with an empty specification is being created or dropped.
+    - `own_key`: the `Definition.key` of the collection in zkv. It is empty until the collection is created.
+    - `last`: the id of the last copied document. `copied` counts them, and `is_copied` says that all were read.
+    - `refused`: the documents that zkv has refused, with the reasons. They are tried again later.
+    - `blocked`: for each index that cannot be built yet, the reason.
     """
 
     applied: Definition
@@ -45,12 +51,15 @@ class Copy:
 
     @property
     def namespace(self) -> Namespace:
-        """Its name in zkv."""
+        """The name that the collection has in zkv."""
         return self.applied.namespace
 
 
 class Copies:
-    """The copies by the keys of their originals."""
+    """All collections and views that an import owns in zkv. `by_key` has them by their key in the source.
+
+    A creation or drop is recorded before it is made in zkv, so the next run can repeat it after a kill.
+    """
 
     def __init__(self, target: Target, state: SavedState, rows: dict[bytes, bytes], run: Run) -> None:
         self._target, self._state, self._run = target, state, run
@@ -63,7 +72,10 @@ class Copies:
         self._state.save(_ROW + copy.applied.key, _encoded(copy))
 
     def locate(self) -> None:
-        """Learn of a rename that was not stored, and give up the copies that another client has dropped."""
+        """Look up the present name of each copy in zkv, and give up those that another client has dropped.
+
+        The stored name is outdated if an earlier run was killed just after a rename.
+        """
         keys = self._target.keys(copy.namespace.database for copy in self.by_key.values())
         names = {key: name for name, key in keys.items()}
         for copy in self.by_key.values():
@@ -72,7 +84,7 @@ class Copies:
         self.by_key = {key: copy for key, copy in self.by_key.items() if key not in self._lost}
 
     def foreign(self, wanted: Iterable[Definition]) -> list[Namespace]:
-        """The names that are wanted, and that a collection of others has in zkv."""
+        """Return the wanted names that are taken in zkv by collections which this import does not own."""
         own = {copy.namespace for copy in self.by_key.values()}
         names = [one.namespace for one in wanted if one.namespace not in own]
         existing = self._target.keys(name.database for name in names)
@@ -84,7 +96,7 @@ class Copies:
             self._state.save(_ROW + self._lost.pop(), None)
 
     def take_over(self) -> None:
-        """Exclude the last write of an earlier import, which may only be paused (rule 62)."""
+        """Make the unfinished writes of an earlier run fail, since that process may only be paused (rule 62)."""
         for copy in self.by_key.values():
             if copy.own_key and copy.applied.kind != VIEW:
                 self._target.void_earlier_writes(copy.namespace)
@@ -118,7 +130,7 @@ class Copies:
             self._change_indexes(copy, one.indexes)
 
     def suspend_unique_indexes(self, copy: Copy) -> None:
-        """Drop them until `blocked` is cleared."""
+        """Drop the unique indexes of a copy. They are built again after `blocked` is cleared."""
         for name in [name for name, spec in copy.applied.indexes.items() if spec.get("unique")]:
             self._drop_index(copy, name)
             copy.blocked[name] = "it is built when the import has caught up"

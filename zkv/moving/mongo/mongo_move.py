@@ -1,8 +1,9 @@
-"""Copies the documents of MongoDB, and follows its change stream.
+"""Copies the documents of a MongoDB server, and follows its change stream.
 
-An event only names a document, which is then read from the source. Each read shows all events that were taken before,
-and is written before the next one. So any step can be repeated, and a later event repairs each state that is outdated.
-Documents of different ages can collide in a unique index; the refused one is read again later.
+The import uses an event only to learn which document has changed, and then reads that document from the source. Each
+read shows at least the events received before it, and is written before the next read. So any step can be repeated, and
+a later event repairs an outdated copy. Documents that were read at different times can collide in a unique index. The
+refused document is then read again later.
 """
 
 from collections.abc import Iterable, Sequence
@@ -28,10 +29,23 @@ _NO_STREAM: Final = "the source has no change stream: that needs a replica set o
 
 
 class MongoMove:
-    """The Move for MongoDB."""
+    """Imports one MongoDB source, in the steps that the protocol `Move` defines.
+
+    The position in the change stream is taken before the first document is copied, and is stored only after the changes
+    up to it are written. So a run that continues after a kill misses no change.
+
+    Fields:
+
+    - `_position`: where the change stream continues, or None if the source has no stream.
+    - `_continues`: this run continues a stored import. `_was_finished`: that import had finished.
+    - `_copies`: the imported collections, with their progress.
+    """
 
     def __init__(self, source: Source, target: Target, state: SavedState, run: Run) -> None:
-        self._source, self._target, self._state, self._run = source, target, state, run
+        self._source = source
+        self._target = target
+        self._state = state
+        self._run = run
         self._support = Support(target, state.name if run.options.writes else f"{state.name}.reader")
         rows = state.load()
         progress = decode(rows[_PROGRESS]) if _PROGRESS in rows else {}
@@ -44,7 +58,7 @@ class MongoMove:
         run.report.unit = "documents"
 
     def check(self) -> None:
-        """See Move."""
+        """Decide whether a stored import continues, and report what is unsupported or would be replaced."""
         run, present = self._run, self._source.present_position()
         if self._continues:
             self._continues = self._can_continue()
@@ -66,7 +80,7 @@ class MongoMove:
         run.add_existing(list(map(str, earlier + self._copies.foreign(wanted))))
 
     def begin(self) -> None:
-        """See Move."""
+        """Take over from an earlier run, and drop the copies that cannot be continued."""
         self._copies.forget_lost()
         self._copies.take_over()
         if self._continues:
@@ -79,11 +93,11 @@ class MongoMove:
         self._save(is_finished=False)
 
     def set_goal(self) -> None:
-        """See Move."""
+        """Make the source's present moment the goal that `advance` must reach."""
         self._source.set_goal()
 
     def advance(self) -> bool:
-        """See Move."""
+        """Copy one page, or apply one batch of changes. Return whether all is copied and the goal is reached."""
         try:
             if self._is_outdated:
                 self._follow_definitions()
@@ -101,7 +115,7 @@ class MongoMove:
             self._run.report.copied = sum(copy.copied for copy in self._copies.by_key.values())
 
     def settle(self) -> bool:
-        """See Move."""
+        """Try the refused documents and blocked indexes again. Return whether the import is now complete."""
         self._is_outdated = True
         with suppress(CollectionGone):
             for copy in self._copies.by_key.values():
@@ -116,11 +130,11 @@ class MongoMove:
         return not refused and not self._is_outdated and self._uncopied() is None
 
     def finish(self) -> None:
-        """See Move."""
+        """Record that the import has finished."""
         self._save(is_finished=True)
 
     def verify(self) -> None:
-        """See Move."""
+        """Compare the source with zkv, and report the differences."""
         self._source.set_goal()
         wanted = self._wanted() if self._run.options.skips_unsupported else self._source.definitions()
         compare(self._source, self._target, wanted, self._run)
@@ -158,7 +172,10 @@ class MongoMove:
         return next((copy for copy in self._copies.by_key.values() if not copy.is_copied), None)
 
     def _copy_some(self, copy: Copy) -> None:
-        """Copy one page. A capped collection is copied at once, because only a cursor has its order."""
+        """Copy one page.
+
+        A capped collection is copied whole, because only a single cursor gives its insertion order.
+        """
         if copy.applied.is_capped:
             copy.copied = 0
             for page in self._source.pages(copy.applied):
@@ -202,7 +219,11 @@ class MongoMove:
         return changes.has_reached_goal
 
     def _apply_events(self, copy: Copy, events: Sequence[Changed]) -> None:
-        """In a capped collection, a document has the place of its last insert, and each insert can evict another."""
+        """Copy the present state of the documents that the events name.
+
+        A capped collection must keep the order of inserts. So inserted documents are deleted first, and written again
+        in the order of their last inserts.
+        """
         ids = list(dict.fromkeys(event.identity for event in events))
         if not copy.applied.is_capped:
             self._refresh(copy, ids, self._source.pages(copy.applied, ids))
@@ -212,7 +233,10 @@ class MongoMove:
             self._refresh_in_order(copy, [*(one for one in ids if one not in inserted), *reversed(inserted)])
 
     def _refresh_in_order(self, copy: Copy, ids: Sequence[Id]) -> None:
-        """The source returns documents in any order, and only one page is sorted in memory."""
+        """Copy these documents in the order of `ids`.
+
+        The source returns them in any order, so the list is halved until each part fits one page and can be sorted.
+        """
         pages = list(islice(self._source.pages(copy.applied, ids), 2))
         if len(pages) > 1:
             self._refresh_in_order(copy, ids[: len(ids) // 2])
@@ -225,7 +249,7 @@ class MongoMove:
         self._target.delete(copy.namespace, list(self._target.digests(copy.namespace, sorted(ids))))
 
     def _refresh(self, copy: Copy, ids: Sequence[Id], pages: Iterable[list[bytes]]) -> None:
-        """Give these documents their present state. `pages`: those of them that the source has."""
+        """Write the documents in `pages` to zkv, and delete those of `ids` that the pages lack."""
         places = {identity: place for place, identity in enumerate(ids)}
         refused = {identity: reason for identity, reason in copy.refused.items() if identity not in places}
         found: set[Id] = set()
@@ -244,7 +268,7 @@ class MongoMove:
             self._refresh(copy, ids, self._source.pages(copy.applied, ids))
 
     def _limit_refused(self, copy: Copy) -> None:
-        """Raises NotPossible if too many documents are refused also without unique indexes."""
+        """Suspend the unique indexes if too many documents are refused. Raise NotPossible if that does not help."""
         if len(copy.refused) > REFUSED_MAX:
             self._copies.suspend_unique_indexes(copy)
             self._retry(copy)

@@ -1,4 +1,4 @@
-"""Reads a MongoDB server through pymongo. It only reads, and no error has the password."""
+"""Reads a MongoDB server through pymongo. It never writes there, and no error message contains the password."""
 
 import warnings
 from collections.abc import Callable, Iterator, Sequence
@@ -38,7 +38,11 @@ _AGAIN: Final = "run the command again to continue"
 
 
 class Server:
-    """The Source at a URI: its database, or all if it names none. `identity` has the hosts and that database."""
+    """Implements `Source` for a URI. It reads the database that the URI names, or all databases.
+
+    `identity` names the hosts and that database, without credentials. `_seen` is the latest cluster time of a goal or
+    an event. Each read of documents waits for it, so no read shows an older state than the events before it.
+    """
 
     def __init__(self, uri: str, password: str | None, timeout_s: float) -> None:
         self._client, hosts, self._database = _connect(uri, password, timeout_s)
@@ -62,31 +66,34 @@ class Server:
         self._client.close()
 
     def notes(self) -> list[str]:
-        """See Source."""
+        """Return what this import leaves out: users and roles, and the shard keys of a sharded source."""
         return ["users and roles are not imported", *(["shard keys are not imported"] if self._is_router else [])]
 
     def databases(self) -> list[str]:
-        """See Source."""
+        """Return the database of the URI, or else all databases except MongoDB's internal ones."""
         if self._database:
             return [self._database]
         with _translated():
             return [name for name in self._client.list_database_names() if name not in _INTERNAL]
 
     def definitions(self) -> list[Definition]:
-        """See Source."""
+        """List all collections and views. The listing starts again if a collection disappears meanwhile."""
         while True:
             with suppress(CollectionGone), _translated():
                 return [one for name in self.databases() for one in self._definitions_in(self._raw(name))]
 
     def count(self, collection: Definition) -> int:
-        """See Source."""
+        """Return the estimated number of documents, or 0 if the collection is gone."""
         database, name = collection.namespace
         with suppress(CollectionGone), _translated():
             return self._client[database][name].estimated_document_count()
         return 0
 
     def page(self, collection: Definition, after: Id | None) -> list[bytes]:
-        """See Source. Unlike `$gt`, `min` also passes from one type of `_id` to the next."""
+        """Return the documents that follow the id `after`.
+
+        It uses `min`, because `$gt` stays within one type of `_id`.
+        """
         command: Document = {"sort": {"_id": 1}, "hint": {"_id": 1}, "limit": _PAGE_DOCUMENTS, "singleBatch": True}
         if after is not None:
             command |= {"min": RawBSONDocument(after), "filter": {"_id": {"$ne": _value(after)}}}
@@ -98,7 +105,7 @@ class Server:
         return page
 
     def pages(self, collection: Definition, ids: Sequence[Id] | None = None) -> Iterator[list[bytes]]:
-        """See Source."""
+        """Yield the documents with these ids, or all, in pages of bounded size."""
         command = {} if ids is None else {"filter": {"_id": {"$in": list(map(_value, ids))}}}
         page, size = list[bytes](), 0
         with _translated():
@@ -112,12 +119,15 @@ class Server:
             yield page
 
     def present_position(self) -> Document | None:
-        """See Source."""
+        """Return a stream position at the present cluster time, or None if the source has no change stream."""
         self.set_goal()
         return {"start_at_operation_time": self._goal} if self._has_stream else None
 
     def set_goal(self) -> None:
-        """See Source. A router asks all shards for the command, and so learns their times."""
+        """Take the source's present cluster time as the goal.
+
+        The time comes from `listDatabases`, because a `mongos` asks all shards for it, and so learns their times.
+        """
         self._require_primary()
         if self._has_stream:
             with _translated():
@@ -127,7 +137,7 @@ class Server:
             self._seen = max(self._seen, self._goal)
 
     def changes(self, position: Document) -> Changes:
-        """See Source."""
+        """Read the next batch of events after `position`. The batch ends early once it has passed the goal."""
         with _translated():
             if self._stream is None or not self._stream.alive or position != self._position:
                 self._close_stream()
@@ -160,7 +170,7 @@ class Server:
         return Changes(documents, len(documents) < len(events), self._position, has_reached_goal)
 
     def _require_primary(self) -> None:
-        """With `directConnection`, pymongo also reads a secondary, which can lack writes from before the goal."""
+        """Refuse a secondary, which can lack recent writes. pymongo would read one with `directConnection`."""
         with _translated():
             hello = _repeated(lambda: self._client.admin.command("isMaster"))
         if not hello["ismaster"]:
@@ -184,7 +194,10 @@ class Server:
                 yield definition_of(database.name, listed, [] if listed["type"] == VIEW else read("listIndexes", name))
 
     def _find(self, collection: Definition, fields: Document) -> Iterator[bytes]:
-        """A read that no failover can roll back."""
+        """Yield the documents of a `find`.
+
+        If the source has a stream, it reads majority-committed data from `_seen` on.
+        """
         database, name = collection.namespace
         command = {"find": name, "batchSize": _PAGE_DOCUMENTS, **fields}
         if self._has_uuids and len(collection.key) == 16:
@@ -249,7 +262,10 @@ def _cursor(database: Database[RawBSONDocument], command: Document) -> CommandCu
 
 
 def _repeated(read: Callable[[], T]) -> T:
-    """pymongo repeats no plain command. After a failover, the second attempt waits for the new primary."""
+    """Call `read`, and once more after a connection failure, because pymongo does not retry generic commands.
+
+    After a failover, the second attempt waits for the new primary.
+    """
     try:
         return read()
     except ConnectionFailure:
@@ -261,6 +277,6 @@ def _value(identity: Id) -> Any:
 
 
 def _time_of(token: Any) -> Timestamp:
-    """A resume token is hexadecimal. Its cluster time follows one byte for the type."""
+    """Return the cluster time in a resume token, whose hexadecimal text has it after one type byte."""
     text = token["_data"]
     return Timestamp(int(text[2:10], 16), int(text[10:18], 16))

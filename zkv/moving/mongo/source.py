@@ -1,4 +1,4 @@
-"""What an import needs from MongoDB."""
+"""The interface through which an import reads MongoDB, and the values that it returns."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple, Protocol
@@ -11,9 +11,10 @@ VIEW: Final = "view"
 
 
 class Definition(NamedTuple):
-    """A collection or a view. `key` survives a rename: it is the UUID, if there is one.
+    """The name, options and indexes of a collection or view.
 
-    `kind`: the `type` of `listCollections`. `indexes`: by name, without that of `_id`.
+    `key` identifies it across renames: it is the UUID, or the name if there is no UUID. `kind` is the `type` that
+    `listCollections` reports. `indexes` has the specifications by name, without the index on `_id`.
     """
 
     key: bytes
@@ -29,7 +30,7 @@ class Definition(NamedTuple):
 
 
 class Changed(NamedTuple):
-    """An event of one document. `key`: that of its collection."""
+    """An event that says that the document `identity` has changed, in the collection with this `Definition.key`."""
 
     key: bytes
     identity: Id
@@ -37,9 +38,10 @@ class Changed(NamedTuple):
 
 
 class Changes(NamedTuple):
-    """A part of the change stream. It says only what has changed; the import then reads the present state.
+    """One batch of the change stream. It says only what has changed, and the import then reads the present state.
 
-    `documents`: in the order of the events. `position`: where the stream continues.
+    `documents` is in the order of the events. `changes_catalogue` says that there were other events, such as a new
+    index. `position` is where the stream continues.
     """
 
     documents: list[Changed]
@@ -53,10 +55,13 @@ class CollectionGone(Exception):
 
 
 class Source(Protocol):
-    """A server. Each read shows at least the changes that were returned before. The methods raise ZkvError."""
+    """A MongoDB server to import from. Each read shows at least the changes that `changes` has returned before.
+
+    All methods can raise ZkvError.
+    """
 
     def notes(self) -> list[str]:
-        """What the source can have, and no import copies."""
+        """Return notes for the user about things that the import never copies, such as users."""
 
     def databases(self) -> list[str]:
         """The databases to import."""

@@ -29,7 +29,10 @@ class RunSteps(Protocol):
 
 
 class Target:
-    """The documents of zkv. Validators do not apply: the source can have older documents that they refuse."""
+    """Reads and writes the imported collections in zkv.
+
+    Writes bypass validators, because the source can have documents that are older than its validator.
+    """
 
     def __init__(self, store: DocumentStore, run: RunSteps) -> None:
         self.store = store.without_validation().keeping_timestamps()
@@ -60,9 +63,10 @@ class Target:
         self.run(self.store.drop_collection(namespace))
 
     def void_earlier_writes(self, namespace: Namespace) -> None:
-        """Let each write to the collection fail that was built before this call, and has not arrived yet.
+        """Make every write to the collection fail that was prepared before this call and has not arrived yet.
 
-        A write requires the version of the collection's definition, which a `collMod` without changes raises.
+        Each write is conditional on the version of the collection's definition, and an empty `collMod` raises that
+        version.
         """
         self.run(self.store.modify_collection(namespace, {}))
 
@@ -82,20 +86,24 @@ class Target:
             yield self.run(cursor.next_batch(_PAGE_DOCUMENTS))
 
     def digests(self, namespace: Namespace, ids: Iterable[Id]) -> dict[Id, bytes]:
-        """The digests of the documents with these ids. An id can differ from an equal one, as 1.0 does from 1."""
+        """Return the digest of each stored document with one of these ids.
+
+        The result has the ids as they are stored, which can differ in type: a search for 1 also finds 1.0.
+        """
         return {only_id(one): digest(one) for page in self.pages(namespace, ids) for one in page}
 
     def insert(self, namespace: Namespace, documents: Sequence[bytes]) -> Refusals:
-        """Insert documents in their order."""
+        """Insert documents in their order, and return the reason for each one that zkv refuses."""
         if not documents:
             return {}
         answer = self.run(self.store.insert(namespace, documents, ordered=False))
         return {only_id(documents[one["index"]]): one["errmsg"] for one in answer.get("writeErrors", ())}
 
     def put(self, namespace: Namespace, documents: Sequence[bytes]) -> Refusals:
-        """Store documents in place of those with equal ids. Afterwards, zkv has no version of a refused one.
+        """Insert or replace documents, and return the reason for each one that zkv refuses.
 
-        So a refused document keeps no value of a unique index from another one.
+        The old version of a refused document is deleted. Otherwise it could block a value of a unique index that
+        another document needs.
         """
         wanted, shared = {only_id(one): one for one in documents}, dict.fromkeys(shared_ids(documents), SHARED_ID)
         found = self.digests(namespace, wanted)
@@ -122,12 +130,12 @@ def shared_ids(documents: Iterable[bytes]) -> list[Id]:
 
 
 def digest(content: bytes) -> bytes:
-    """Equal only for the same bytes."""
+    """Return a hash of a document's bytes, by which copies are compared."""
     return blake2b(content, digest_size=16).digest()
 
 
 def described(namespace: Namespace, identity: Id) -> str:
-    """A document in a report."""
+    """Return the text that names a document in a report."""
     return f"{namespace}, _id {shown(decode(identity)['_id'])[:200]}"
 
 

@@ -16,7 +16,10 @@ _TOGETHER: Final = (("capped", "size", "max"), ("clusteredIndex", "expireAfterSe
 
 
 class _Verdict(NamedTuple):
-    """What is left of a definition, and why. `options` None: nothing."""
+    """The options and indexes of a definition that zkv accepts, and the reasons why it refuses the rest.
+
+    `options` is None if zkv refuses the whole collection or view.
+    """
 
     options: Document | None
     indexes: dict[str, Document]
@@ -24,9 +27,9 @@ class _Verdict(NamedTuple):
 
 
 class Support:
-    """Asks the store itself, so the answers hold for this release and this cluster.
+    """Tries definitions in a scratch collection, so the answers are right for this release and this cluster.
 
-    `name`: that of the scratch collection. It is equal in all runs, so the next one drops what a killed one has left.
+    `name` is the name of that collection. Every run uses the same name, so it drops what a killed run has left.
     """
 
     def __init__(self, target: Target, name: str) -> None:
@@ -35,7 +38,7 @@ class Support:
         self._verdicts: dict[bytes, _Verdict] = {}
 
     def divide(self, definitions: Sequence[Definition]) -> tuple[list[Definition], list[str]]:
-        """The definitions without what zkv refuses, and a line for each such part."""
+        """Return the definitions reduced to what zkv accepts, and a message for each refused part."""
         kept, findings, verdicts = list[Definition](), list[str](), dict[bytes, _Verdict]()
         for one in definitions:
             if reason := _refusal(partial(_check_name, one.namespace)):

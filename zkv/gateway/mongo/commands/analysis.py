@@ -55,7 +55,7 @@ async def _watch(call: Call, pipeline: Sequence[Mapping[str, Any]], options: Map
 
 
 def _source(call: Call) -> Namespace:
-    """The collection that the pipeline reads. A pipeline on a database brings its own documents."""
+    """Return the collection that the pipeline reads. With `aggregate: 1`, its first stage supplies the documents."""
     is_on_database = call.command["aggregate"] == 1
     return Namespace(call.database, NO_COLLECTION) if is_on_database else call.namespace
 

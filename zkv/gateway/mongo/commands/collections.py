@@ -219,7 +219,7 @@ async def collection_stats(call: Call) -> Reply:
 
 
 def _scaled(call: Call, stats: Mapping[str, Any]) -> dict[str, Any]:
-    """The sizes in the unit of the command's `scale`."""
+    """Return the statistics with their sizes divided by the command's `scale`."""
     return scaled(stats, call.number("scale", 1, least=1))
 
 

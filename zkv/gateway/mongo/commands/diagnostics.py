@@ -1,4 +1,4 @@
-"""Commands about the gateway itself. Tools and drivers ask them before their first read."""
+"""Commands that describe the gateway itself, such as `ping`, `buildInfo` and `serverStatus`."""
 
 import os
 import platform

@@ -1,4 +1,4 @@
-"""Commands with which a driver begins: `hello` and its older names."""
+"""The first command of a driver: `hello`, which older drivers call `isMaster`."""
 
 from datetime import UTC, datetime
 from typing import Any, Final
@@ -43,7 +43,10 @@ async def hello(call: Call) -> Reply:
 
 
 def _wait_s(call: Call) -> float:
-    """How long the reply may wait for a change. A stream always waits, or it would send replies without a pause."""
+    """Return how long `hello` may wait for a change of the topology.
+
+    A streamed `hello` always waits a little. Otherwise the gateway would send replies without a pause.
+    """
     wait_s = min(call.number("maxAwaitTimeMS", 0) / 1_000, limits.HELLO_WAIT_S_MAX)
     if not call.request.flags & EXHAUST_ALLOWED:
         return wait_s

@@ -33,7 +33,10 @@ async def start(call: Call) -> Reply:
 
 
 def speculative(call: Call) -> dict[str, Any]:
-    """What `hello` adds for drivers that begin their login with it. A login that cannot begin is left out."""
+    """Return the fields that `hello` adds for a driver that begins its login within `hello`.
+
+    If the login cannot begin, the field is left out, and the driver falls back to `saslStart`.
+    """
     caller, found = call.caller, dict[str, Any]()
     if not caller.access.has_users:
         return found
@@ -93,7 +96,7 @@ def _payload(message: object) -> bytes:
 
 
 def _require_users(call: Call) -> None:
-    """Without users, a driver with a user name must not believe that it is authenticated."""
+    """Refuse a login if the cluster has no users, so that no driver believes that it is authenticated."""
     if not call.gateway.access.has_users:
         raise DocumentError("the gateway has no users; connect without a user name", Code.AuthenticationFailed)
 

@@ -54,7 +54,7 @@ async def current_operations(call: Call) -> Reply:
 
 
 def operations(call: Call, options: Mapping[str, Any]) -> list[dict[str, Any]]:
-    """The documents of `$currentOp`. Raises ZkvError."""
+    """Return the documents of `$currentOp`: running commands, and the idle things that the options ask for."""
     check_fields("$currentOp", options, _STAGE_FIELDS)
     if options.get("allUsers"):
         call.require_cluster()
@@ -68,7 +68,7 @@ def operations(call: Call, options: Mapping[str, Any]) -> list[dict[str, Any]]:
 
 
 def _running(call: Call) -> dict[str, Any]:
-    """The id is random, so that `killOp` at another gateway ends no other command."""
+    """Describe a running command. Its id is random, so a `killOp` sent to the wrong gateway hits no other command."""
     call.operation_id = call.operation_id or machine.random_id() % _OPERATION_ID_MAX + 1
     seconds = machine.monotonic_s() - call.began_s
     times = {"secs_running": Int64(seconds), "microsecs_running": Int64(seconds * 1e6)}
@@ -159,7 +159,7 @@ async def profile(call: Call) -> Reply:
 
 
 def require_profile(call: Call) -> None:
-    """The profile shows the commands of all users of the database. Raises AccessDeniedError."""
+    """Raise AccessDeniedError without admin on the database, because the profile shows all users' commands."""
     call.authority.require(Right.ADMIN, Namespace(call.database, ALL))
 
 

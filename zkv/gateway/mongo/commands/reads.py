@@ -90,7 +90,10 @@ def _tail(call: Call) -> Steps[Cursor]:
 
 
 async def _find_by_id(call: Call) -> Reply | None:
-    """Reply after one read, which needs neither steps nor a meter. None: the command needs more."""
+    """Answer a `find` by `_id` with a single read, or return None if it needs the general path.
+
+    This shortcut runs no generator and no meter.
+    """
     namespace = call.namespace
     call.number("limit", 0)  # refuses a negative one
     cursor = call.store.find_by_id(namespace, call.document("filter"))
@@ -117,7 +120,7 @@ async def first_batch(call: Call, found: Steps[Cursor], options: Mapping[str, An
     opened = OpenCursor(
         cursor, namespace, call.owner, call.session, call.rights, never_expires, _transaction_of(call), time
     )
-    if not isinstance(cursor, ChangeStream | TailCursor):  # it waits most of the time
+    if not isinstance(cursor, ChangeStream | TailCursor):  # those mostly wait, so no time limit carries over
         opened.left_s = call.allowance.left_s
     cursors = call.gateway.cursors
     call.confirm()
@@ -148,7 +151,7 @@ def _awaits_data(cursor: object) -> TypeGuard[ChangeStream | TailCursor]:
 
 
 def _position(call: Call, cursor: Cursor) -> Mapping[str, Any]:
-    """Where a change stream continues, also if there were no events; or the time of a snapshot."""
+    """Return the extra fields of a cursor reply: the resume token of a change stream, or the time of a snapshot."""
     if isinstance(cursor, ChangeStream):
         return {"postBatchResumeToken": cursor.resume_token.encode()}
     return _snapshot_time(call)
@@ -163,7 +166,10 @@ def _transaction_of(call: Call) -> RetryId | None:
 
 
 def _moment_of(call: Call, opened: OpenCursor[Cursor]) -> AbstractAsyncContextManager[None]:
-    """The block in which a cursor continues. Raises DocumentError if the command asks for another moment."""
+    """Return the context in which `getMore` reads: the cursor's snapshot, if it has one.
+
+    Raises DocumentError if the command names another transaction or snapshot than the cursor was opened with.
+    """
     if opened.transaction != _transaction_of(call):
         if opened.transaction is None:
             raise DocumentError(

@@ -1,4 +1,7 @@
-"""Sessions and cursors. A session needs no registration: its name and its last write are stored with its documents."""
+"""Commands that start, end and kill sessions, and `configureFailPoint`.
+
+The gateway does not register sessions. The outcome of a session's last retryable write is stored in the cluster.
+"""
 
 from collections.abc import Mapping
 from itertools import product
@@ -69,7 +72,7 @@ async def kill_by_pattern(call: Call) -> Reply:
 
 
 def _pattern(given: Mapping[str, Any]) -> tuple[bytes | None, bytes | None]:
-    """The digest of the user and the id of the session; None: any."""
+    """Parse a pattern of `killAllSessionsByPattern` into a user's digest and a session id. None matches any."""
     if given.get("users") is not None or given.get("roles") is not None:
         raise DocumentError("a pattern with users or roles is not supported: use killAllSessions", Code.NotImplemented)
     lsid, uid = given.get("lsid"), given.get("uid")

@@ -1,4 +1,7 @@
-"""Transactions of several commands: each names its session and number, and `commitTransaction` ends them."""
+"""Runs commands within a multi-document transaction, and commits or aborts it.
+
+Each command names its transaction by a session id and a number.
+"""
 
 from functools import partial
 from typing import Final
@@ -78,7 +81,10 @@ async def abort(call: Call) -> Reply:
 
 
 async def _is_committed(call: Call, retry: RetryId) -> bool:
-    """See `commit_again`. A user without the right to write has no commit to prevent."""
+    """Return whether a transaction that is not open at this gateway has been committed.
+
+    If it has not, `commit_again` also prevents a later commit. That is skipped for a user who may not write.
+    """
     if not call.authority.may_some(Right.READ):
         return False
     return await call.run(commit_again(retry, aborts=call.authority.may_some(Right.WRITE)))

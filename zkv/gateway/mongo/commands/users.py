@@ -1,4 +1,4 @@
-"""Commands about users and roles. They are those of the cluster, so a name is the same user in each database."""
+"""Commands about users and roles. Users belong to the cluster, so a name means the same user in every database."""
 
 from collections.abc import Callable, Set
 from typing import Any, Final
@@ -79,7 +79,10 @@ async def drop_user(call: Call) -> Reply:
 
 
 async def _policy(call: Call) -> AccessPolicy:
-    """The current users, for a client that may change them. Without a login, only a local one may add the first."""
+    """Read the current users and roles, for a command that changes them.
+
+    A client without a login is refused, unless it is on the gateway's host and the cluster never had a user.
+    """
     policy = (await call.gateway.client.access_rules()).policy
     if call.peer.login is None and (policy.had_users or not is_loopback(call.peer.remote)):
         what = f"{call.name} requires a login; the first user can be added on the gateway's host, or by `zkv user add`"
@@ -130,7 +133,7 @@ async def _add_roles(call: Call, policy: AccessPolicy, wanted: Set[str], added: 
 
 
 async def _send(call: Call, request: AdminRequest[None]) -> None:
-    """The client may have lost its right during a wait."""
+    """Send a change of users or roles. The right is checked again, because it can be revoked during a wait."""
     call.confirm()
     call.caller.require(Right.ADMIN, CLUSTER)
     await call.gateway.client.ask(request)

@@ -1,4 +1,4 @@
-"""Errors of documents, with MongoDB's codes and words: drivers decide by the code."""
+"""The errors of the document store. They have MongoDB's codes and messages, because drivers act on the code."""
 
 from collections.abc import Mapping
 from decimal import DecimalException
@@ -155,9 +155,9 @@ def refusal_for(error: BaseException) -> DocumentError:
 
 
 def after_writes(error: BaseException, has_written: bool) -> None:
-    """If the command may have written something before one of the `FAILURES`, its error must not say that it has not.
+    """Mark the effect of an error as unknown if the command may already have written something.
 
-    The caller raises the error again, unless this raises a DocumentError in its place.
+    The caller then raises the error again. For one of the `LIMITS_OF_PYTHON`, this raises a DocumentError instead.
     """
     if has_written:
         reported = error if isinstance(error, ZkvError) else refusal_for(error)

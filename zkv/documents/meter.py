@@ -1,10 +1,12 @@
-"""The meter of the running operation: all evaluation reports its work and its memory here.
+"""Bounds the time and memory of operations on documents. All evaluation reports to the current `Meter`.
 
-Time: code whose work a client decides calls `tick`, or loops over `each`. When the slice of the operation is used up,
-its runner serves others and then continues it, or ends it with a ZkvError. So other operations can run at each tick.
+Time: any loop whose length a client controls calls `tick`, or iterates over `each`. When the operation has used up its
+time slice, the tick pauses it. Its runner then serves other clients, and either continues the operation or ends it with
+a ZkvError. So other operations can run at every tick.
 
-Memory: `grow` counts what an evaluation allocates, before it does. Frees are not seen, so the count is an upper bound;
-`scalars.sizes` lowers it to what is still in use. A `Hold` counts memory that outlives an evaluation.
+Memory: an evaluation, such as one expression on one document, calls `grow` before it allocates. Frees are not seen, so
+the count is an upper bound, which `scalars.sizes` lowers to what is still in use. Memory that outlives an evaluation
+needs a `Hold`. "Counts for the process" means that bytes are charged to the memory budget in `zkv.budget`.
 """
 
 import heapq
@@ -26,11 +28,16 @@ _GRAIN_BYTES: Final = 64 * 1024  # the count of the process follows that of an e
 
 
 class NotBrief(Exception):
-    """A computation that may not pause has used up the slice. See `Meter.is_brief`."""
+    """Raised when a computation that must not pause has used up its time slice. See `Meter.is_brief`."""
 
 
 class Meter:
-    """The work and the memory of one operation. This one never pauses: it is for a caller with its own thread."""
+    """Counts the work and the memory of one operation. `CURRENT` has the meter of the running one.
+
+    This base class never pauses, which suits a caller with a thread of its own. Runners on an event loop override
+    `pause`. The time slice is over when `clock` passes `end_s`, or when `steps` falls below 0. `used` is limited by
+    EXPRESSION_BYTES_MAX, and `_hold` charges it to the process in coarse steps.
+    """
 
     clock: Callable[[], float] = float
     end_s = inf  # of the slice
@@ -39,7 +46,7 @@ class Meter:
     is_evaluating = False
     used = 0  # bytes, by the evaluation in progress
     grown = 0  # bytes that the operation has added to the count of the process
-    vertices: list[int] | None = None  # its one item: those of the shapes in the operation's filters
+    vertices: list[int] | None = None  # a list of one number: the vertices of all shapes in the operation's filters
     _covered = _GRAIN_BYTES  # up to this, `used` needs no check
     _hold: "Hold | None" = None
 
@@ -84,7 +91,10 @@ CURRENT: Final[ContextVar[Meter]] = ContextVar("meter", default=Meter())  # noqa
 
 
 class Hold:
-    """Bytes that count for the process as long as this object exists. Keep it beside the values that use them."""
+    """Charges bytes to the memory budget of the process, and gives them back when this object is deleted.
+
+    Keep a Hold next to the values that use the memory, so that both are freed together.
+    """
 
     __slots__ = ("size",)
     process: Final = PROCESS  # not a global, which is gone when the last objects are deleted at exit
@@ -133,7 +143,7 @@ def grow(size: int) -> None:
 
 
 def each(items: Collection[T]) -> Iterable[T]:
-    """Return the items for one loop, which ticks at its start and after some items."""
+    """Return the items for a single loop that ticks at its start, and again after every 64 items."""
     if len(items) > _LOOP_ITEMS:
         return chain.from_iterable(_parts(iter(items), _LOOP_ITEMS))
     tick()

@@ -304,7 +304,7 @@ class CursorReader:
             self._cursor = yield from self._begin()
 
     def next_read(self) -> Steps[None] | None:
-        """What must run before `take`; None: nothing."""
+        """Return the steps that must run before the next `take`, or None if `take` can be called now."""
         if self._error is not None:
             raise self._error
         if self._batch or self._is_closed:
@@ -337,7 +337,7 @@ class CursorReader:
 
 
 def argument_check(method: Callable[..., Any]) -> Callable[[Sequence[object], Mapping[str, object]], None]:
-    """A function that raises UnsupportedArgument for positional and named arguments that the method does not have."""
+    """Return a function that raises UnsupportedArgument for arguments that the method does not accept."""
     _, *parameters = inspect.signature(method).parameters.values()
     names = [one.name for one in parameters if one.kind is not one.VAR_KEYWORD]
     positional = sum(one.kind is one.POSITIONAL_OR_KEYWORD for one in parameters)
@@ -355,7 +355,7 @@ def argument_check(method: Callable[..., Any]) -> Callable[[Sequence[object], Ma
 
 
 def sort_fields(given: SortSpec | None) -> dict[str, int]:
-    """A sort order or the fields of an index in any of pymongo's forms."""
+    """Convert a sort order or index key from any of pymongo's forms to a dict of fields and directions."""
     if given is None:
         return {}
     if isinstance(given, str):
@@ -364,7 +364,10 @@ def sort_fields(given: SortSpec | None) -> dict[str, int]:
 
 
 def _tidy(steps: Steps[None]) -> Steps[None]:
-    """Do housekeeping, since there may be no gateway. The method itself has succeeded, so an error is not raised."""
+    """Run background work that a gateway would do, since there may be none.
+
+    Errors are ignored, because the method itself has succeeded.
+    """
     with suppress(ZkvError):
         yield from steps
 

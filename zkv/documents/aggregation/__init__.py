@@ -1,4 +1,9 @@
-"""Aggregation: pipelines of stages that each turn documents into others."""
+"""Aggregation: pipelines of stages, each of which transforms a stream of documents.
+
+Begin with `pipeline`, which compiles the stages. `pushdown` replaces the first ones by a query, so that the store can
+use indexes. `stage` defines how a stage runs, and `stages/` has the implementations. They share `accumulators` for
+groups, `joins` for other collections, `shape` for projections and `windows`. `output` describes `$out` and `$merge`.
+"""
 
 from zkv.documents.aggregation.output import Output
 from zkv.documents.aggregation.pipeline import Pipeline, compile_pipeline

@@ -141,7 +141,7 @@ def _compile_count(name: str, argument: Any, scope: Scope) -> Field:
 
 
 def compile_accumulator(name: str, spec: Any, scope: Scope) -> Field:
-    """Return the field `name` of a group."""
+    """Compile the output field `name` of a group, such as `{$sum: "$price"}`. Raises DocumentError."""
     if "." in name:
         raise DocumentError(f"The field name '{name}' cannot contain '.'", 40235)
     if name.startswith("$"):

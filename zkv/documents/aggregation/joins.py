@@ -1,7 +1,8 @@
-"""Finds the documents of another collection that belong to some values.
+"""Reads the documents of another collection that match given values, for `$lookup` and `$graphLookup`.
 
-With an index, each batch of values is one query. Without one, or once more values were searched than the collection
-has documents, it is read once into a table. If that does not fit and there is no disk, each batch reads it again.
+With an index, each batch of values becomes one query. Without an index, the collection is read once into a hash table.
+The same happens once more values were searched than the collection has documents. If that table does not fit into
+memory and there is no disk, each batch queries the collection again.
 """
 
 from collections.abc import Callable, Collection, Container, Generator, Iterable, Iterator, Mapping
@@ -30,9 +31,11 @@ _FEW_VALUES: Final = 8  # for no more, one scan with a filter is cheaper than a 
 
 
 class JoinKey(NamedTuple):
-    """What is compared. `keys`: the different sort keys by which a foreign document is found.
+    """The side of a join condition that belongs to the other collection.
 
-    A filter on `path` finds these documents, and maybe more; None: no filter does. `finds_arrays`: also for an array.
+    `keys` returns the distinct sort keys under which a document of that collection matches. A filter on `path` finds at
+    least those documents. `path` is None if no filter can. If `finds_arrays` is false, the filter cannot be used to
+    search for a value that is an array.
     """
 
     path: str | None
@@ -40,11 +43,11 @@ class JoinKey(NamedTuple):
     finds_arrays: bool = True
 
 
-ANY_DOCUMENT: Final = JoinKey(None, lambda document: (_NULL,))  # each is found by null
+ANY_DOCUMENT: Final = JoinKey(None, lambda document: (_NULL,))  # joins all documents: each has the key null
 
 
 def field_key(path: str) -> JoinKey:
-    """Return the key of `foreignField`. An array counts as a whole and by its elements."""
+    """Return the JoinKey for `foreignField`. An array there matches as a whole, and by each of its elements."""
     is_null = compile_filter({path: None}).matches  # or missing, also in one of several documents
 
     def keys(document: Document) -> Collection[Any]:
@@ -59,13 +62,16 @@ def field_key(path: str) -> JoinKey:
 
 
 def expression_key(path: str) -> JoinKey:
-    """Return the key of a field path such as `$a.b`. Within arrays, it collects values that no filter compares."""
+    """Return the JoinKey for a field path of an expression, such as `$a.b`.
+
+    A dotted path through an array evaluates to a new array, which no filter can search for.
+    """
     value = compile_expression(path)
     return JoinKey(path[1:], lambda document: (sort_key(value(document, {})),), finds_arrays="." not in path)
 
 
 def by_key(values: Collection[Any]) -> Values:
-    """Return the different values."""
+    """Return the distinct values, each under its sort key."""
     return {sort_key(value): value for value in each(values)}
 
 
@@ -79,9 +85,10 @@ def elements(document: Mapping[str, Any], path: str) -> list[Any]:
 
 
 def equal_parts(stages: ParsedStages, variables: Container[str]) -> tuple[str, str] | None:
-    """Return a field path and a variable that must be equal, if the pipeline begins with a `$match` that says so.
+    """Find `{$eq: ["$path", "$$variable"]}` in the first `$match` of a pipeline, and return the two operands.
 
-    Such a pipeline needs only the documents with the variable's value, not all of them.
+    A `$lookup` with such a pipeline can join on that equality instead of reading all documents. Returns None if there
+    is no such condition.
     """
     conditions = stages[0][1].get("$expr", {}) if stages and stages[0][0] == "$match" else {}
     parts = conditions.get("$and", [conditions]) if isinstance(conditions, Mapping) else []
@@ -99,20 +106,24 @@ def equal_parts(stages: ParsedStages, variables: Container[str]) -> tuple[str, s
 
 
 class Join(NamedTuple):
-    """The documents of `collection` that match `filter`, by `key`."""
+    """The plan of a join: read the documents of `collection` that match `filter`, and look them up by `key`."""
 
     collection: str
     filter: Mapping[str, Any]
     key: JoinKey
 
     def start(self, context: Context) -> "Joined":
-        """Return the reader. A stage within a `$lookup` starts for each document, and all these runs share one."""
+        """Return the reader for this run of the pipeline.
+
+        A stage inside a `$lookup` starts again for each outer document. All those starts share one reader and its
+        table.
+        """
         joined: Joined = context.shared.get(id(self)) or Joined(self, context)
         context.shared[id(self)] = joined
         return joined
 
     def query(self, values: Collection[Any]) -> Find | None:
-        """Return a query for at least the documents with these values; None: it would be one for all."""
+        """Return a query that finds at least the documents with these values, or None if no filter can select them."""
         path = self.key.path
         if path is None or not (self.key.finds_arrays or not any(isinstance(one, list) for one in values)):
             return None
@@ -123,21 +134,24 @@ class Join(NamedTuple):
 
 
 def _is_operator(value: Any) -> bool:
-    """Whether `$in` would not take the value as it is."""
+    """Return whether `$in` would interpret the value as an operator or a pattern instead of comparing it."""
     if isinstance(value, Mapping):
         return next(iter(value), "").startswith("$")
     return isinstance(unwrapped(value), Regex)
 
 
 class _Asked:
-    """The number of the query that had each key. A document counts only for the first query with one of its keys."""
+    """Remembers which query has searched for each key, so that no document is returned twice.
+
+    A document with several keys can be found by several queries. It counts only for the first of them.
+    """
 
     def __init__(self) -> None:
         self.numbers: dict[Any, int] = {}
         self.hold = Hold()
 
     def parts(self, values: Values) -> Iterator[tuple[int, list[Any]]]:
-        """Yield the number and the values of each query for those that are new."""
+        """Split the values that were not searched yet into queries, and yield the number and the values of each."""
         new = iter([key for key in each(values) if key not in self.numbers])
         while keys := list(islice(new, limits.JOIN_VALUES)):
             number = len(self.numbers)
@@ -146,12 +160,16 @@ class _Asked:
             yield number, [values[key] for key in keys]
 
     def first(self, keys: Collection[Any]) -> int | None:
-        """Return the first query with one of the keys."""
+        """Return the number of the first query that has searched for one of the keys."""
         return min([self.numbers[key] for key in each(keys) if key in self.numbers], default=None)
 
 
 class Joined:
-    """Reads for a Join during one run of a pipeline."""
+    """Reads the other collection of a Join during one run of a pipeline.
+
+    It searches for values with queries until reading the whole collection becomes cheaper. From then on, `_all` has all
+    documents. `_searched` counts the values so far. `_is_too_large` says that the collection did not fit.
+    """
 
     def __init__(self, join: Join, context: Context) -> None:
         self._join = join
@@ -164,7 +182,10 @@ class Joined:
         self._searched = 0
 
     def all_if_cheaper(self, values: Values) -> Generator[Wait, None, Table | None]:
-        """Return a table with all documents; None: search these values with `some` or `stream`."""
+        """Return a table of the whole collection if that is cheaper than searching for these values.
+
+        If this returns None, the caller searches with `some` or `stream`.
+        """
         if self._all is None and not self._is_too_large and (yield from self._needs_all(values)):
             table = Table(self._disk)
             for item in self._collections.find(self._join.collection, Find(self._join.filter)):
@@ -179,9 +200,10 @@ class Joined:
     def some(
         self, values: Values, links: Links | None = None, depth: int | None = 0
     ) -> Generator[Wait, None, Table | None]:
-        """Return a table with the documents for the values, and those that `depth` links lead to; None: any number.
+        """Return a table of the documents that match the values, or None if they do not fit into memory.
 
-        The result is None if they do not fit.
+        For `$graphLookup`, `links` gives further values from each document. They are followed `depth` times, or without
+        a limit if `depth` is None.
         """
         table, asked, level = Table(self._disk), _Asked(), 0
         while values:

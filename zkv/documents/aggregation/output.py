@@ -18,10 +18,11 @@ _WHEN_NOT_MATCHED: Final = ("insert", "discard", "fail")
 
 
 class Output(NamedTuple):
-    """The target of a pipeline. `database` is None for that of the command.
+    """A compiled `$out` or `$merge`: the collection that gets the results, and how they are written.
 
-    `replaces_collection` is whether the results take the place of the whole collection (`$out`). Else each result is
-    merged into the stored document with the same values at `on`.
+    `database` is None for the database of the command. With `replaces_collection` (`$out`), the results replace the
+    whole collection. Otherwise `combine` merges each result into the stored document that has the same values in the
+    fields `on`.
     """
 
     database: str | None

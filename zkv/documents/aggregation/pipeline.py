@@ -41,10 +41,16 @@ _FIRST_ONLY = SOURCES | {"$documents", "$geoNear", "$changeStream"}
 
 
 class Pipeline(NamedTuple):
-    """A compiled pipeline.
+    """A compiled pipeline. The store runs the query `pushed`, and passes its documents to `run`.
 
-    `pushed` is the query that gives the documents for `run`. `foreign` names the other collections that it reads. If
-    `counting` is set, their number is enough: see `run_count`. `source` is a first stage with documents of its own.
+    Fields:
+
+    - `pushed`: the query that replaces the first stages. `stages`: the remaining ones.
+    - `foreign`: the other collections that the stages read.
+    - `output`: the final `$out` or `$merge`, if any.
+    - `source`: a first stage such as `$collStats`, whose documents the caller supplies instead of the collection's.
+    - `counting`: if set, the number of matching documents is enough, and the store calls `run_count`.
+    - `constants`: the variables of the command, including those of `let`.
     """
 
     pushed: Find
@@ -91,7 +97,7 @@ def compile_pipeline(stages: Any, let: Mapping[str, Any] | None = None, variable
 
 
 def only_reads(stages: Any) -> bool:
-    """Return whether the pipeline reads the documents of its collection, and stores nothing. It may be invalid."""
+    """Return whether the pipeline starts from its collection's documents and writes nothing. It may be invalid."""
     ends = [*stages[:1], *stages[-1:]] if isinstance(stages, list) else [None]
     return all(isinstance(stage, Mapping) and _FIRST_ONLY.union(_OUTPUTS).isdisjoint(stage) for stage in ends)
 
@@ -129,7 +135,7 @@ def _compile(stages: ParsedStages, scope: Scope) -> Stages:
 
 
 def _limit_sort(before: ParsedStages, compiled: list[Stage], limit: int) -> None:
-    """Let a `$sort` before a `$limit`, or before a `$skip` and a `$limit`, keep only what these pass on."""
+    """Let a `$sort` keep only its first documents if a `$limit` follows it, directly or after a `$skip`."""
     distance = 2 if before and before[-1][0] == "$skip" else 1
     if len(before) >= distance and before[-distance][0] == "$sort":
         skip = selecting.parse_skip(before[-1][1]) if distance == 2 else 0

@@ -1,4 +1,4 @@
-"""What `$project`, `$addFields` and `$unset` ask for, checked and compiled into a `Shape`."""
+"""Checks the specifications of `$project`, `$addFields` and `$unset`, and compiles them into a `Shape`."""
 
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
@@ -43,7 +43,7 @@ def compile_project(spec: Any, compile_value: Compile) -> Shape:
 
 
 def _check_kind(path: str, value: Any, part: Fate | Evaluate, is_inclusion: bool | None) -> bool:
-    """Return whether the projection names the fields to keep. It cannot name both these and others to leave out."""
+    """Return whether this field makes the projection an inclusion. Mixing inclusion and exclusion is refused."""
     if part is Fate.LEFT_OUT:
         if is_inclusion:
             raise DocumentError(f"Cannot do exclusion on field {path} in inclusion projection", 31254)
@@ -99,7 +99,7 @@ def compile_add_fields(name: str, spec: Any, compile_value: Compile) -> Shape:
 
 
 def _new_fields(value: Any, spec: Mapping[str, Any]) -> Iterator[tuple[list[str], Any]]:
-    """Yield the expressions in the value. An object of fields adds to the document's object of that name."""
+    """Yield each expression in the value with its path. A nested object adds fields instead of replacing the object."""
     if not isinstance(value, Mapping) or not value or next(iter(value)).startswith("$"):
         yield [], value
         return
@@ -127,7 +127,7 @@ def compile_unset(spec: Any) -> Shape:
 
 
 class _Collision(DocumentError):
-    """A path leads to a value that another path names, or through it."""
+    """Two paths of a projection are equal, or one is a prefix of the other."""
 
 
 def _insert(tree: _Tree, path: list[str], part: Fate | Evaluate) -> None:

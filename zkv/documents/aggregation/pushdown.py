@@ -1,4 +1,4 @@
-"""The beginning of a pipeline as a query, so that the store can use indexes."""
+"""Optimizes a pipeline: turns its first stages into a query that can use indexes, and moves joins to the end."""
 
 from collections.abc import Collection, Iterator, Mapping
 from itertools import takewhile
@@ -20,10 +20,10 @@ _LOOKED_AT: Final = 20  # stages, for later conditions
 
 
 def joins_last(stages: ParsedStages) -> ParsedStages:
-    """Return valid stages in an order with the same results, in which joins get fewer documents.
+    """Reorder valid stages so that joins get fewer documents. The results stay the same.
 
-    A stage that selects or sorts moves ahead of a join, and of the stages around it that also give one result for each
-    document, unless it uses a field that they change.
+    A `$match`, `$sort`, `$skip` or `$limit` moves ahead of a join, and of the projections next to that join. It stays
+    in place if it uses a field that those stages change.
     """
     done: list[tuple[str, Any]] = []
     held: list[tuple[str, Any]] = []
@@ -46,10 +46,11 @@ def _can_precede(stage: tuple[str, Any], others: ParsedStages) -> bool:
 
 
 def leading_find(stages: ParsedStages) -> tuple[Find, ParsedStages]:
-    """Return the query that gives the documents after the first stages, and the stages that remain.
+    """Return a query that replaces the first stages of a pipeline, and the stages that must still run.
 
-    A `$match` remains if its `$expr` does more than compare fields with constants, since it may use variables. Its
-    other conditions are in the query as well, as are those of a later `$match` on fields that no stage has changed.
+    The query takes over leading `$match`, `$sort`, `$skip` and `$limit` stages. A `$match` whose `$expr` does more than
+    compare fields with constants must still run, because it may use variables. Its other conditions are copied into the
+    query. So are the conditions of a later `$match` on fields that no stage before it changes.
     """
     filters: list[Mapping[str, Any]] = []
     sort: Mapping[str, Any] = {}
@@ -83,7 +84,7 @@ def _needs_no_variables(name: str, condition: Any) -> bool:
 
 
 def _later_conditions(stages: ParsedStages) -> list[Mapping[str, Any]]:
-    """Return conditions of later stages that each document must meet from the beginning."""
+    """Return the conditions of later `$match` stages on unchanged fields, which the query can already test."""
     passed = list(takewhile(lambda stage: stage[0] in _KEEPING, stages[:_LOOKED_AT]))
     return [
         {path: condition}
@@ -119,7 +120,10 @@ def _keeps(name: str, spec: Any, field: str) -> bool:
 
 
 class Count(NamedTuple):
-    """A stage that only counts: the result has `constants`, and the number of documents times each factor."""
+    """A `$count` or `$group` stage that needs only the number of documents, so the store need not return them.
+
+    Its result has the fields in `constants`, and for each entry of `factors` that factor times the number.
+    """
 
     constants: Mapping[str, Any]
     factors: Mapping[str, Number]
@@ -131,7 +135,7 @@ class Count(NamedTuple):
 
 
 def counting_stage(name: str, spec: Any) -> Count | None:
-    """Return the stage if its result depends on the number of documents alone."""
+    """Return the stage as a Count, or None if its result depends on more than the number of documents."""
     if name == "$count":
         return Count({}, {count_field(spec): 1})
     if name != "$group" or not isinstance(spec, Mapping) or not _is_plain(spec.get("_id", "$")):

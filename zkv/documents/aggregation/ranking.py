@@ -1,4 +1,4 @@
-"""The accumulators that keep some values of an order: `$firstN`, `$top`, `$median` and their kin."""
+"""The accumulators that choose values by their order, such as `$firstN`, `$top` and `$median`."""
 
 from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple
@@ -20,7 +20,7 @@ _SPARE = 64  # values above the limit, so that few sorts are needed
 
 
 class _Chosen:
-    """Keeps the values that `choose` returns, up to `limit`."""
+    """An accumulator that keeps `limit` values. It collects some more, and then lets `choose` select among them."""
 
     def __init__(self, memory: Memory, limit: int, choose: Callable[[list[Any]], list[Any]]) -> None:
         self._memory = memory

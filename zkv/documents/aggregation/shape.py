@@ -1,4 +1,4 @@
-"""Which fields a stage keeps, leaves out and computes, as a tree of field names."""
+"""Applies a projection to documents: keeps, removes and computes fields as a tree of field names says."""
 
 from collections.abc import Callable, Mapping
 from enum import Enum
@@ -24,9 +24,10 @@ class Fate(Enum):
 
 
 class Shape(NamedTuple):
-    """The fields of a document, or of the documents in an array.
+    """One level of a compiled projection. It applies to a document, or to each document in an array.
 
-    `keeps_others` is whether fields stay that the tree does not name. `computes` is whether it has an expression.
+    `fields` says for each name whether it is kept, left out, computed, or has a Shape of its own. `keeps_others` says
+    whether unnamed fields stay. `computes` says whether there is an expression on this level or below.
     """
 
     fields: "dict[str, Fate | Evaluate | Shape]"

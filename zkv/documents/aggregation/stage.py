@@ -1,7 +1,8 @@
-"""What a stage is, and what it may use beside the documents.
+"""The interfaces through which the stages of a pipeline run, and the accounting of their memory.
 
-Documents come in parts, so that a pipeline over many of them needs memory only for what its stages keep. A stage
-that reads another collection yields a `Wait` between its documents. Only the caller of the chain gets it.
+A `Stage` is compiled once, and makes a `Step` for each run. A `Chain` streams documents through the steps, so a
+pipeline needs memory only for what its stages keep. Stages do no I/O: one that needs another collection yields a `Wait`
+among its documents. The Wait bypasses the later stages, and the caller of the chain performs the reads.
 """
 
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
@@ -81,9 +82,10 @@ Document = dict[str, Any]
 
 
 class Wait:
-    """Requests that a stage needs. The caller runs `steps` and sets `result` before it takes the next item.
+    """A request from a stage to the caller of the pipeline, to read from the cluster.
 
-    `is_of_source`: they read the collection of the pipeline itself.
+    The caller runs `steps` and sets `result` before it takes the next item. `is_of_source` says that the steps read the
+    pipeline's own collection.
     """
 
     __slots__ = ("is_of_source", "result", "steps")
@@ -98,7 +100,7 @@ Item = Document | Wait
 
 
 def waiting(steps: Steps[T], *, is_of_source: bool = False) -> Generator[Wait, None, T]:
-    """Return the result of the steps, which the caller of the pipeline runs."""
+    """Yield a Wait for the steps, and return their result once the caller of the pipeline has run them."""
     wait = Wait(steps, is_of_source=is_of_source)
     yield wait
     result, wait.result = wait.result, None
@@ -115,23 +117,27 @@ class Find(NamedTuple):
 
 
 class Collections(Protocol):
-    """The other collections of the database."""
+    """The interface through which stages read other collections of the database."""
 
     def find(self, name: str, query: Find) -> Iterator[Item]:
         """Yield the documents of a query."""
 
     def has_index(self, name: str, filter: Mapping[str, Any], path: str) -> Steps[bool]:
-        """Return whether a query with this filter finds single values of the path without reading the others."""
+        """Return whether an index can find given values of `path` among the documents that match `filter`."""
 
     def count(self, name: str) -> Steps[int]:
-        """Return about how many documents a query for all of them reads."""
+        """Return an estimate of the number of documents that a scan of the collection reads."""
 
     def location_key(self, name: str) -> Steps[str]:
-        """Return the field of the only index of locations. Raises DocumentError."""
+        """Return the field whose geospatial index `$geoNear` uses if it has no `key`. Raises DocumentError."""
 
 
 class Context(NamedTuple):
-    """One run of a pipeline. `disk` is None if stages may not spill. `shared`: see `Join.start`."""
+    """What all stages share during one run of a pipeline.
+
+    `foreign` reads other collections. `disk` is None if stages may not use temporary files. `shared` has the readers of
+    joins: see `Join.start`.
+    """
 
     foreign: Collections
     variables: dict[str, Any]
@@ -140,17 +146,17 @@ class Context(NamedTuple):
 
 
 class Step:
-    """One run of a stage. This one passes all documents on."""
+    """The state of one stage during one run. This base class passes all documents on unchanged."""
 
     is_full = False  # whether further documents make no difference
     waits = False  # whether its results can have a Wait
 
     def feed(self, documents: Iterable[Document]) -> Iterable[Item]:
-        """Take some documents. Return those that the stage gives for them already."""
+        """Take some input documents, and return the output that is already known."""
         return documents
 
     def finish(self) -> Iterable[Item]:
-        """Return the documents that the stage gives once it has all."""
+        """Return the remaining output, after the last input document."""
         return ()
 
 
@@ -166,7 +172,7 @@ class Each(Step):
 
 
 def _passing() -> Callable[[Document], Document]:
-    """Return the function for each document on its way into a step, which refers to it until the next one."""
+    """Return a function that ticks for each document that enters a step, and counts the memory of a wide one."""
     last: list[Hold | None] = [None]
 
     def passes(document: Document) -> Document:
@@ -178,7 +184,7 @@ def _passing() -> Callable[[Document], Document]:
 
 
 class Chain(Step):
-    """Steps one after the other. The caller must go through what `feed` and `finish` return."""
+    """Runs several steps in sequence. The results of `feed` and `finish` are lazy, so the caller must consume them."""
 
     def __init__(self, steps: list[Step]) -> None:
         self.waits = any(step.waits for step in steps)
@@ -202,7 +208,7 @@ class Chain(Step):
                 yield from self._feed(cast(Iterable[Document], results), place)
 
     def run(self, items: Iterable[Item]) -> Iterator[Item]:
-        """Return the results for these documents alone. It takes no more of them than it needs."""
+        """Feed all items, finish, and yield the results. It stops reading input once a `$limit` is satisfied."""
         yield from self._feed_between_waits(items, 0)
         yield from self.finish()
 
@@ -247,13 +253,13 @@ class Stages(NamedTuple):
 
 
 class Scope(NamedTuple):
-    """The place of a stage: the variables that its expressions may use, and how pipelines inside it are compiled."""
+    """What the compiler of a stage knows about its surroundings, such as the variables (`names`) that it may use."""
 
     names: frozenset[str]
     compile_stages: Callable[[Any, Any], Stages]  # (stages, Scope)
     foreign: dict[str, int]  # counts the stages that read another collection, by its name
     within: str = ""  # the stage around this one, such as $facet
-    collection: str | None = None  # the one of which that stage reads all documents
+    collection: str | None = None  # the collection that this inner pipeline reads from its start, if any
     following: tuple[str, Any] = ("", None)  # the next stage, which is not checked yet
 
     def compile(self, spec: Any) -> Evaluate:
@@ -270,7 +276,11 @@ class Scope(NamedTuple):
 
 
 class Memory:
-    """What one stage keeps. It counts for the process, and `add` fails above the limit of a stage."""
+    """Counts the values that one stage keeps, against the limit of a stage and the budget of the process.
+
+    `encoded` is their size as BSON. Above STAGE_BYTES_MAX, `add` fails with `message`. `held` counts their size in
+    memory.
+    """
 
     __slots__ = ("_message", "encoded", "held")
 
@@ -280,7 +290,7 @@ class Memory:
         self._message = message
 
     def add(self, value: Any, beside: int = 0) -> int:
-        """Count a value that the stage keeps. `beside`: bytes of memory that it needs for this. Returns its BSON."""
+        """Count a value and `beside` further bytes of memory, and return the value's size as a BSON field."""
         size = size_of(value, most=limits.STAGE_BYTES_MAX)
         self.encoded += size.encoded + _FIELD_BYTES
         if self.encoded > limits.STAGE_BYTES_MAX:
@@ -289,7 +299,10 @@ class Memory:
         return size.encoded + _FIELD_BYTES
 
     def keep(self, value: Any, *, is_spare: bool = False) -> "Kept | None":
-        """Count a value while the result exists. `is_spare`: only its memory, not for the limit of a stage."""
+        """Count a value for as long as the returned object exists. Values of a small, fixed size are not counted.
+
+        With `is_spare`, the value counts only for the process, and not against the limit of the stage.
+        """
         if type(value) in _SMALL_TYPES:
             return None
         before = self.held.size
@@ -301,7 +314,7 @@ class Memory:
 
 
 class Kept:
-    """See `Memory.keep`."""
+    """The receipt for a value that `Memory.keep` has counted. When it is deleted, the bytes are given back."""
 
     __slots__ = ("_encoded", "_in_memory", "_memory")
 
@@ -316,7 +329,10 @@ class Kept:
 
 
 class Batch(list[Document]):
-    """Some documents of an iterator, which count for the process: as many as one result can be large."""
+    """The next documents of an iterator: at most `count`, and about as many bytes as one result may have.
+
+    Their memory counts for the process while the batch exists.
+    """
 
     def __init__(self, documents: Iterator[Document], count: int, is_enough: Callable[[], bool] = bool) -> None:
         self._hold = Hold()

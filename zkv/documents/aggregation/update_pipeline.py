@@ -1,4 +1,4 @@
-"""The pipeline of an update: stages that change one document."""
+"""Compiles an update that is given as a pipeline, whose stages transform one document."""
 
 import functools
 from collections.abc import Callable, Iterable

@@ -1,4 +1,4 @@
-"""The paths of its documents on which the results of a pipeline depend. They are known if it begins with a group."""
+"""Finds the fields that a pipeline reads, so that the store need not decode the others."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -10,7 +10,10 @@ from zkv.documents.query.used_paths import Paths, expression_paths, united
 
 
 def pipeline_paths(stages: ParsedStages) -> Paths:
-    """Return the paths that valid stages use."""
+    """Return the paths that a valid pipeline reads, or None if it may need whole documents.
+
+    They are known only if a grouping stage comes first, or directly after `$unwind` stages.
+    """
     unwound: list[Paths] = []
     for name, spec in each(stages):
         if name != "$unwind":

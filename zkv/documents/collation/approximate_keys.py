@@ -1,6 +1,7 @@
-"""The keys that releases 0.2.0 and 0.3.0 have stored in indexes with a built-in collation. No rule here may change.
+"""Computes the keys that releases 0.2.0 and 0.3.0 stored in indexes with a built-in collation.
 
-They are equal for some different words, so no query compares by them. Writes maintain them until a rebuild.
+Some different words have equal keys here, so queries never compare by them. Writes still maintain such an index until
+it is rebuilt, so no rule in this module may change.
 """
 
 import re
@@ -64,7 +65,7 @@ def approximate_key(text: str, collation: Collation) -> str:
 
 
 def _apart(text: str, *, is_spanish: bool) -> tuple[str, str]:
-    """The string without accents, and the accents by letter."""
+    """Split a string into its letters without accents, and a string that has the accents of each letter."""
     text = _translated(text, _SPANISH) if is_spanish else text
     letters: list[str] = []
     accents: list[str] = []
@@ -90,7 +91,7 @@ def _translated(text: str, table: Mapping[int, str | None]) -> str:
 
 
 def _in_pieces(text: str, change: Callable[[str], str]) -> str:
-    """Change a text in pieces, which divide no number."""
+    """Apply `change` to a long text piece by piece, with ticks. No piece ends within a number."""
     parts, start = [], 0
     while len(text) - start > PIECE_CHARACTERS:
         tick()

@@ -1,4 +1,4 @@
-"""The conditions of a filter on the keys of an index with a collation. Regular expressions do not regard it."""
+"""Translates a filter for an index with a collation, which stores the keys of strings instead of the strings."""
 
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
@@ -15,14 +15,21 @@ _UNAWARE: Final = frozenset(("$exists", "$type", "$size", "$mod", "$comment"))
 
 
 class FoldedFilter(NamedTuple):
-    """Each match of a filter, with keys in place of its strings, matches `folded`. `is_weaker`: others can, too."""
+    """A filter with collation keys in place of its strings.
+
+    Every document that matches the original filter matches `folded` once its own strings are replaced. `is_weaker` says
+    that conditions were dropped, so further documents can match.
+    """
 
     folded: dict[str, Any]
     is_weaker: bool
 
 
 def fold_filter(spec: Mapping[str, Any], collation: Collation) -> FoldedFilter:
-    """Return the conditions of a valid filter, or of the operators on a field, that keys can answer."""
+    """Translate a valid filter, or the operators on one field, to collation keys.
+
+    Conditions that keys cannot answer are dropped. One example is a regular expression, which ignores collations.
+    """
     folded: dict[str, Any] = {}
     is_weaker = False
     for name, value in each(spec.items()):

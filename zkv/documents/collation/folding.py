@@ -1,4 +1,4 @@
-"""Documents whose strings are replaced by their keys: compared by code points, they are in the order of a collation."""
+"""Folds values: replaces each string by its collation key, so that an ordinary comparison follows the collation."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -26,7 +26,11 @@ def fold(value: Any, collation: Collation) -> Any:
 
 
 def _key(text: str, collation: Collation) -> str:
-    """JavaScript code is no string. Stored entries of the first two kinds treat it as one, and a DBRef as no object."""
+    """Return the collation key of a string.
+
+    The built-in collations leave JavaScript code unchanged, and fold the fields of a DBRef. ICU and approximate
+    collations do the opposite, because stored index entries depend on that.
+    """
     if collation.of_icu:
         return icu_key(text, collation.of_icu)
     if collation.is_approximate:

@@ -1,4 +1,7 @@
-"""The collations that are not built in, through ICU. Its keys differ between versions of ICU."""
+"""Computes collation keys with the optional library ICU, for collations that are not built in.
+
+The keys differ between versions of ICU.
+"""
 
 from collections.abc import Mapping
 from functools import cache, lru_cache

@@ -1,6 +1,7 @@
-"""Bounds the texts that ICU gets. One call cannot pause and keeps the GIL, so a thread would not help.
+"""Refuses strings for which ICU would block the process too long.
 
-Its time grows with the decomposed text, and with the square of the accents on one letter.
+A call of ICU cannot pause and holds the GIL, so a thread would not help. Its time grows with the length of the
+decomposed text, and with the square of the number of accents on one letter.
 """
 
 import re
@@ -42,7 +43,7 @@ def require_bounded(text: str) -> None:
 
 
 def permitting(is_permitted: Callable[[str], bool], compute: Callable[[], T]) -> T:
-    """Compute with the keys of those costly texts for which `is_permitted` holds."""
+    """Call `compute`, and lift the limit meanwhile for the texts that `is_permitted` accepts."""
     token = _IS_PERMITTED.set(is_permitted)
     try:
         return compute()
@@ -51,7 +52,10 @@ def permitting(is_permitted: Callable[[str], bool], compute: Callable[[], T]) ->
 
 
 def on_indexed_texts(function: Callable[..., T], *arguments: Any) -> T:
-    """Call a function that gets only texts of an index. One of an earlier release can have costly ones."""
+    """Call a function without the limit, because its texts are already in an index.
+
+    An earlier release may have indexed texts that exceed the limit.
+    """
     return permitting(lambda text: True, lambda: function(*arguments))
 
 

@@ -58,7 +58,7 @@ class _Order:
         self._contraction_or_number = re.compile(f"{contraction}|({_any_of(table.digits)}+)")
 
     def weigh(self, text: str, collation: Collation) -> list[str]:
-        """Return the levels of any text."""
+        """Return the weights of a text, as one string for each level of the collation's strength."""
         text = "".join(piece.translate(self._decompositions[collation.normalizes]) for piece in _pieces(text))
         if collation.normalizes:
             text = self._marks.sub(self._in_canonical_order, text)
@@ -88,9 +88,10 @@ class _Order:
         return (map(piece.translate, self.levels) for piece in _pieces(text))
 
     def _longest_unit(self, text: str, start: int) -> tuple[str, str, int]:
-        """The contraction or character at `start`, the combining marks that it passes over, and the end of both.
+        """Return the longest contraction or the character at `start`, the marks that it skips, and where both end.
 
-        A contraction also takes a later mark, unless the mark before that one has the same or a higher class.
+        A contraction is a sequence of characters that sorts as one. It can include a later combining mark, unless the
+        skipped mark before that one has the same or a higher combining class.
         """
         end = start + 1
         while end < len(text) and text[start : end + 1] in self._contractions:
@@ -120,7 +121,11 @@ class _Order:
         return self._weights(character).split(SEPARATOR)[level]
 
     def _closed(self, character: str) -> str:
-        """The form NFD. Without normalization, a letter that includes an accent above contracts with no later mark."""
+        """Decompose a character for a collation without `normalization`.
+
+        A letter with a built-in accent above is followed by a barrier, so that it forms no contraction with a later
+        mark.
+        """
         parts = self._decomposed(character)
         classes = self._table.classes
         return parts + _BARRIER if parts[0] not in classes and classes.get(parts[-1]) == _ABOVE else parts

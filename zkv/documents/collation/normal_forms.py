@@ -1,6 +1,6 @@
-"""Unicode's normal forms of long texts.
+"""Normalizes long Unicode texts in pieces, so that other operations can run meanwhile.
 
-`unicodedata.normalize` cannot pause, and orders the accents of one letter in a time that grows with their square.
+`unicodedata.normalize` cannot pause, and its time grows with the square of the number of accents on one letter.
 """
 
 from itertools import takewhile

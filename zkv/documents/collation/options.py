@@ -35,11 +35,16 @@ _ONLY_IN_ICU: Final = ("caseLevel", "caseFirst", "alternate", "backwards")
 
 
 class Collation(NamedTuple):
-    """Strength 1: letters without accents and case. 2: with accents. 3: with case. `is_numeric`: 2 is less than 10.
+    """A parsed collation, with everything that determines its keys.
 
-    `order`: the built-in one. It applies also where ICU is installed, so that all gateways compute the same keys.
-    `normalizes`: the order of the accents on one letter does not count. `of_icu`: all options, if the keys are those of
-    ICU. `is_approximate`: the keys are those of `approximate_keys`. Only an index has such a collation, never a query.
+    Fields:
+
+    - `strength`: 1 compares only letters, 2 also accents, and 3 also case.
+    - `is_numeric`: digits compare as numbers, so "2" is less than "10".
+    - `order`: the name of the built-in order. It is used even if ICU is installed, so all gateways agree on the keys.
+    - `normalizes`: the order of several accents on one letter does not matter.
+    - `of_icu`: all options, if ICU computes the keys. It is empty for a built-in collation.
+    - `is_approximate`: the keys come from `approximate_keys`. Only an old index has this, never a query.
     """
 
     strength: int = _TERTIARY
@@ -59,7 +64,10 @@ SIMPLE: Final = Collation(strength=0)  # a command compares by bytes, whatever t
 
 
 def given_collation(given: object) -> Collation | None:
-    """Return the collation of a command; None: it has none, so that of the collection applies. Raises DocumentError."""
+    """Parse the collation of a command. None means that it has none, so the collection's default applies.
+
+    Raises DocumentError.
+    """
     return None if given is None or given == {} else parse_collation(given) or SIMPLE
 
 
@@ -88,7 +96,7 @@ def parse_collation(given: object) -> Collation | None:
 
 
 def stored_collation(document: Mapping[str, Any]) -> Collation:
-    """Return the collation of a result of `Collation.document`. That needs no ICU."""
+    """Return the Collation for options that `Collation.document` has produced. This works without ICU."""
     strength, is_numeric = int(document["strength"]), bool(document["numericOrdering"])
     if (order := _built_in_order(document)) is not None:
         return Collation(strength, is_numeric, order, bool(document["normalization"]))
@@ -97,7 +105,7 @@ def stored_collation(document: Mapping[str, Any]) -> Collation:
 
 
 def approximate_collation(document: Mapping[str, Any]) -> Collation:
-    """Return how releases 0.2.0 and 0.3.0 made the keys of this stored collation without ICU."""
+    """Return the Collation with which releases 0.2.0 and 0.3.0 computed index keys for these stored options."""
     order = "es" if document["locale"].partition("_")[0] == "es" else ROOT
     return Collation(int(document["strength"]), bool(document["numericOrdering"]), order, is_approximate=True)
 

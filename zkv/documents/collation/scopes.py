@@ -1,4 +1,4 @@
-"""Compiles and evaluates parts of a query in a collation: see `values.collated`."""
+"""Makes a collation current while a part of a query is compiled or evaluated. `values.collated` then uses it."""
 
 from collections.abc import Callable, Generator
 from functools import lru_cache, partial
@@ -23,24 +23,24 @@ def run_in(collation: Collation | None, function: Callable[..., T], *arguments: 
 
 
 def function_in(collation: Collation | None, compile: Callable[[], Callable[..., T]]) -> Callable[..., T]:
-    """Compile a function in the collation. It runs in this one, whatever that of its caller is."""
+    """Compile a function under the collation, and bind it to that collation for all later calls."""
     return partial(run_in, collation, run_in(collation, compile))
 
 
 def filter_in(collation: Collation | None, compile: Callable[[], Filter]) -> Filter:
-    """As `function_in`, for a filter."""
+    """Compile a filter under the collation, and bind it to that collation for all later calls."""
     found = run_in(collation, compile)
     matches, position = (partial(run_in, collation, one) for one in (found.matches, found.position))
     return found._replace(matches=matches, position=position)  # type: ignore[arg-type]  # each keeps its result
 
 
 def is_ambient() -> bool:
-    """Return whether the caller runs in a collation."""
+    """Return whether a collation is current, so that strings do not compare by their bytes."""
     return FOLD.get() is not None
 
 
 def for_each_collation(compile: Callable[[], T]) -> Callable[[], T]:
-    """Compile now, and again for each other collation in which the result is asked for."""
+    """Return a function that gives the result of `compile` for the current collation, compiled once for each."""
     compiled = {FOLD.get(): compile()}
 
     def current() -> T:
@@ -52,12 +52,12 @@ def for_each_collation(compile: Callable[[], T]) -> Callable[[], T]:
 
 
 def steps_in(collation: Collation | None, steps: Generator[Any, Any, T]) -> Generator[Any, Any, T]:
-    """Run a generator in the collation. While it waits, its caller has its own."""
+    """Run a generator under the collation. Whenever it yields, the caller's collation is current again."""
     return steps_through(partial(run_in, collation), steps)
 
 
 def steps_through(call: Callable[..., Any], steps: Generator[Any, Any, T]) -> Generator[Any, Any, T]:
-    """Run a generator. Each step is the result of `call(function, argument)`, which can give it a context."""
+    """Run a generator, and resume it each time through `call(function, argument)`, which can set a context."""
     resume: Callable[[Any], Any] = steps.send
     given: Any = None
     while True:

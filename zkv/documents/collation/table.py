@@ -25,11 +25,17 @@ _BLOCK: Final = 0x1000
 
 
 class Table(NamedTuple):
-    """`weights`: for a character or a contraction in the form NFD, its three levels, joined by SEPARATOR.
+    """The weights and Unicode properties from which the built-in collations compute keys.
 
-    A primary weight has one or more characters. Only AFTER can extend it to another one. The others have one each.
-    `ideographs`: the Han characters in their order. `decompositions`: the form NFD, except of Hangul syllables.
-    `classes`: the combining classes other than 0. `digits`: the ASCII digit for each decimal digit.
+    Fields:
+
+    - `weights`: for each character or contraction in the form NFD, its weights for letter, accent and case, joined by
+      SEPARATOR. The weight of a letter can have several characters, and is a prefix of another only if AFTER follows.
+      Each weight of the other two levels is one character.
+    - `ideographs`: the Han characters, in their order.
+    - `decompositions`: the form NFD of each character, except for Hangul syllables.
+    - `classes`: the combining class of each character for which it is not 0.
+    - `digits`: the ASCII digit for each decimal digit.
     """
 
     weights: dict[str, str]

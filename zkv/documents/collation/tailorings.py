@@ -1,4 +1,7 @@
-"""The locales that need no ICU, and how some of them differ from the root order. Stored indexes depend on all of it."""
+"""Lists the locales that need no ICU, and how some of them differ from the root order.
+
+Stored index keys depend on everything in this module.
+"""
 
 import re
 from collections.abc import Callable, Mapping
@@ -34,14 +37,14 @@ def _levels(root: Weights, text: str) -> list[str]:
 
 
 def _letter(root: Weights, after: str, lower: str, upper: str) -> dict[str, str]:
-    """The weights of a letter of its own, which follows this text."""
+    """Return the weights that make `lower` and `upper` a separate letter, which sorts after the text `after`."""
     primary, secondary, tertiary = _levels(root, after)
     first = SEPARATOR.join((primary + AFTER, secondary, tertiary[:-1]))
     return {lower: first + COMMON, upper: first + _UPPER}
 
 
 def _afrikaans(root: Weights) -> Weights:
-    """U+0149 is a further case of N."""
+    """Return the weights for Afrikaans, where U+0149 differs from N only in case."""
     upper = root["N"]
     return {"\u0149": upper[:-1] + chr(ord(upper[-1]) + 1)}
 

@@ -1,4 +1,4 @@
-"""Arrays as a whole: elements by place, parts, and ranges."""
+"""The operators that take elements or slices from arrays, search them, join them, and build ranges."""
 
 from collections.abc import Callable
 from typing import Any, Final
@@ -148,7 +148,7 @@ def _elements(name: str, choose: Callable[[list[Any], int], list[Any]]) -> Named
 
 
 def element_count(value: Any) -> int:
-    """Return the `n` of `$firstN` and its kin."""
+    """Return the argument `n` of `$firstN`, `$lastN`, `$minN` or `$maxN`. It must be a positive integer."""
     count = to_integer(value)
     if count is None:
         message = f"Value for 'n' must be of integral type, but found {shown(value)}"

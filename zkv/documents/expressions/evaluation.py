@@ -59,7 +59,7 @@ class Constant:
 
 
 class Scope(NamedTuple):
-    """The place of an expression: the variables that it may use."""
+    """What the compiler knows at one point of an expression: `names` are the variables that are defined there."""
 
     names: frozenset[str]
     compile_in: Callable[[Any, Any], Evaluate]  # (expression, Scope)
@@ -91,7 +91,7 @@ Form = Callable[[Any, Scope], Evaluate]  # compiles the argument of an operator 
 
 
 class Function(NamedTuple):
-    """An operator that takes the values of `least` to `most` operands."""
+    """An operator with positional operands. `call` gets their values, of which there must be `least` to `most`."""
 
     call: Callable[..., Any]
     least: int = 1
@@ -99,9 +99,11 @@ class Function(NamedTuple):
 
 
 class Named(NamedTuple):
-    """An operator that takes an object of operands. It gets them by place, MISSING for an absent one.
+    """An operator whose operands are the fields of an object, such as `$dateAdd`.
 
-    Each parameter has the code of the error if it is absent, or 0 if it is optional.
+    `call` gets their values in the order of `parameters`, with MISSING for an absent one. `parameters` maps each name
+    to the error code for its absence, or to 0 if it is optional. `not_object` and `unknown` are the error codes for an
+    argument that is no object and for an unknown field.
     """
 
     call: Callable[..., Any]
@@ -130,7 +132,7 @@ def compile_named(name: str, function: Named, argument: Any, scope: Scope) -> Ev
 
 
 def named_operand(argument: Mapping[str, Any], name: str, scope: Scope) -> Evaluate:
-    """Return an operand by name. Its value is MISSING only if the operand is absent."""
+    """Compile the operand `name`. It evaluates to MISSING if it is absent, and to null if it names a missing field."""
     return _or_null(scope.compile(argument[name])) if name in argument else Constant(MISSING)
 
 
@@ -159,7 +161,7 @@ def check_names(name: str, argument: Any, parameters: Mapping[str, int], not_obj
 
 
 def call(function: Callable[..., Any], operands: list[Evaluate]) -> Evaluate:
-    """Return the function of the operands' values. If all are constant, so is the result."""
+    """Return an expression that applies the function to the operands' values. With constant operands, it runs now."""
     return folded(operands, _call(function, operands))
 
 
@@ -175,7 +177,7 @@ def _call(function: Callable[..., Any], operands: list[Evaluate]) -> Evaluate:
 
 @contextmanager
 def deferred_errors() -> Iterator[None]:
-    """In expressions that are compiled meanwhile, an error of constant operands shows only at their evaluation."""
+    """Within this block, an error in constant operands is raised at evaluation instead of at compilation."""
     token = _DEFERS_ERRORS.set(True)
     try:
         yield
@@ -184,7 +186,10 @@ def deferred_errors() -> Iterator[None]:
 
 
 def folded(operands: Iterable[Evaluate], evaluate: Evaluate) -> Evaluate:
-    """Return the expression as a constant if its operands are. A large result is not kept: caches keep expressions."""
+    """Evaluate an expression now if all its operands are constants, and return it as a Constant.
+
+    A large result is not kept, because compiled expressions stay in caches.
+    """
     if not all(isinstance(operand, Constant) for operand in operands):
         return evaluate
     meter = CURRENT.get()

@@ -12,7 +12,7 @@ from zkv.documents.scalars.sizes import (
 
 
 class _NoDocument(dict[str, Any]):
-    """Takes the place of the document, since there is none yet."""
+    """Stands in for the document while `let` is evaluated, and refuses each access to a field."""
 
     def get(self, name: str, default: Any = None) -> Any:
         """Refuse to read a field."""

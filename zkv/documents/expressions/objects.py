@@ -1,4 +1,4 @@
-"""Documents as values: merged, taken apart and changed."""
+"""The operators on objects, such as `$mergeObjects`, `$objectToArray` and `$setField`."""
 
 from collections.abc import Mapping
 from typing import Any, Final

@@ -26,7 +26,11 @@ _SHARES: Final = "The $percentile 'p' field must be an array of constant numbers
 
 
 class Quantiles(NamedTuple):
-    """What `$median` or `$percentile` returns: for each share, the least value that so many values do not exceed."""
+    """The parsed argument of `$median` or `$percentile`.
+
+    For each fraction in `shares`, the result is the smallest value that at least this fraction of the values do not
+    exceed. With `is_single`, it is one number instead of an array.
+    """
 
     shares: list[float]
     is_single: bool

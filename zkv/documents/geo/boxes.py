@@ -62,12 +62,15 @@ def boxes_around(part: Part) -> list[Box]:
 
 
 def boxes_to_search(part: Part) -> list[Box]:
-    """Return boxes with all points that touch the part, in each of their spellings at a pole or the date line."""
+    """Return boxes that contain every point which touches the part.
+
+    A point at a pole or on the date line can be written with several longitudes, and the boxes cover all of them.
+    """
     return _widened(_unwrapped(part), 0.0)
 
 
 def boxes_of_cap(center: Point, radius: float) -> list[Box]:
-    """As `boxes_to_search`, for the points within a distance in radians."""
+    """Return boxes that contain every point within `radius` radians of the center."""
     return _widened(Box(*center, *center), radius)
 
 
@@ -81,7 +84,7 @@ def _widened(box: Box, radius: float) -> list[Box]:
 
 
 def _unwrapped(part: Part) -> Box:
-    """The longitudes continue beyond the date line."""
+    """Return one box around the part. If it crosses the date line, the box has longitudes beyond 180 or -180."""
     if isinstance(part, Spot):
         return Box(*part.point, *part.point)
     if isinstance(part, Polygon) and part.is_large:

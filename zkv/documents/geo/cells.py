@@ -19,7 +19,7 @@ _ROUNDING: Final = 1e-14  # of a coordinate, relative to the bounds
 
 
 class Cell(NamedTuple):
-    """The square in column `x` and row `y` of 2 ** `level` each."""
+    """One square of the quadtree. Level `level` has 2 ** `level` columns and rows, and this is column `x`, row `y`."""
 
     tree: bytes
     level: int
@@ -28,7 +28,7 @@ class Cell(NamedTuple):
 
     @property
     def name(self) -> bytes:
-        """What an entry has. The names of the cells within this one follow it, up to `last_name`."""
+        """The bytes that stand for this cell in an index entry. Cells within it sort between this and `last_name`."""
         return b"%b%016x%02x" % (self.tree, self._number << self._free_bits, self.level)
 
     @property
@@ -48,7 +48,7 @@ class Cell(NamedTuple):
 
     @property
     def _number(self) -> int:
-        """The bits of column and row in turn."""
+        """The position on the Z-order curve: the bits of column and row, interleaved."""
         return int(f"{self.x:b}", 4) << 1 | int(f"{self.y:b}", 4)
 
     @property
@@ -94,7 +94,7 @@ class Grid(NamedTuple):
 
 
 def at_most(cells: Iterable[Cell], most: int) -> set[Cell]:
-    """Return the cells. While they are too many, larger ones replace the smallest."""
+    """Return at most `most` cells that cover the given ones, by replacing the smallest cells with their parents."""
     found = set(cells)
     while len(found) > most:
         level = max(cell.level for cell in found)

@@ -28,9 +28,9 @@ _NOT_HERE: Final = 5626500
 
 
 class Near(NamedTuple):
-    """The distances from `low` to `high` around a point.
+    """A parsed `$near`: it matches locations at a distance from `low` to `high` from `center`.
 
-    On the sphere they are in radians, and in metres around a point of GeoJSON.
+    Distances are in metres for a GeoJSON center, in radians for other spherical queries, and else in coordinate units.
     """
 
     center: Point
@@ -40,7 +40,7 @@ class Near(NamedTuple):
     high: float = inf
 
     def nearest(self, values: list[Any]) -> tuple[float, Any]:
-        """Return the distance of the nearest location in these values of a field, and that location; inf: none."""
+        """Return the distance of the nearest location in the values, and that location. Without one, it is infinite."""
         found = [(self._distance(one), one) for value in each(values) for one in each(_locations(value))]
         return min(found, key=lambda one: one[0], default=(inf, None))
 
@@ -49,7 +49,7 @@ class Near(NamedTuple):
         return self.nearest([value])[0]
 
     def bound(self, box: Box) -> float | None:
-        """Return at most the distance of each point in the box; None: none of them is within the limits."""
+        """Return a lower bound for the distance of the box's points, or None if all are too near or too far."""
         if self.is_spherical:
             least = box.least_angle(self.center) * self._unit
             most = (pi - box.least_angle(opposite(self.center))) * self._unit if self.low else inf
@@ -69,7 +69,7 @@ class Near(NamedTuple):
 
 
 def _locations(value: Any) -> list[Any]:
-    """A field of a `2d` index can have an array or a document of pairs."""
+    """Return the locations in a field: the value itself, or the pairs in an array or document, as `2d` allows."""
     if is_pair(value) or (isinstance(value, Mapping) and isinstance(value.get("type"), str)):
         return [value]
     return first_items(value, len(value)) if isinstance(value, list | Mapping) else []
@@ -107,9 +107,10 @@ def misplaced_near() -> DocumentError:
 
 
 def with_near(spec: Mapping[str, Any]) -> tuple[Mapping[str, Any], tuple[str, Near] | None]:
-    """Return the filter of a query with its parsed Near, which only then compiles, and the path and Near; None: none.
+    """Parse the `$near` in a query's filter. Return the new filter, and the path with its Near, or None.
 
-    Raises DocumentError if it has several, or one that not each result must satisfy.
+    Only a filter that went through this function can compile with `$near`. Raises DocumentError if it has several, or
+    one that does not apply to every result, as within `$or`.
     """
     if not _has_near(spec):
         return spec, None
@@ -138,7 +139,7 @@ def _parsed(spec: Mapping[str, Any], found: list[tuple[str, Near]]) -> Mapping[s
 
 
 def _has_near(spec: Any, *, is_of_field: bool = False) -> bool:
-    """Look into the operators that have conditions, but not into values."""
+    """Return whether a filter has one of NEAR_OPERATORS. Values that are only compared are not searched."""
     if not isinstance(spec, dict):
         return False
     for name, value in spec.items():

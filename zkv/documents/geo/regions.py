@@ -17,7 +17,11 @@ REGION_OPERATORS: Final = ("$geoWithin", "$within", INTERSECTS)
 
 
 class Region(NamedTuple):
-    """A compiled operator. Each value for which it `holds` has a point in one of the `boxes`."""
+    """A compiled `$geoWithin` or `$geoIntersects`.
+
+    `holds` tests a value. Each matching value has a point in one of the `boxes`, so an index need only search those.
+    `is_flat` says that the region is in the plane instead of on the sphere.
+    """
 
     holds: Callable[[Any], bool]
     boxes: Sequence[Box]
@@ -78,7 +82,10 @@ def _all_parts(boxes: Sequence[Box], holds: Callable[[Part], bool], value: Any) 
 
 
 def _is_spared(part: Part, boxes: Sequence[Box]) -> bool:
-    """Whether a stored shape above a limit lies outside the boxes. Then the query needs no S2 for it, and goes on."""
+    """Return whether the part is a stored shape that exceeds a limit, but lies outside the query's boxes.
+
+    Such a shape cannot match, so the query skips it instead of failing.
+    """
     if not isinstance(part, Shape) or not part.excess:
         return False
     return not any(own.meets(box) for own in boxes_to_search(part) for box in each(boxes))
@@ -116,7 +123,10 @@ def _flat_polygon(value: Any) -> _Flat:
 
 
 def _is_in_ring(ring: Sequence[Point], point: Point) -> bool:
-    """Count the edges to the right. As in MongoDB, vertices and edges along an axis are inside."""
+    """Return whether the point is inside a flat polygon, by counting the edges that a ray to the right crosses.
+
+    As in MongoDB, a point on a vertex, or on an edge that is parallel to an axis, is inside.
+    """
     x, y = point
     is_inside = False
     for (x1, y1), (x2, y2) in pairwise(each(ring)):

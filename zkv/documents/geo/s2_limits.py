@@ -1,7 +1,8 @@
-"""Limits the work and the memory of S2 before it is called. It keeps the GIL, so no other client is served meanwhile.
+"""Estimates the time and memory that the library S2 needs for a shape, so that a costly one is refused first.
 
-S2 divides the sphere into cells that are about as large as the edges in them, and compares the edges of a cell with
-each other. A border has few edges in each cell. A star or a comb has most of its edges in a few cells.
+S2 holds the GIL, so no other client is served while it works. It divides the sphere into cells about as large as the
+edges in them, and compares all edges of a cell with each other. The border of a country has few edges in each cell. A
+star or a comb has most of its edges in a few cells, which this module calls crowds.
 """
 
 from collections import Counter
@@ -25,7 +26,10 @@ _PART_BYTES: Final = 1_000
 
 
 def too_complex(what: str) -> DocumentError:
-    """Return the error for a shape above a limit. It is no InvalidGeometry, with which a document would not match."""
+    """Return the error for a shape above a limit.
+
+    It is not an InvalidGeometry, because that would silently make a document not match.
+    """
     return DocumentError(f"{what}; simplify the shape, or divide it")
 
 
@@ -50,7 +54,7 @@ def has_too_many_pairs(crowds: Crowds, rings: Rings) -> bool:
 
 
 def _edges(rings: Rings) -> Iterator[tuple[int, _Vector]]:
-    """The level and the middle of each edge in space. An edge is shorter than 2 ** level."""
+    """Yield the level and the midpoint in 3D of each edge. The edge is shorter than 2 ** level."""
     for ring in each(rings):
         start: _Vector | None = None
         for end in _vectors(each(ring)):
@@ -72,7 +76,7 @@ def _cube(middle: _Vector, level: int) -> _Vector:
 
 
 class QueryVertices:
-    """The vertices of a line or polygon in a filter. They count for the operation as long as this object exists."""
+    """Charges the vertices of a shape in a filter to the running operation, for as long as this object exists."""
 
     def __init__(self, count: int) -> None:
         meter = CURRENT.get()

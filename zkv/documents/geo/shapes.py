@@ -1,4 +1,4 @@
-"""Reads GeoJSON and legacy pairs as parts on the sphere."""
+"""Parses GeoJSON and legacy coordinate pairs into parts: single points, lines and polygons on the sphere."""
 
 from collections.abc import Mapping
 from typing import Any, Final

@@ -170,7 +170,10 @@ class Polygon(Shape):
         return float(self.region.GetDistance(_vertex(point)).radians())
 
     def contains(self, part: "Part") -> bool:
-        """Return whether no point of the part is outside. For S2 alone, a line without length is in each polygon."""
+        """Return whether the part lies entirely inside this polygon.
+
+        Its first point is tested separately, because S2 takes a line of length 0 to be inside every polygon.
+        """
         if isinstance(part, Spot):
             return intersect(part, self)
         if not intersect(Spot(part.points[0]), self):

@@ -26,7 +26,7 @@ Matches = Callable[[Mapping[str, Any]], Predicate]  # compiles a whole filter, f
 
 
 class Negated(NamedTuple):
-    """Holds if not all of the parts do."""
+    """The negation of several conditions: it holds if at least one of its parts does not."""
 
     parts: "list[Part]"
 
@@ -58,7 +58,7 @@ def conditions(path: str, operand: Any, matches: Matches) -> list[Part]:
 
 
 def holds_for_value(parts: list[Part]) -> Predicate:
-    """Return whether all parts hold for a value by itself: an array does not count by its elements."""
+    """Return a predicate that tests all parts on a value as a whole, without looking at the elements of an array."""
     tests = [_holds_by_itself(part) for part in parts]
     if len(tests) == 1:
         return tests[0]
@@ -100,7 +100,7 @@ def _operator(path: str, name: str, value: Any, operators: Mapping[str, Any], ma
 
 
 def _near(near: Any) -> list[Part]:
-    """A location is near enough, and none is too near. The plan of the query gives the order: see `with_near`."""
+    """Compile `$near` as a filter: some location must be near enough, and none too near. The plan does the ordering."""
     if not isinstance(near, Near):
         raise misplaced_near()
 
@@ -155,7 +155,7 @@ def _negated(path: str, value: Any, matches: Matches) -> list[Part]:
 
 
 def _all(path: str, value: Any, matches: Matches) -> list[Part]:
-    """$all is the same as $eq, a pattern or $elemMatch for each operand."""
+    """Compile `$all`, which means one `$eq`, pattern or `$elemMatch` for each of its operands."""
     if not isinstance(value, list):
         raise DocumentError("$all needs an array")
     if not value:
@@ -183,7 +183,7 @@ def _element_matches(path: str, value: Any, matches: Matches) -> Condition:
 
 
 def _documents_only(holds: Predicate) -> Predicate:
-    """An array in an array counts as a document whose fields are the places."""
+    """Apply a filter to an element of an array. A nested array is treated as a document with the fields 0, 1, ..."""
 
     def holds_for_element(value: object) -> bool:
         if isinstance(value, list):

@@ -1,4 +1,4 @@
-"""The different values of a field."""
+"""Collects the distinct values of a field, for the command `distinct`."""
 
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any
@@ -19,7 +19,7 @@ def distinct_values(documents: Collection[Mapping[str, Any]], path: str) -> list
 
 
 def _values(value: Any, parts: list[str]) -> Iterator[Any]:
-    """Yield the values at the path. A number after an array only names a place in it."""
+    """Yield the values at the path. After an array, a numeric part is only an index, never the name of a field."""
     if not parts:
         yield from each(value) if isinstance(value, list) else (value,)
     elif isinstance(value, list) and place(parts[0]) is None:

@@ -1,7 +1,8 @@
-"""The comparisons of fields with constants in `$expr`, and the values that an index has for their matches.
+"""Extracts comparisons of fields with constants from `$expr`, so that an index can serve them.
 
-An expression compares whole values of all types, while an index has the elements of an array. So comparisons limit a
-path only if together they exclude all arrays: `$gt: ["$a", 5]` also holds for `[1]`.
+An expression compares whole values across types, while an index has the single elements of an array. For example, `$gt:
+["$a", 5]` holds for `[1]`, because every array is greater than every number. So comparisons restrict an index search
+only if together they exclude all arrays.
 """
 
 from collections.abc import Iterator, Mapping
@@ -18,7 +19,7 @@ _MIRRORED: Final = {"$eq": "$eq", "$gt": "$lt", "$gte": "$lte", "$lt": "$gt", "$
 
 
 class _Comparison(NamedTuple):
-    """`constant` is a scalar, or a list of them for `$in`."""
+    """A comparison of the field at `path` with a scalar `constant`, or with a list of scalars for `$in`."""
 
     operator: str
     path: str
@@ -38,12 +39,15 @@ def only_compares(expression: Any) -> bool:
 
 
 def without_variables(spec: Mapping[str, Any], variables: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Return a filter that limits paths as this one does with these variables. It only serves to choose an index."""
+    """Return the filter with its `$expr` reduced to comparisons with constants, using the variables' values.
+
+    The result can match more documents, so it serves only to choose an index.
+    """
     return {**spec, "$expr": constant_comparisons(spec["$expr"], variables).get("$expr", True)}
 
 
 def expression_intervals(expression: Any) -> dict[str, list[Interval]]:
-    """Return by path the intervals that have the index value of each document for which the expression holds."""
+    """Return for each restricted path the intervals in which an index has all documents that satisfy `$expr`."""
     found: dict[str, list[Interval]] = {}
     for one in filter(None, _required(expression, {})):
         found[one.path] = intersection(found[one.path], _values(one)) if one.path in found else _values(one)

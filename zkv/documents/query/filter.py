@@ -32,7 +32,7 @@ _ORDER: Final = (
 
 
 class _Place(NamedTuple):
-    """A condition that can give the position. `order` is its place in `_ORDER`."""
+    """A condition that can supply the array index for the positional operator `$`. `order` is its rank in `_ORDER`."""
 
     order: int
     path: str
@@ -40,10 +40,11 @@ class _Place(NamedTuple):
 
 
 class Filter(NamedTuple):
-    """A compiled filter.
+    """A compiled filter. `matches` tests a document.
 
-    `position` returns the place of the array element by which the document matches. The positional operator `$` means
-    this element. It is None if no element decided. `tests_types`: it tells a symbol from a string.
+    `position` returns the index of the array element that made the document match, which the positional operator `$`
+    refers to. It returns None if no element did. `tests_types` says that the filter has `$type` or `$jsonSchema`, so it
+    can tell a BSON symbol from a string.
     """
 
     matches: Callable[[Mapping[str, Any]], bool]
@@ -53,7 +54,7 @@ class Filter(NamedTuple):
 
 
 class _Scope(NamedTuple):
-    """Where a filter stands."""
+    """The surroundings of a filter that is being compiled: its variables, and how deep it is nested."""
 
     variables: Mapping[str, Any]  # of $expr
     depth: int = 0
@@ -69,7 +70,10 @@ class _Scope(NamedTuple):
 
 
 def is_plain(spec: Mapping[str, Any]) -> bool:
-    """Return whether the filter only compares fields with single values. It is valid then."""
+    """Return whether the filter only tests top-level fields for equality with scalars.
+
+    Such a filter is always valid.
+    """
     for path, value in spec.items():
         if type(value) not in _PLAIN or not path or path[0] == "$" or "." in path:
             return False
@@ -175,7 +179,7 @@ def _tests(filters: list[Filter]) -> list[Callable[[Mapping[str, Any]], bool]]:
 
 
 def _all_of(filters: list[Filter]) -> Filter:
-    """All must match."""
+    """Combine filters into one that matches if all of them do."""
     if not filters:
         return _constant(True)
     if len(filters) == 1:

@@ -1,4 +1,4 @@
-"""Which values the documents that a filter finds can have: the basis for the choice of an index."""
+"""Derives from a filter the intervals of values that an index must search. The planner chooses an index by them."""
 
 from collections.abc import Callable, Mapping, Sequence
 from functools import reduce
@@ -45,23 +45,24 @@ _WHOLE_TYPES: Final = frozenset(
 
 
 def intervals(spec: Mapping[str, Any], *, has_arrays: bool = True) -> Ranges:
-    """Return by path the intervals of `index_values` in which each document that matches has a value.
+    """Return for each path the intervals in which every matching document has an index value.
 
-    Paths that the filter does not limit are left out. An array can satisfy two conditions by two elements, so of these
-    only one limits the path, unless no document has an array there (`has_arrays=False`).
+    Paths that the filter does not restrict are left out. An array can satisfy two conditions with two different
+    elements, so only the narrower condition on a path is used. If no document has an array (`has_arrays=False`), the
+    conditions are intersected.
     """
     return _of_filter(spec, _narrower if has_arrays else intersection)
 
 
 def is_wide(found: Sequence[Interval]) -> bool:
-    """Return whether the intervals leave types whole, as those of a negation do. They often have most documents."""
+    """Return whether the intervals cover whole types, as for a negation. They then often contain most documents."""
     if found and (type(found[0].low) is MinKey or type(found[-1].high) is MaxKey):
         return True
     return bool(found) and all((sort_key(one.low), sort_key(one.high)) in _WHOLE_TYPES for one in found)
 
 
 def requires_field(path: str, condition: Any) -> bool:
-    """Return whether the condition holds only if the field exists, whatever its value. That limits no interval."""
+    """Return whether the condition demands that the field exists, by `$exists` or `$type`."""
     if not is_operators(condition) or path.startswith("$") or names_place(path):
         return False
     return "$type" in condition or is_true(condition.get("$exists"))
@@ -91,7 +92,10 @@ def _of_filter(spec: Mapping[str, Any], combine: Combine) -> Ranges:
 
 
 def names_place(path: str) -> bool:
-    """A filter takes a number as a place in an array and as a field, an index only as one of them."""
+    """Return whether a part of the path is a number.
+
+    A filter reads such a part both as an array index and as a field name, but an index has only one of the two.
+    """
     return any(place(part) is not None for part in path.split("."))
 
 
@@ -101,7 +105,7 @@ def _merge(found: Ranges, part: Ranges, combine: Combine) -> None:
 
 
 def _of_any(branches: list[Ranges]) -> Ranges:
-    """Only a path that each branch limits is limited."""
+    """Combine the intervals of the branches of `$or`. A path is restricted only if every branch restricts it."""
     paths = [path for path in branches[0] if all(path in branch for branch in each(branches))]
     return {path: union(interval for branch in branches for interval in branch[path]) for path in paths}
 
@@ -111,7 +115,7 @@ def _narrower(some: list[Interval], others: list[Interval]) -> list[Interval]:
 
 
 def _width(ranges: list[Interval]) -> tuple[bool, bool, int, int]:
-    """Prefer single values, then ranges with two ends that the filter names."""
+    """Return a key that sorts the most selective intervals first: single values, then ranges with two given ends."""
     are_points = all(sort_key(interval.low) == sort_key(interval.high) for interval in each(ranges))
     open_ends = sum(sort_key(end) in _LIMITS_OF_TYPES for interval in each(ranges) for end in interval[:2])
     return not are_points, not are_points and is_wide(ranges), open_ends, len(ranges)
@@ -154,14 +158,17 @@ def _of_operator(name: str, operand: Any, operators: Mapping[str, Any]) -> list[
 
 
 def _satisfying(path: str, condition: Any) -> list[Interval]:
-    """Return index values that only documents have which satisfy the condition. Others may satisfy it, too."""
+    """Return index values that prove that a document satisfies the condition. A negation can skip these values."""
     if not is_operators(condition):
         return []
     return reduce(intersection, [_satisfying_operator(path, *item) for item in condition.items()])
 
 
 def _satisfying_operator(path: str, name: str, operand: Any) -> list[Interval]:
-    """For `a.b`, an index has null also if `a` is `[1]`, where a filter finds no null."""
+    """Do what `_satisfying` does, for one operator.
+
+    Null proves nothing on a dotted path: for `{a: [1]}`, an index on `a.b` has null, but a filter finds no null.
+    """
     if name in RANGES and sort_key(operand)[0] in SCALAR_RANKS:
         return _compared(name, operand) or []
     values = operand if name == "$in" else [operand] if name == "$eq" else []
@@ -173,7 +180,10 @@ def _equal_or_matching(value: Any) -> list[Interval]:
 
 
 def _equal(value: Any) -> list[Interval]:
-    """An index has the elements of an array, each by itself; an empty array counts as missing."""
+    """Return the index values under which a document is found whose field equals the value.
+
+    An index has the single elements of an array, so the first element is searched, too. An empty array is MISSING.
+    """
     if not isinstance(value, list):
         return [point(value)]
     return union([point(value), point(value[0] if value else MISSING)])
@@ -211,9 +221,9 @@ def _next(character: str) -> str:
 
 
 def _of_element(path: str, operand: Mapping[str, Any]) -> list[Ranges]:
-    """One element satisfies all conditions, so each of them limits the path.
+    """Return the intervals for `$elemMatch`. One element must satisfy all its operators, so they are intersected.
 
-    An array in an array is one value of an index, so conditions on its elements do not.
+    An index stores a nested array as one value, so conditions on the elements of that array restrict nothing.
     """
     if is_operators(operand):
         own = {name: value for name, value in operand.items() if name not in ("$elemMatch", "$all")}

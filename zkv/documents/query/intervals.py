@@ -31,7 +31,10 @@ class Interval(NamedTuple):
 
 
 def _start(encoded: bytes, is_included: bool) -> bytes:
-    """Return where the interval starts. Shortened values with the same beginning have an arbitrary order: all count."""
+    """Return the first key of an interval.
+
+    Values that were too long for a key have an arbitrary order after their common prefix, so all of them are included.
+    """
     if not is_exact(encoded):
         return encoded[:EXACT_BYTES_MAX]
     return encoded if is_included else encoded + _AFTER

@@ -26,7 +26,7 @@ class Condition(NamedTuple):
 
 
 class _Step(NamedTuple):
-    """The search from one part of the path on."""
+    """The predicates that search the rest of a path, from one of its parts on, in a document or in an array."""
 
     in_document: Predicate
     in_array: Predicate  # of the documents in the array, and of the place that this part names
@@ -52,10 +52,10 @@ def values_at(document: Mapping[str, Any], path: str) -> list[Any]:
 
 
 def locate(path: str, condition: Condition) -> Locate:
-    """Return a function that finds the place of the element that satisfies the condition.
+    """Return a function that finds the index of the array element by which a document satisfies the condition.
 
-    It is the place in the outermost array on the path whose elements are searched. A place that the path names does not
-    count. If there is none, or only the whole array satisfies the condition, it is None.
+    The index is in the outermost array on the path whose elements are searched. An index that the path itself names
+    does not count. The result is None if there is no such array, or if only the array as a whole matches.
     """
     parts = split(path)
     steps = _steps(parts, condition)

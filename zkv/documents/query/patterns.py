@@ -40,7 +40,7 @@ def pattern_matches(regex: Regex[Any]) -> Predicate:
 
 
 def literal_prefix(regex: Regex[Any]) -> str:
-    """Return a string with which each match starts, or "" if none is known. A match starts where its string does."""
+    """Return a prefix that every matching string must have, as `abc` for `^abc`, or "" if none is known."""
     pattern = regex.pattern
     if not is_string(pattern) or not pattern.startswith("^") or regex.flags & (re.I | re.M | re.X):
         return ""

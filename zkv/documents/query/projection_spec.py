@@ -1,4 +1,4 @@
-"""What a projection asks for: the fields, and the operators on arrays that only queries have."""
+"""Parses the projection of a `find`: its fields, and the array operators `$slice`, `$elemMatch` and `$`."""
 
 from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple
@@ -21,7 +21,7 @@ class Slice(NamedTuple):
 
 
 class Projection(NamedTuple):
-    """A projection. `fields` is the part that the stage $project has, too; without any, all fields stay."""
+    """A parsed projection. `fields` is the part that the stage `$project` can do. If it is empty, all fields stay."""
 
     fields: dict[str, Any]
     slices: list[Slice]

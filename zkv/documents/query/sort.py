@@ -87,7 +87,7 @@ def _single_field(name: str, directed: Direction) -> Key:
 
 
 def _smallest(document: Mapping[str, Any], paths: list[str], directions: list[Direction]) -> tuple[Any, ...]:
-    """Return the first of the document's entries in an index of this order."""
+    """Return the sort key of a document with arrays: its smallest entry in an index of this order."""
     try:
         entries = index_entries(document, paths)
     except DocumentError as error:
@@ -113,7 +113,7 @@ def _unchanged(key: SortKey) -> SortKey:
 
 
 def _reversed(key: SortKey) -> tuple[float, Any]:
-    """Numbers are negated, since this compares faster."""
+    """Return a sort key with the opposite order. Numbers are negated, which compares faster than a wrapper."""
     rank, value = key
     if rank != NUMBER:
         return (-rank, _Descending(value))

@@ -1,4 +1,4 @@
-"""The fields that an upsert takes from its filter."""
+"""Derives the initial document of an upsert from the equality conditions of its filter."""
 
 from collections.abc import Iterator, Mapping
 from typing import Any

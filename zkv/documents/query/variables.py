@@ -1,4 +1,4 @@
-"""The variables of expressions in a query that has none."""
+"""The empty set of variables, for places where expressions may use neither `$$NOW` nor `$rand`."""
 
 from typing import Any, Final
 
@@ -6,7 +6,7 @@ from zkv.documents.errors import Code, DocumentError
 
 
 class _NoVariables(dict[str, Any]):
-    """No variables. An expression that needs the time fails."""
+    """An empty dict of variables that raises DocumentError if an expression asks for `$$NOW` or `$rand`."""
 
     def get(self, name: str, default: Any = None) -> Any:
         """Return the default."""

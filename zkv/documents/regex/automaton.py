@@ -52,7 +52,10 @@ _FOUND: Final = 0  # the part at which the expression has matched
 
 
 class _State(dict[str, "_State"]):
-    """The parts that can match from here, and by the next character the state that follows."""
+    """A state of the automaton: the set of `parts` that are active.
+
+    As a dict, it caches the next state by character.
+    """
 
     def __init__(self, automaton: "Automaton", parts: frozenset[int], previous: str | None) -> None:
         super().__init__()
@@ -71,7 +74,11 @@ class _State(dict[str, "_State"]):
 
 
 class Automaton:
-    """The automaton of one expression."""
+    """Matches one expression as a deterministic automaton whose states are built on demand.
+
+    `_parts` is the nondeterministic automaton. `_states` caches the sets of parts that texts have reached. That cache
+    is dropped when it grows too large, which changes only the speed.
+    """
 
     def __init__(self, node: Node) -> None:
         self._parts: list[_Read | _Check | _Split] = [_Split(())]  # _FOUND
@@ -111,7 +118,10 @@ class Automaton:
         self._hold.add(entries * _ENTRY_BYTES)
 
     def representative(self, character: str) -> str:
-        """Return the first character seen that the expression does not tell from this one."""
+        """Return the first character seen so far that the expression treats exactly like this one.
+
+        Such characters share one computed transition.
+        """
         tick()
         self._count(2)
         if character in (_END, _LAST_NEWLINE):
@@ -193,7 +203,7 @@ class Automaton:
 
 
 def _kind(character: str) -> str:
-    """Return what assertions tell of a character: a newline, a part of a word or another one."""
+    """Return the class of a character as far as assertions care: a newline, a word character, or any other."""
     if character[:1] == "\n":
         return "\n"
     return "a" if _WORD.match(character) else "."

@@ -1,4 +1,4 @@
-"""What is known about an expression without a text: how many steps backtracking can take, and what each match has."""
+"""Analyses a regular expression: how many steps backtracking can take at worst, and which text every match has."""
 
 import math
 from typing import NamedTuple
@@ -74,7 +74,7 @@ def _repeated(cost: Cost, least: int, most: int | None) -> Cost:
 
 
 def length_of(node: Node) -> float:
-    """Return the steps of one way to match, with as few repetitions as possible, in units of a short part."""
+    """Return the length of one match with as few repetitions as possible, in units of `_SHORT` characters."""
     match node:
         case Sequence(items):
             return sum(map(length_of, items)) or 1 / _SHORT

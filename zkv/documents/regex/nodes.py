@@ -4,7 +4,10 @@ from typing import NamedTuple
 
 
 class Character(NamedTuple):
-    """One character of a set, which `source` describes for Python's `re`. `only` is set if the set has no other."""
+    """Matches one character of a set.
+
+    `source` is the set in the syntax of `re`, and `only` its single member, if so.
+    """
 
     source: str
     only: str = ""

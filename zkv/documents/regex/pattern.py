@@ -1,7 +1,8 @@
-"""Regular expressions that cannot hold the process, whatever the expression and the text.
+"""Matches regular expressions without blocking the process, whatever the expression and the text are.
 
-Python's `re` is fast, but some expressions take it years. So it only gets texts that are short enough for the
-expression. For longer ones there is an automaton.
+Python's `re` is fast, but its backtracking can take exponential time. So it only gets texts that are short enough for
+the expression. Longer texts go to an automaton. If the expression needs backtracking and the text could take too many
+steps, the match is refused.
 """
 
 import functools
@@ -25,7 +26,11 @@ OPTIONS = "imsxu"  # u has no effect
 
 
 class Pattern:
-    """A compiled regular expression."""
+    """A compiled regular expression, which chooses for each text between `re` and an automaton.
+
+    `re` is safe for texts shorter than `_length_max`. `_required` is a literal that every match contains, so a long
+    text without it needs no search.
+    """
 
     def __init__(self, pattern: str, options: str) -> None:
         self._node = parse(pattern, options)
@@ -52,9 +57,9 @@ class Pattern:
         return self.searcher()(text)
 
     def searcher(self) -> Callable[[str], bool]:
-        """Return a function that does the same for many texts of a query.
+        """Return a function like `matches` that keeps its automaton, for the many texts of one query.
 
-        It raises `DocumentError` if the expression needs backtracking, and too many steps for a text.
+        That function raises DocumentError if the expression needs backtracking, and a text could take too many steps.
         """
         search, length_max = self._expression.search, self._length_max
         required = self._required
@@ -89,7 +94,7 @@ class Pattern:
         return self._expression
 
     def _longest_text(self) -> int:
-        """Return the length from which on a text can need more than a short time."""
+        """Return the length of text from which `re` could take too many steps."""
         degree = self._cost.work + (not self._is_anchored)  # else a search begins at each character
         if degree <= 1:
             return int(_LINEAR_STEPS_MAX / self._cost.factor)

@@ -46,7 +46,10 @@ def with_cases(ranges: Ranges) -> Ranges:
 
 @functools.cache
 def _cases() -> tuple[list[int], dict[int, list[int]]]:
-    """Return the characters with several cases, and all cases of each. As in PCRE, one never equals two."""
+    """Return the sorted characters that have other cases, and all cases of each.
+
+    As in PCRE, a character never equals a sequence of two, as the German sharp s would equal "ss".
+    """
     groups: dict[str, list[int]] = {}
     for character in map(chr, each(range(_LAST_CASED))):
         folded = character.casefold() if len(character.casefold()) == 1 else character.lower()

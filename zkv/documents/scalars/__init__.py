@@ -1,1 +1,6 @@
-"""Single BSON values as updates and expressions calculate with them: numbers, dates and names of types."""
+"""Helpers for calculating with BSON values, which updates and expressions share.
+
+`numbers` and `sums` do arithmetic with MongoDB's types. `dates` and `time_zones` convert times, and `date_text`,
+`date_spellings` and `written_dates` format and parse them. `sizes` and `depth` measure values for the limits, and
+`types` names them in error messages. The modules can be read in any order.
+"""

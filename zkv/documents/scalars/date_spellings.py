@@ -162,7 +162,7 @@ def _pieces(text: str) -> Iterator[tuple[_Piece, re.Match[str]]]:
 
 
 class _Reader:
-    """Joins the pieces of a text. It can have one day, one time and one zone."""
+    """Combines the recognized pieces of a text into a date. A second day, time or zone is an error."""
 
     def __init__(self, text: str) -> None:
         self.date = WrittenDate(text)

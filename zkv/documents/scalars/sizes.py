@@ -1,7 +1,7 @@
-"""The sizes of computed values, for the meter and its limits.
+"""Measures computed values, for the meter and its limits.
 
-A short expression can double a value again and again. Its parts are then shared, so it is small in memory, but large
-to compare or encode. Sizes here count a part each time that it occurs, and counting stops at a limit.
+A short expression can double a value again and again. The copies share their memory, but comparing or encoding the
+value visits each of them. So a shared part counts each time that it occurs, and counting stops at a limit.
 """
 
 from collections.abc import Callable, Mapping
@@ -47,7 +47,10 @@ class Size:
 
 
 def size_of(value: Any, *, most: float = inf, most_in_memory: float = inf) -> Size:
-    """Return the size, or a part of it that exceeds a given bound. Raises DocumentError if the value is too deep."""
+    """Return the size of a value. Counting stops early once it exceeds `most` as BSON or `most_in_memory`.
+
+    Raises DocumentError if the value is nested too deeply.
+    """
     encoded = in_memory = 0
     level: list[Any] = [value if type(value) is dict else (value,)]
     for _ in range(limits.RESULT_LEVELS_MAX + 1):
@@ -117,21 +120,24 @@ def check_result(document: T) -> T:
 
 
 def hold(value: Any) -> Hold | None:
-    """Count a value for the process while the result exists. Raises DocumentError."""
+    """Return a Hold for the memory of a value, or None if its type has a small, fixed size. Raises DocumentError."""
     if type(value) in _ENCODED_BYTES:
         return None
     return Hold(size_of(value, most_in_memory=WORK_BYTES_MAX).in_memory)
 
 
 def check_string_size(characters: int) -> None:
-    """Refuse a string before it is made."""
+    """Raise DocumentError if a string of this length would be too large. Call it before building the string."""
     if characters > limits.STRING_BYTES_MAX:
         message = f"a string of {characters} characters is too large. It may have {limits.STRING_BYTES_MAX}."
         raise DocumentError(message, Code.BSONObjectTooLarge)
 
 
 def check_array_size(name: str, values: int, value_bytes: int = 0) -> None:
-    """Refuse an array before it is made. `value_bytes`: the memory for each new value in it, which is counted."""
+    """Raise DocumentError if an array would have too many values. Call it before building the array.
+
+    It also counts `value_bytes` of memory for each value.
+    """
     if values > limits.ARRAY_VALUES_MAX:
         message = f"{name} would use too much memory: {values} values. It may have {limits.ARRAY_VALUES_MAX}."
         raise DocumentError(message, Code.ExceededMemoryLimit)
@@ -139,7 +145,7 @@ def check_array_size(name: str, values: int, value_bytes: int = 0) -> None:
 
 
 def produced(value: Any) -> Any:
-    """Return the result of an operator, after a tick. It counts as new, without the values in it."""
+    """Tick, count the result of an operator as newly allocated, and return it. The values inside it are not counted."""
     meter = CURRENT.get()
     if type(value) is str:
         meter.grow(_text_bytes(value))
@@ -154,7 +160,7 @@ def produced(value: Any) -> Any:
 
 
 class Loop:
-    """Lowers the count of the meter to what a loop still uses of all that it has allocated."""
+    """Keeps the meter's count realistic in a loop such as `$reduce`, whose temporary values are freed as it runs."""
 
     __slots__ = ("_meter", "_next", "_start")
 
@@ -164,7 +170,7 @@ class Loop:
         self._next = self._start + _SLACK_BYTES
 
     def keeps(self, value: Any) -> None:
-        """Tick. Of what the loop has allocated, only parts of this value are in use."""
+        """Tick, and declare that of all that the loop has allocated, only `value` is still in use."""
         meter = self._meter
         if meter.used > self._next:
             kept = _at_most(value, meter.used - self._start)
@@ -182,10 +188,11 @@ def _at_most(value: Any, allocated: int) -> int:
 
 
 def metered(function: Callable[[Any, Any], T], *, is_test: bool = False) -> Callable[[Any, Any], T]:
-    """Return the function as an evaluation: what it allocates is free at its end, apart from its result.
+    """Wrap a function so that the memory which it allocates is released from the count when it returns.
 
-    The result counts for the evaluation around this one. Without one, it counts for the process until the next call.
-    Whatever keeps it longer must count it. `is_test`: the caller drops the result, so that a cached test keeps nothing.
+    Only its result stays counted. Within another evaluation, the result counts for that one. At the top level, it
+    counts for the process until the next call, and code that keeps it longer must count it itself. With `is_test`, the
+    caller drops the result, so nothing stays counted for a cached filter.
     """
     last: list[Hold | None] = [None]
 

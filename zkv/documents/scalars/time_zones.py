@@ -45,7 +45,7 @@ def utc_ms(local: datetime.datetime) -> int:
 
 
 def last_utc_ms(local: datetime.datetime) -> int:
-    """Return the same, but the second time if clocks show `local` twice because they are put back."""
+    """Return the time at which clocks show `local`. If they show it twice at the end of summer time, the later one."""
     return max(utc_ms(local), utc_ms(local.replace(fold=1)))
 
 

@@ -1,7 +1,8 @@
-"""The parts that the text of a date names, and the moment that they mean.
+"""Collects the parts that a parser has found in the text of a date, and computes the time that they mean.
 
-A text has one of three outcomes: a moment; `UNREADABLE` if MongoDB cannot read it either, which `onError` catches; or
-`NotImplemented` if MongoDB reads it and zkv does not, which `onError` does not catch.
+Parsing has one of three outcomes. Normally it gives a time. If MongoDB cannot read the text either, the error is
+`UNREADABLE`, which `onError` catches. If only zkv cannot read it, the error is `NotImplemented`, which `onError` does
+not catch, so that no result silently differs from MongoDB's.
 """
 
 import calendar
@@ -74,11 +75,14 @@ def unsupported(text: str, what: str) -> DocumentError:
 
 
 class WrittenDate:
-    """What has been read of a text. All methods raise DocumentError.
+    """The parts of a date that have been parsed from a text so far. All methods can raise DocumentError.
 
-    `numbers` has the parts by the letters of a format: Y, m, d, H, M, S, L, and V and u for a week of the year Y.
-    `offset_s`: of a zone in the text. `weekday`: a named one, from 0 for Monday.
-    `refused`: what the text has that is not supported. It counts only if the rest is a date.
+    Fields:
+
+    - `numbers`: the parts by their format letters: Y, m, d, H, M, S and L, and V and u for an ISO week and its day.
+    - `offset_s`: the offset from UTC, if the text has a zone.
+    - `weekday`: a weekday that the text names, with 0 for Monday.
+    - `refused`: a feature of the text that zkv does not support. It is reported only if the rest is a valid date.
     """
 
     def __init__(self, text: str) -> None:
@@ -89,7 +93,11 @@ class WrittenDate:
         self.refused = ""
 
     def add(self, parts: Mapping[str, str | None]) -> None:
-        """Take the groups of a match. Beside those of `numbers`: b for a month's name, z for a zone, Z for minutes."""
+        """Store the named groups of a regex match.
+
+        The names are the letters of `numbers`, or b for the name of a month, z for a zone, and Z for an offset in
+        minutes.
+        """
         for name, part in parts.items():
             if part is None:
                 continue
@@ -103,7 +111,7 @@ class WrittenDate:
                 self.numbers[name] = int(part[:3].ljust(3, "0") if name == "L" else part)
 
     def moment_ms(self, zone: str | None) -> int:
-        """Return the time since 1970. `zone`: that of a text without its own."""
+        """Return the date in milliseconds since 1970. `zone` applies if the text has no zone of its own."""
         place = time_zone(zone or "UTC")
         if self.weekday is not None and "V" in self.numbers:
             self.refused = "a week and the name of a weekday"
@@ -145,7 +153,10 @@ class WrittenDate:
             raise unsupported(self.text, "a year outside 1 to 9999") from None
 
     def _later_days(self, date: datetime.datetime) -> int:
-        """A weekday means the first such day from the date on. The first week of a year is that of January 4."""
+        """Return the days to add for a day of the year, a weekday or an ISO week.
+
+        A weekday means the first such day on or after the date. Week 1 is the week that contains January 4.
+        """
         days = self.numbers.get("j", 1) - 1
         if self.weekday is not None:
             days += (self.weekday - date.weekday()) % 7

@@ -32,9 +32,10 @@ Disk = Callable[[], File]  # creates a file
 
 
 class SpillFile:
-    """Values that were written once. The file is deleted with this object. All methods raise DocumentError.
+    """An append-only temporary file of values, which is deleted with this object. Its methods raise DocumentError.
 
-    The format is `pickle`, because BSON has no sort keys and no missing values. No other process writes the file.
+    The format is `pickle`, because BSON cannot hold sort keys or missing values. That is safe because no other process
+    writes the file.
     """
 
     _file: File | None = None

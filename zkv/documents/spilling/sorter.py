@@ -23,14 +23,15 @@ _ENTRY_BYTES: Final = 2 * OBJECT_BYTES  # of an entry and its key
 
 
 def measured(value: Any) -> Size:
-    """Return the size of a value, or a part of it that no process could keep."""
+    """Return the size of a value. Counting stops once it exceeds what any operation may keep in memory."""
     return size_of(value, most_in_memory=WORK_BYTES_MAX)
 
 
 class Run:
-    """Sorted entries in a file, in chunks. `chunk_bytes`: the memory for the largest one.
+    """A sorted sequence of entries in a temporary file, which is read one chunk at a time.
 
-    `is_searched`: the last key of each chunk stays in memory, for `find`.
+    `chunk_bytes` is the memory that the largest chunk needs. With `is_searched`, the last key of each chunk stays in
+    memory, so that `find` can do a binary search.
     """
 
     def __init__(self, file: SpillFile, entries: Iterable[Entry], *, is_searched: bool = False) -> None:
@@ -74,9 +75,11 @@ def _chunks(entries: Iterable[Entry], chunk_bytes: int) -> Iterator[tuple[list[E
 
 
 class Sorter(Generic[T]):
-    """Items in the order of their keys. `most`: only the first so many are needed. `count`: how many were added.
+    """Collects items with `add`, and then yields them once in the order of their keys. Equal keys keep their order.
 
-    Without a `disk`, `add` raises DocumentError with the text `refusal` above limits.STAGE_BYTES_MAX.
+    Items stay in memory up to SPILL_BYTES, and are then written to the `disk` as a sorted run. Without a disk, `add`
+    raises DocumentError with the text `refusal` above STAGE_BYTES_MAX. If `most` is set, only that many of the first
+    items are needed, and others are dropped early. `count` is the number of all items that were added.
     """
 
     def __init__(
@@ -116,7 +119,7 @@ class Sorter(Generic[T]):
         self._clear()
 
     def searchable(self) -> Run:
-        """Return all items in a file, in place of `items`."""
+        """Write all items into one Run that can be searched by key. Call this instead of `items`."""
         assert self._disk is not None
         run = Run(SpillFile(self._disk), self._sorted(), is_searched=True)
         self._clear()

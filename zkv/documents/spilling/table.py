@@ -13,7 +13,11 @@ _KEY_BYTES: Final = OBJECT_BYTES + VALUE_BYTES
 
 
 class Table:
-    """First all values are added, then they are searched. Each has an id; the ids ascend in the order of `add`."""
+    """Maps sort keys to values, for joins. A value can have several keys, and a key several values.
+
+    All values must be added before the first search. `find` returns ids, which ascend in the order of `add`. Above
+    SPILL_BYTES, the values move to a temporary file, and an id is then a place in that file.
+    """
 
     def __init__(self, disk: Disk | None) -> None:
         self._disk = disk
@@ -26,7 +30,7 @@ class Table:
 
     @property
     def is_in_memory(self) -> bool:
-        """Whether `value` returns objects that the table counts, and no copies."""
+        """Whether the values are still in memory. If not, `value` returns copies, which the caller must count."""
         return self._file is None
 
     def add(self, value: Any, keys: Collection[Any]) -> bool:

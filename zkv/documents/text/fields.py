@@ -1,4 +1,4 @@
-"""The strings of a document that a text index has, and the score of each of their terms."""
+"""Finds the strings of a document that a text index covers, and computes the score of each of their terms."""
 
 from collections import Counter
 from collections.abc import Iterator, Mapping
@@ -24,7 +24,7 @@ class Text(NamedTuple):
 
 
 class TextFields:
-    """What a text index with these options reads of a document."""
+    """The fields, weights and language of one text index. It extracts the indexed strings from documents."""
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         self.language = language_named(options["default_language"]) or ""

@@ -24,9 +24,10 @@ class _Parts(NamedTuple):
 
 
 class TextSearch(dict[str, Any]):
-    """The operand of `$text` in a query. It can test documents after the planner has called `use`.
+    """The parsed operand of `$text`. It can test documents once the planner has called `use` with the text index.
 
-    `terms`: each match has one of them in the index. `adds_score`: the documents must get `SCORE_FIELD`.
+    Every matching document has at least one of `terms` in the index. `adds_score` says that a pipeline needs the score,
+    so the documents must get the field `SCORE_FIELD`.
     """
 
     def __init__(self, operand: object) -> None:
@@ -38,7 +39,7 @@ class TextSearch(dict[str, Any]):
         self._wanted, self._excluded = _parse(self["$search"])
 
     def use(self, fields: TextFields) -> None:
-        """Search these fields."""
+        """Bind the search to the fields of a text index, and compute its terms, by default in the index's language."""
         language = language_named(self.get("$language", "")) or fields.language
         wanted, excluded = " ".join(self._wanted.words), " ".join(self._excluded.words)
         self.terms = sorted(set(terms(wanted, language)))
@@ -139,7 +140,10 @@ def _checked(operand: object) -> Mapping[str, Any]:
 
 
 def _parse(search: str) -> tuple[_Parts, _Parts]:
-    """What is wanted and what is excluded. A `-` after a space excludes all up to the next space outside a phrase."""
+    """Split a search string into the wanted and the excluded words and phrases.
+
+    A `-` after a space excludes everything up to the next space that is not within a quoted phrase.
+    """
     wanted, excluded = _Parts([], []), _Parts([], [])
     is_negated = False
     phrase_start: int | None = None

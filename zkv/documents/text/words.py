@@ -35,7 +35,7 @@ _STEMMED_LENGTH: Final = 1_000  # a longer word is its own stem: a stemmer canno
 
 
 class Sensitivity(NamedTuple):
-    """Which differences count. In an index, none does."""
+    """Whether a search distinguishes case and diacritics. The terms in an index distinguish neither."""
 
     case: bool = False
     diacritics: bool = False
@@ -74,7 +74,7 @@ def terms(
 
 
 def comparable(text: str, language: str, sensitivity: Sensitivity) -> str:
-    """Return the text without the differences that do not count."""
+    """Return the text in lower case and without diacritics, except for what `sensitivity` distinguishes."""
     parts = []
     for start in range(0, len(text), _TICK_CHARACTERS):
         tick()

@@ -1,4 +1,4 @@
-"""What an operator does with one value, apart from where in the document the value is."""
+"""Defines `Modifier`: the change that an update operator makes to one value, wherever that value is."""
 
 from collections.abc import Callable, Mapping
 from enum import Enum
@@ -9,7 +9,7 @@ from zkv.documents.scalars.types import shown
 
 
 class Situation(NamedTuple):
-    """The update of one document."""
+    """What a modifier may know about the document that is being updated. `is_insert` is true for a new upsert."""
 
     document: Mapping[str, Any]  # before the update
     environment: Environment

@@ -20,7 +20,10 @@ Branch = dict[str, "Branch | Modifier"]
 
 
 def build_tree(modifiers: Collection[tuple[Path, Modifier]], conflict: str) -> Branch:
-    """Return the tree of all modifiers. Two for one value, or for a value and a part of it, conflict."""
+    """Arrange the modifiers in a tree by their paths.
+
+    If two paths are equal, or one is a prefix of the other, this raises DocumentError with the message `conflict`.
+    """
     root: Branch = {}
     for path, modifier in _paced(modifiers):
         _insert(root, path, modifier, conflict)
@@ -43,7 +46,7 @@ def _insert(branch: Branch, path: Path, modifier: Modifier, conflict: str) -> No
 
 
 def _child(branch: Branch, path: Path, depth: int, conflict: str) -> Branch:
-    """Return the branch. `$[]` and `$[name]` exclude other names in the same place."""
+    """Return the branch, after checking that it does not mix `$[]` or `$[name]` with ordinary names."""
     if branch and is_array_filter(next(iter(branch))) != is_array_filter(path[depth]):
         raise _conflict(path, depth, conflict)
     return branch

@@ -45,9 +45,10 @@ _DYNAMIC_CONFLICT = "Update created a conflict at '{path}'"
 
 
 class Targets(NamedTuple):
-    """Where the operators of an update apply in one document.
+    """The places in one document to which the operators of an update apply.
 
-    `selections`: the arrays of which `$[]` or a filter selects several elements.
+    `tree` has their paths, with `$` and `$[]` resolved. `selections` has the paths of the arrays in which `$[]` or an
+    array filter selects more than one element.
     """
 
     tree: Branch

@@ -1,6 +1,6 @@
-"""The order of values in the collation of the running query. `order` has that of stored keys, without a collation.
+"""Compares values under the collation of the running query, which `collation.scopes` has made current.
 
-Code that compiles or evaluates a query compares with these functions. `collation.scopes` sets the collation around it.
+Code that compiles or evaluates a query uses these functions. Those of `order` ignore collations, as stored keys do.
 """
 
 from collections.abc import Callable, Collection
@@ -18,18 +18,18 @@ FOLD: Final[ContextVar[Fold | None]] = ContextVar("fold", default=None)  # None:
 
 
 def sort_key(value: object) -> SortKey:
-    """See `order.sort_key`."""
+    """Return a key that compares as the value does under the current collation."""
     fold = FOLD.get()
     return order.sort_key(value if fold is None else fold(value))
 
 
 def sort_keys(values: Collection[Any]) -> tuple[SortKey, ...]:
-    """See `order.sort_keys`."""
+    """Return the sort key of each value under the current collation."""
     return order.sort_keys(_folded(values))
 
 
 def in_order(values: Collection[T], by: Collection[Any], *, reverse: bool = False) -> list[T]:
-    """See `order.in_order`."""
+    """Return `values` sorted by the corresponding items of `by`, under the current collation."""
     return order.in_order(values, _folded(by), reverse=reverse)
 
 

@@ -1,4 +1,4 @@
-"""The values by which an index or a sort finds a document."""
+"""Computes the values under which a document appears in an index. Sorts use the same values."""
 
 from collections.abc import Mapping, Sequence
 from typing import Any
@@ -26,7 +26,10 @@ def index_values(document: Mapping[str, Any], path: str) -> list[Any]:
 
 
 def _entries(document: Mapping[str, Any], paths: list[list[str] | None], found: list[Any]) -> list[tuple[Any, ...]]:
-    """Follow the paths up to the first array. A path that is None has its value already."""
+    """Return the entries for the rest of the paths, with one for each element if they reach an array.
+
+    A path that is None is finished, and has its value in `found`.
+    """
     found = found.copy()
     arrays: dict[int, list[Any]] = {}
     rest: list[list[str] | None] = [None] * len(paths)

@@ -1,4 +1,4 @@
-"""Values as bytes that sort as the values do: parts of the keys of documents and of index entries."""
+"""Encodes BSON values as bytes that sort as the values do, for the row keys of documents and index entries."""
 
 import hashlib
 import math
@@ -102,7 +102,7 @@ def _string(value: str) -> bytes:
 
 
 def _number(value: Any) -> bytes:
-    """Return the greatest double that is not above the number, and what is left of the number."""
+    """Encode a number as the greatest double that is not above it, followed by the remainder if there is one."""
     if value is order.NAN:
         return bytes(9)
     nearest = _nearest_double(value)

@@ -1,4 +1,8 @@
-"""`{$meta: NAME}` in a pipeline: the documents carry the value as a field, up to the last stage that uses it."""
+"""Implements `{$meta: NAME}` in pipelines, for text scores and distances.
+
+Documents carry the value in a hidden field. The stages are rewritten to read and preserve that field, and an `$unset`
+removes it after the last stage that needs it.
+"""
 
 from collections.abc import Mapping
 from typing import Any, Final
@@ -19,7 +23,7 @@ _OF_SAME_DOCUMENT: Final = ("allOf", "anyOf", "oneOf", "not")
 
 
 class Metadata:
-    """One kind of metadata. `what` names it in an error. `field`: where the documents carry it."""
+    """Rewrites stages for one kind of `$meta` value. `field` is its hidden field, and `what` names it in errors."""
 
     def __init__(self, name: str, what: str) -> None:
         self.field = f"zkv:{name}"
@@ -28,7 +32,10 @@ class Metadata:
         self._path = f"$$ROOT.{self.field}"  # `$let` and `$redact` can change `$$CURRENT`
 
     def is_used(self, spec: Any) -> bool:
-        """Return whether a sort, a projection or a stage needs it. Pipelines on other collections have their own."""
+        """Return whether a sort, projection or stage uses this value.
+
+        Pipelines on other collections are not searched.
+        """
         if isinstance(spec, list):
             return any(map(self.is_used, each(spec)))
         if not isinstance(spec, Mapping) or "$literal" in spec:
@@ -37,11 +44,11 @@ class Metadata:
         return spec == self.operator or any(map(self.is_used, inner))
 
     def unavailable(self) -> DocumentError:
-        """Return the error for a use without a source."""
+        """Return the error for a query that asks for this value where nothing provides it."""
         return DocumentError(f"query requires {self._what} metadata, but it is not available", 40218)
 
     def stages(self, stages: Stages) -> Stages:
-        """Return the stages for documents with the field. Their results lack it. Raises DocumentError."""
+        """Rewrite the stages to use the hidden field, and to remove it after its last use. Raises DocumentError."""
         end = max((place for place, (name, spec) in enumerate(stages, 1) if self.is_used({name: spec})), default=0)
         if any(name in _LOSING for name, _ in stages[: max(end - 1, 0)]):
             raise self.unavailable()
@@ -51,11 +58,11 @@ class Metadata:
         return [*changed, ("$unset", self.field), *stages[end:]]
 
     def sort(self, sort: Spec) -> Spec:
-        """Return the order for documents with the field. The greatest value comes first."""
+        """Rewrite a sort order so that `$meta` sorts by the hidden field, in descending order."""
         return dict((self.field, -1) if way == self.operator else (path, way) for path, way in sort.items())
 
     def expression(self, spec: Any) -> Any:
-        """Return the expression for documents with the field."""
+        """Rewrite an expression so that `$meta` reads the hidden field, and `$$ROOT` and `$$CURRENT` lack it."""
         if isinstance(spec, list):
             return [self.expression(item) for item in each(spec)]
         if isinstance(spec, str):
@@ -72,7 +79,7 @@ class Metadata:
         return without if variable == "$$ROOT" else {"$cond": [is_document, without, variable]}
 
     def _argument(self, name: str, spec: Any) -> Any:
-        """The argument of a stage or an operator, or the value of a field."""
+        """Rewrite the argument of the stage or operator `name`, or the value of a field."""
         changed = self.expression(_own_part(name, spec))
         if not isinstance(spec, Mapping):
             return changed
@@ -81,7 +88,10 @@ class Metadata:
         return {**spec, **changed} if name in _JOINS else changed
 
     def _filter(self, spec: Any) -> Any:
-        """Only `$expr` has expressions. A filter with `$text` runs before the documents get the field."""
+        """Rewrite each `$expr` in a filter.
+
+        A filter with `$text` is unchanged, since it runs before the field exists.
+        """
         if not isinstance(spec, Mapping) or "$text" in spec:
             return spec
         if _sees_all_fields(spec.get("$jsonSchema")):

@@ -58,7 +58,11 @@ _REGEX_FLAGS = ((re.I, "i"), (re.L, "l"), (re.M, "m"), (re.S, "s"), (re.U, "u"),
 
 @dataclass(frozen=True, slots=True)
 class Verbatim:
-    """A stored value whose BSON type and bytes differ from those of `decoded`."""
+    """A stored value that `bson` cannot decode without loss, such as a symbol or undefined.
+
+    `decoded` is the nearest Python value. `kind` and `content` are the BSON type and the original bytes, so the value
+    can be written back unchanged.
+    """
 
     decoded: object
     kind: int
@@ -163,7 +167,10 @@ def _decimal(value: Decimal128) -> SortKey:
 
 
 def _of_container(value: Any) -> SortKey:
-    """The key of an object or an array counts for the meter while it grows: shared parts are written out in it."""
+    """Return the sort key of an object or array.
+
+    Its memory is metered while it is built, because parts that the value shares are repeated in the key.
+    """
     meter = CURRENT.get()
     used = meter.used
     try:
@@ -178,7 +185,7 @@ def sort_keys(values: Collection[Any]) -> tuple[SortKey, ...]:
 
 
 def in_order(values: Collection[T], by: Collection[Any], *, reverse: bool = False) -> list[T]:
-    """Return the values in the order of those in `by`, which has one for each. Equal ones keep their order."""
+    """Return `values` sorted by the corresponding items of `by`. The sort is stable."""
     meter = CURRENT.get()
     used = meter.used
     try:

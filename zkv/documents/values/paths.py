@@ -35,7 +35,7 @@ def place(part: str) -> int | None:
 
 
 def position(digits: str) -> int:
-    """Return the number. All that are beyond any array are the same."""
+    """Convert the digits of a path to an array index. All numbers too large for any array give the same result."""
     digits = digits.lstrip("0")
     return int(digits or "0") if len(digits) < _DIGITS else 10**_DIGITS
 

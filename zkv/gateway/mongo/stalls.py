@@ -18,7 +18,7 @@ class Stalls:
 
     @property
     def count(self) -> int:
-        """The number of stalls so far, including one that has ended but was not followed by a `beat` yet."""
+        """The number of stalls so far, including one that no `beat` has followed yet."""
         return self._ended + (self._beat_s is not None and machine.monotonic_s() >= self._beat_s + limits.STALL_S)
 
     def beat(self) -> None:

@@ -1,4 +1,4 @@
-"""`$geoNear`: the documents of a query with `$near`, and their distances."""
+"""The stage `$geoNear`, which runs a `$near` query and adds the distance to each document."""
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, Final, NamedTuple, cast
@@ -39,7 +39,11 @@ _DISTANCE: Final = Metadata("geoNearDistance", "$geoNear distance")
 
 
 class GeoNear(NamedTuple):
-    """A checked stage. `operands`: of `near` and the limits. `test`: the query, if the store cannot test all of it."""
+    """A checked `$geoNear` stage.
+
+    `operands` has the compiled `near`, `minDistance` and `maxDistance`. `test` is the stage's `query` if that has an
+    `$expr`, which the store's query leaves out.
+    """
 
     spec: Mapping[str, Any]
     operands: Mapping[str, Evaluate]
@@ -98,9 +102,9 @@ def parse_geo_near(spec: Any, scope: Scope) -> GeoNear:
 
 
 def with_distances(stages: ParsedStages) -> ParsedStages:
-    """Return the stages of a pipeline with a field for `{$meta: "geoNearDistance"}`. Raises DocumentError.
+    """Rewrite a pipeline that uses `{$meta: "geoNearDistance"}`, so that documents carry the distance in a field.
 
-    `$geoNear` adds that field if it has an option of the same name.
+    An internal option with the name of that field tells `$geoNear` to add it. Raises DocumentError.
     """
     if not any(_DISTANCE.is_used({name: spec}) for name, spec in stages):
         return stages
@@ -111,7 +115,7 @@ def with_distances(stages: ParsedStages) -> ParsedStages:
 
 
 def leading_near(stages: ParsedStages, scope: Scope, variables: Variables) -> Find:
-    """Return the query for valid stages that begin with `$geoNear`. All of them remain."""
+    """Return the store's query for a valid pipeline that begins with `$geoNear`. All stages must still run."""
     (_, spec), *rest = stages
     stage = parse_geo_near(spec, scope)
     is_limited = stage.test is None and bool(rest) and rest[0][0] == "$limit"
@@ -119,7 +123,10 @@ def leading_near(stages: ParsedStages, scope: Scope, variables: Variables) -> Fi
 
 
 class _OfOtherCollection(Step):
-    """Within another stage, the point can differ for each run. So the step takes no documents, and reads its own."""
+    """Runs `$geoNear` inside a `$lookup` or `$unionWith`.
+
+    The point can differ for each run, so this step ignores its input and sends its own query.
+    """
 
     is_full = True
     waits = True
@@ -136,7 +143,7 @@ class _OfOtherCollection(Step):
 
 
 def _compile_geo_near(spec: Any, scope: Scope) -> Stage:
-    """In the outermost pipeline, the store has set `key`, and reads the documents of `GeoNear.find`."""
+    """Compile the stage. At the top level, the store has set `key` and runs the query, so this only adds fields."""
     stage, name = parse_geo_near(spec, scope), scope.collection
     if not scope.within:
         results = cast(Callable[..., Iterable[Document]], stage.results)  # no Wait comes in

@@ -1,4 +1,4 @@
-"""The stages that make one document of several: `$group`, `$bucket`, `$count` and their kin."""
+"""The stages that combine many documents into one, such as `$group`, `$bucket` and `$count`."""
 
 import bisect
 import itertools
@@ -40,9 +40,10 @@ _Row = tuple[Any, list[Any]]  # of a document: the identifier of its group, and 
 
 
 class Groups(Step):
-    """Gives a document for each value of `identify`. A missing value is null.
+    """Groups documents by the value of `identify`, and returns one document for each group. A missing value is null.
 
-    When the groups fill their memory, the rows of new groups are sorted on disk. When they have doubled it, all are.
+    Groups are accumulated in memory until they reach SPILL_BYTES. After that, the values for new groups go to an
+    external sort, and `finish` accumulates them one group at a time. At twice that size, the values for all groups do.
     """
 
     def __init__(self, identify: Evaluate, fields: Mapping[str, Field], context: Context) -> None:
@@ -119,7 +120,7 @@ def _compile_group(spec: Any, scope: Scope) -> Stage:
 
 
 def _compile_identifier(spec: Any, scope: Scope) -> Evaluate:
-    """Return the expression for `_id`. In an object with a single field, a missing value is null as well."""
+    """Compile the `_id` of `$group`. If it is an object with a single field, a missing value becomes null."""
     value = scope.compile(spec)
     if not isinstance(spec, Mapping) or len(spec) != 1 or _is_expression(spec):
         return value
@@ -289,7 +290,7 @@ class _EqualBuckets(Step):
         return ()
 
     def finish(self) -> Iterator[Document]:
-        """The limit of a bucket is the least value of the next one. That of the last bucket is its greatest value."""
+        """Yield the buckets. The `max` of each is the `min` of the next, or for the last its own greatest value."""
         size, left = max(1, int(self._found.count / self._count + 0.5)), self._count
         members: Sorter[Document] = Sorter(self._context.disk, SORT_MEMORY)
         least = last = None

@@ -1,4 +1,4 @@
-"""The stages with pipelines inside, and those that read other collections."""
+"""The stages that read other collections or contain pipelines, such as `$lookup`, `$unionWith` and `$facet`."""
 
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from itertools import islice, takewhile
@@ -106,7 +106,7 @@ def _compile_lookup(spec: Any, scope: Scope) -> Stage:
 
 
 def _unwinds(name: str, spec: Any, path: str) -> bool:
-    """Return whether the stage gives the same for an array at the path as for several arrays with its elements."""
+    """Return whether this next stage is an `$unwind` of the joined array, which then need not be built whole."""
     if isinstance(spec, Mapping) and "includeArrayIndex" not in spec:
         spec = spec.get("path")
     return name == "$unwind" and spec == f"${path}"
@@ -141,7 +141,7 @@ def _collected(items: Iterable[Item], memory: Memory) -> Generator[Wait, None, l
 
 
 class _SameForAll(Step):
-    """A `$lookup` that does not depend on the document."""
+    """A `$lookup` whose result does not depend on the input document, so it runs only once."""
 
     waits = True
 
@@ -159,7 +159,7 @@ class _SameForAll(Step):
 
 
 class _Wanted(NamedTuple):
-    """A document, its variables of `let`, and the values that it joins."""
+    """An input document of a join, with its `let` variables and the values to search for."""
 
     document: Document
     variables: dict[str, Any]
@@ -167,9 +167,10 @@ class _Wanted(NamedTuple):
 
 
 class _Lookup(NamedTuple):
-    """A `$lookup`. `inner`: its pipeline, without what the query does.
+    """A compiled `$lookup`. `inner` is its pipeline, without the stages that the query replaces.
 
-    `is_unwound`: an `$unwind` follows. Then each result goes on alone, so that there can be any number.
+    `is_unwound` says that an `$unwind` of the result follows. Each match is then passed on in a document of its own, so
+    the number of matches is not limited by memory.
     """
 
     target: list[str]
@@ -257,7 +258,7 @@ class _Graph(NamedTuple):
 
 
 class _InBatches(Step):
-    """Reads the foreign documents for several documents at once. The batches grow while those fit into memory."""
+    """Runs a join for a batch of input documents at a time. The batch size grows while the matches fit into memory."""
 
     waits = True
 
@@ -368,7 +369,7 @@ def _compile_union(spec: Any, scope: Scope) -> Stage:
 
 
 class _Appended(Step):
-    """Passes all documents on, and then gives others."""
+    """Passes its input on, and then appends further documents, as `$unionWith` and `$documents` do."""
 
     waits = True
 

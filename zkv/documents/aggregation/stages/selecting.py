@@ -75,7 +75,7 @@ def check_sort(spec: Any) -> Mapping[str, Any]:
 
 
 class Sorted(Step):
-    """Gives the documents in the order of their keys. `most`: only the first so many."""
+    """Sorts documents by `key`. If `most` is set, it keeps only that many of the first."""
 
     def __init__(self, key: Callable[[Document], Any], context: Context, most: int | None = None) -> None:
         self._key = key

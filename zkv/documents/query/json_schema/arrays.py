@@ -1,4 +1,4 @@
-"""Keywords on arrays."""
+"""Compiles the keywords of a JSON schema that restrict arrays."""
 
 import operator
 from typing import Any
@@ -10,7 +10,7 @@ from zkv.documents.values.order import sort_keys
 
 
 def has_items(keyword: str, operand: Any, spec: Spec) -> Rule:
-    """`minItems` and `maxItems`."""
+    """Compile `minItems` or `maxItems`, which bound the length of an array."""
     count = size(keyword, operand)
     fits = operator.ge if keyword == "minItems" else operator.le
 
@@ -24,7 +24,7 @@ def has_items(keyword: str, operand: Any, spec: Spec) -> Rule:
 
 
 def has_unique_items(keyword: str, operand: Any, spec: Spec) -> Rule:
-    """`uniqueItems`."""
+    """Compile `uniqueItems`, which forbids equal elements in an array."""
     is_required = typed(keyword, operand, bool, "a boolean")
 
     def rule(value: Any) -> Document | None:
@@ -66,7 +66,7 @@ def items_match(keyword: str, operand: Any, spec: Spec, compile_spec: Compile) -
 
 
 def additional_items(keyword: str, operand: Any, spec: Spec) -> Rule:
-    """`additionalItems` is a part of `items`."""
+    """Check the operand of `additionalItems`. Its rule accepts everything, because `items_match` enforces it."""
     if not isinstance(operand, bool | dict):
         raise DocumentError(f"$jsonSchema keyword '{keyword}' must be either an object or a boolean", Code.TypeMismatch)
     return lambda value: None

@@ -51,7 +51,7 @@ def _compile(spec: Any) -> Schema:
 
 
 def _combined(keyword: str, operand: Any, spec: Spec, compile_spec: Compile) -> Rule:
-    """`allOf`, `anyOf` and `oneOf`."""
+    """Compile `allOf`, `anyOf` or `oneOf`: a value must match all, at least one, or exactly one of the schemas."""
     schemas = [compile_spec(one) for one in typed(keyword, operand, list, "an array")]
     if not schemas:
         raise DocumentError(f"$jsonSchema keyword '{keyword}' must be a non-empty array", Code.FailedToParse)
@@ -73,7 +73,7 @@ def _combined(keyword: str, operand: Any, spec: Spec, compile_spec: Compile) -> 
 
 
 def _negated(keyword: str, operand: Any, spec: Spec, compile_spec: Compile) -> Rule:
-    """`not`."""
+    """Compile `not`: a value must not match the schema."""
     schema = compile_spec(typed(keyword, operand, dict, "an object"))
     return lambda value: None if schema(value) else {"operatorName": keyword, "reason": "child expression matched"}
 

@@ -1,4 +1,4 @@
-"""Keywords on objects."""
+"""Compiles the keywords of a JSON schema that restrict objects."""
 
 import operator
 from collections.abc import Callable, Mapping
@@ -14,7 +14,7 @@ _Pattern = tuple[str, Callable[[object], bool], Schema]
 
 
 def requires(keyword: str, operand: Any, spec: Spec) -> Rule:
-    """`required`."""
+    """Compile `required`, which lists the fields that an object must have."""
     names = _names(keyword, operand)
 
     def rule(value: Any) -> Document | None:
@@ -28,7 +28,7 @@ def requires(keyword: str, operand: Any, spec: Spec) -> Rule:
 
 
 def has_properties(keyword: str, operand: Any, spec: Spec) -> Rule:
-    """`minProperties` and `maxProperties`."""
+    """Compile `minProperties` or `maxProperties`, which bound the number of fields of an object."""
     count = size(keyword, operand)
     fits = operator.ge if keyword == "minProperties" else operator.le
 

@@ -13,7 +13,7 @@ Spec = Mapping[str, Any]
 T = TypeVar("T")
 
 Schema = Callable[[Any], list[Document]]  # the rules that a value breaks, as MongoDB describes them; none: it is valid
-Rule = Callable[[Any], Document | None]  # the same for one rule
+Rule = Callable[[Any], Document | None]  # describes how a value breaks one rule, or returns None
 Compile = Callable[[Spec], Schema]
 
 

@@ -1,4 +1,4 @@
-"""Keywords on types, numbers and strings."""
+"""Compiles the keywords of a JSON schema that restrict types, numbers and strings."""
 
 import operator
 from fractions import Fraction
@@ -20,7 +20,7 @@ _BOUNDS: Final = {"minimum": ("exclusiveMinimum", "$gte", "$gt"), "maximum": ("e
 
 
 def has_bson_type(keyword: str, operand: Any, spec: Spec) -> Rule:
-    """`bsonType` and `type`: the second has the names of JSON."""
+    """Compile `bsonType`, which names BSON types, or `type`, which names JSON types."""
     names = operand if isinstance(operand, list) else [operand]
     if keyword == "type":
         for name in names:
@@ -38,7 +38,7 @@ def has_bson_type(keyword: str, operand: Any, spec: Spec) -> Rule:
 
 
 def is_one_of(keyword: str, operand: Any, spec: Spec) -> Rule:
-    """`enum`."""
+    """Compile `enum`, which lists the allowed values."""
     if not typed(keyword, operand, list, "an array"):
         raise DocumentError(f"$jsonSchema keyword '{keyword}' cannot be an empty array", Code.FailedToParse)
     allowed = {sort_key(value) for value in each(operand)}
@@ -63,7 +63,7 @@ def is_bounded(keyword: str, operand: Any, spec: Spec) -> Rule:
 
 
 def needs_bound(keyword: str, operand: Any, spec: Spec) -> Rule:
-    """`exclusiveMinimum` and `exclusiveMaximum` only change another keyword."""
+    """Check that `exclusiveMinimum` or `exclusiveMaximum` has its bound. `is_bounded` enforces both together."""
     other = next(name for name, (exclusive, _, _) in _BOUNDS.items() if exclusive == keyword)
     if other not in spec:
         what = f"$jsonSchema keyword '{other}' must be a present if {keyword} is present"
@@ -72,7 +72,7 @@ def needs_bound(keyword: str, operand: Any, spec: Spec) -> Rule:
 
 
 def is_multiple(keyword: str, operand: Any, spec: Spec) -> Rule:
-    """`multipleOf`."""
+    """Compile `multipleOf`: a number must be divisible by the operand."""
     divisor = to_decimal(number(keyword, operand))
     if not divisor.is_finite() or divisor <= 0:
         raise DocumentError(f"$jsonSchema keyword '{keyword}' must have a positive value", Code.FailedToParse)
@@ -87,7 +87,7 @@ def is_multiple(keyword: str, operand: Any, spec: Spec) -> Rule:
 
 
 def has_length(keyword: str, operand: Any, spec: Spec) -> Rule:
-    """`minLength` and `maxLength`, in characters."""
+    """Compile `minLength` or `maxLength`, which bound the number of characters of a string."""
     length = size(keyword, operand)
     fits = operator.ge if keyword == "minLength" else operator.le
     reason = "specified string length was not satisfied"
@@ -97,7 +97,7 @@ def has_length(keyword: str, operand: Any, spec: Spec) -> Rule:
 
 
 def matches_pattern(keyword: str, operand: Any, spec: Spec) -> Rule:
-    """`pattern`."""
+    """Compile `pattern`: a string must match the regular expression."""
     matches = pattern_matches(pattern_of(typed(keyword, operand, str, "a string"), ""))
     reason = "regular expression did not match"
     return lambda value: failure(keyword, operand, reason, value) if is_string(value) and not matches(value) else None

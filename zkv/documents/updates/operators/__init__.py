@@ -1,1 +1,5 @@
-"""The update operators: each module compiles some of them, from a path and an argument to a `Modifier`."""
+"""The update operators, such as `$set`, `$inc` and `$push`.
+
+Each has a function that checks its path and argument and returns a `Modifier`. `updates.update` has the table of their
+names. `fields` has the simplest examples.
+"""

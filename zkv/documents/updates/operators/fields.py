@@ -30,7 +30,7 @@ def compile_set_on_insert(path: str, argument: Any) -> Modifier:
 
 
 def compile_unset(path: str, argument: Any) -> Modifier:
-    """`$unset`: the field goes. An element of an array becomes null, which counts as a change even if it was."""
+    """Compile `$unset`, which removes a field. An array element becomes null, which always counts as a change."""
     return Modifier(lambda value, situation, path: MISSING, Obstacle.IGNORES, rewrites=True)
 
 

@@ -158,7 +158,7 @@ def compile_accumulator(name: str, spec: Any, scope: Scope) -> Field:
     return ACCUMULATORS[kind](kind, argument, scope)
 
 
-OF_ONE_EXPRESSION: Final[dict[str, Callable[[str, Any, Scope], Field]]] = {  # they see nothing else of a document
+OF_ONE_EXPRESSION: Final[dict[str, Callable[[str, Any, Scope], Field]]] = {  # they read only their operand
     "$sum": _plain(lambda memory: _Total()),
     "$avg": _plain(lambda memory: _Average()),
     "$min": _plain(lambda memory: _Extreme(memory, operator.lt)),

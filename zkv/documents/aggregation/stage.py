@@ -238,7 +238,7 @@ ParsedStages = list[tuple[str, Any]]  # names and specifications
 
 
 class Stages(NamedTuple):
-    """A compiled pipeline, with one entry for each stage."""
+    """A compiled pipeline. `parsed` has the name and specification of each stage, and `stages` its compiled form."""
 
     parsed: ParsedStages
     stages: Sequence[Stage]

@@ -1,4 +1,4 @@
-"""The windows of `$setWindowFields`: which neighbours of a document count."""
+"""Computes the windows of `$setWindowFields`: the range of neighbouring documents that each result covers."""
 
 import bisect
 import datetime
@@ -41,7 +41,11 @@ class Partition(NamedTuple):
 
 
 class Bounds(NamedTuple):
-    """A compiled `window`. None: unbounded."""
+    """A compiled `window`. `lower` and `upper` are distances from the current document, or None for unbounded.
+
+    They count documents. If `sort_path` is set, they are differences of that field's value instead, in `unit` for
+    dates.
+    """
 
     lower: Any = None
     upper: Any = None

@@ -1,4 +1,4 @@
-"""Dates from parts, and calculations with units of time."""
+"""The operators that build dates and calculate with them, such as `$dateFromParts`, `$dateAdd` and `$dateDiff`."""
 
 import calendar
 import datetime

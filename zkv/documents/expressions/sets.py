@@ -1,4 +1,4 @@
-"""Arrays as sets: order and repetition do not count, equal numbers of different types are one element."""
+"""The operators that treat arrays as sets. Order and duplicates are ignored, and 1 equals 1.0."""
 
 from collections.abc import Callable
 from typing import Any, Final

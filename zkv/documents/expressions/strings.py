@@ -1,4 +1,4 @@
-"""Strings. The operators without `CP` in their name count bytes of UTF-8."""
+"""The operators on strings. Positions and lengths count code points if the name has `CP`, and else bytes of UTF-8."""
 
 from collections.abc import Callable
 from typing import Any, Final
@@ -25,7 +25,7 @@ _SHORT = 256  # characters or parts; more need ticks
 
 
 def _as_text(value: Any) -> str:
-    """Return the value as these older operators read it: null is empty, numbers and dates are written out."""
+    """Convert a value for operators such as `$substr` and `$toUpper`. Null gives "", and numbers and dates text."""
     if is_null(value):
         return ""
     if isinstance(value, float):

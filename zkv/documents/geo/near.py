@@ -76,7 +76,7 @@ def _locations(value: Any) -> list[Any]:
 
 
 def parse_near(operators: Mapping[str, Any]) -> Near:
-    """Parse what a filter says about a field. It begins with one of NEAR_OPERATORS. Raises DocumentError."""
+    """Parse the operators on a field, of which the first is one of NEAR_OPERATORS. Raises DocumentError."""
     name, value = next(iter(operators.items()))
     if isinstance(value, Near):
         return value

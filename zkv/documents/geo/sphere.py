@@ -51,9 +51,10 @@ class Spot:
 
 
 class Shape:
-    """A line or a polygon. S2 gets it only when `region` is used, and only if it is within the limits.
+    """A line or polygon on the sphere. Its S2 object is built at the first use of `region`.
 
-    `excess`: the limit that it exceeds, if any. A document can have such a shape.
+    `excess` describes the limit that the shape exceeds, if any. A document may contain such a shape, but `region` then
+    raises an error.
     """
 
     points: Sequence[Point]

@@ -42,7 +42,7 @@ def is_operators(value: object) -> bool:
 
 
 def conditions(path: str, operand: Any, matches: Matches) -> list[Part]:
-    """Compile what a filter says about one field. All parts must hold."""
+    """Compile the value that a filter gives for one field into conditions, all of which must hold."""
     if isinstance(operand, Regex):
         return [Condition(pattern_matches(operand), operator="$regex")]
     if not is_operators(operand):

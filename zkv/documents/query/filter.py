@@ -17,7 +17,7 @@ from zkv.documents.query.variables import NO_VARIABLES
 from zkv.documents.text.search import TextSearch, not_allowed
 from zkv.documents.values.paths import REFERENCE_FIELDS
 
-_FEW: Final = 8  # conditions; more need ticks
+_FEW: Final = 8  # above this many conditions, each test ticks
 
 _PLAIN: Final = frozenset((str, int, float, bool, bytes, Int64, ObjectId, datetime))
 _UNSUPPORTED = {"$where", "$sampleRate"}

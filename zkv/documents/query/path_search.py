@@ -17,7 +17,7 @@ Locate = Callable[[Mapping[str, Any]], int | None]
 
 
 class Condition(NamedTuple):
-    """A condition on the value at the end of a path. `operator` is its name in the filter."""
+    """A test of the value at the end of a path. `operator` is its name in the filter, such as `$gt`."""
 
     holds: Predicate  # for the value by itself
     spreads: bool = True  # whether it also holds for an array if it does for one of the elements

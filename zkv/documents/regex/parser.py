@@ -111,7 +111,10 @@ class _Parser:
         return Backtracking(f"(?>{python_source(repeat)})", repeat) if suffix == "+" else repeat
 
     def _part(self) -> Node | None:
-        """Parse one part. Flags are None."""
+        """Parse one character, class, group or assertion.
+
+        Returns None for `(?i)` and the like, which only set flags.
+        """
         character = self.pattern[self.position]
         if character == "(":
             return self._group()

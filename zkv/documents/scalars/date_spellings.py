@@ -1,7 +1,7 @@
-"""Reads a date without a format: a day, a time, a zone and a weekday in any order, each in one of many spellings.
+"""Parses a date that has no given format: a day, a time, a zone and a weekday, in any order and in many spellings.
 
-At each place of the text the longest spelling counts, and of equally long ones the first in `_SPELLINGS`. That is how
-MongoDB settles what is ambiguous. So `03/01/2024` is in March, and `03.01.2024` in January.
+At each position, the longest matching spelling wins. Among equally long ones, the first in `_SPELLINGS` wins. MongoDB
+resolves ambiguity in the same way, so `03/01/2024` is in March, and `03.01.2024` is in January.
 """
 
 import re

@@ -1,4 +1,4 @@
-"""The limit of nesting. Deeper values would exhaust the stack of recursive functions."""
+"""Limits how deeply values are nested, because deeper ones would exhaust the stack of recursive functions."""
 
 from collections.abc import Iterable
 from typing import Any
@@ -12,7 +12,7 @@ _CONTAINERS = (dict, list)
 
 
 def check_depth(value: Any, above: int = 0) -> None:
-    """Refuse a value with more than `DOCUMENT_LEVELS_MAX` levels. `above` are the levels around it."""
+    """Raise DocumentError if a value, placed `above` levels deep, would exceed `DOCUMENT_LEVELS_MAX` levels."""
     level = [value] if isinstance(value, _CONTAINERS) else []
     left = limits.DOCUMENT_LEVELS_MAX - above
     while level and left >= 0:

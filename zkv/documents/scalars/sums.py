@@ -14,7 +14,10 @@ _INT, _LONG, _DOUBLE, _DECIMAL = Width  # a member is slow to look up
 
 
 class Sum:
-    """The sum of the numbers among some values. Other values do not count."""
+    """Adds up numbers as `$sum` does, and ignores other values.
+
+    Integers, doubles and decimals are summed separately. The doubles use compensated summation.
+    """
 
     __slots__ = ("_decimal", "_high", "_low", "_whole", "_width", "count")
 

@@ -167,7 +167,7 @@ class Sorter(Generic[T]):
 
 
 def _groups(runs: list[Run]) -> list[list[Run]]:
-    """Divide runs into those that can be merged at once: a chunk of each must fit into memory."""
+    """Divide the runs into sets that can be merged in one pass: one chunk of each run must fit into memory."""
     groups: list[list[Run]] = [[]]
     size = 0
     for run in runs:

@@ -1,4 +1,4 @@
-"""`{$meta: "textScore"}`: the documents get their score as a field, for as long as a query or a pipeline needs it."""
+"""Implements `{$meta: "textScore"}` by giving documents their score in a hidden field while it is needed."""
 
 from collections.abc import Callable, Mapping
 from typing import Any, Final, TypeVar

@@ -1,4 +1,4 @@
-"""`$`, `$[]` and `$[name]`: which elements of a document's arrays a path means."""
+"""Resolves `$`, `$[]` and `$[name]` in the paths of an update to the array elements that they select."""
 
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

@@ -1,4 +1,4 @@
-"""The paths of an update: what is valid, and which fields come first."""
+"""Parses and checks the paths of an update, and defines the order in which new fields are added."""
 
 import functools
 from collections.abc import Iterable

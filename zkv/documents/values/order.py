@@ -122,7 +122,7 @@ def is_undefined(value: object) -> bool:
 
 
 def unwrapped(value: Any) -> Any:
-    """Return a symbol as its text, and a regular expression without its unknown flags. Others stay as they are."""
+    """Return the decoded form of a Verbatim symbol or regular expression. Other values are returned unchanged."""
     return value.decoded if type(value) is Verbatim and type(value.decoded) in (str, Regex) else value
 
 

@@ -58,7 +58,7 @@ from zkv.net import machine
 T = TypeVar("T")
 _NO_FIELDS: Final[Mapping[str, Any]] = {}
 _SESSION_BYTES: Final = 16
-_BRIEF_BYTES: Final = 64 * 1024  # of statements that are decoded without a pause
+_BRIEF_BYTES: Final = 64 * 1024  # statements up to this total size are decoded without a pause
 
 
 def session_bytes(session: object) -> bytes:
@@ -222,7 +222,8 @@ class Call:
         self.transaction: DocumentTransaction | None = None
         self.snapshot: KeptSnapshot | None = None
         self.deadline = inf
-        self.cursor_id = self.operation_id = 0
+        self.cursor_id = 0
+        self.operation_id = 0
         self.began_s = machine.monotonic_s()
         self.reads = Reads(gateway.activity.index_uses, peer.address)
         self.is_killed = False
@@ -269,7 +270,7 @@ class Call:
 
     @property
     def allowance(self) -> Allowance:
-        """How long the command may go on."""
+        """The deadline of the command, and the check for other reasons to interrupt it."""
         return Allowance(self.deadline, self._interruption)
 
     def _interruption(self) -> str:
@@ -378,11 +379,11 @@ class Call:
         return int(value)
 
     def text(self, name: str) -> str:
-        """A field that must be a string."""
+        """Return a field that must be a string."""
         return self._typed(name, str, "a string", None)
 
     def array(self, name: str) -> list[Any]:
-        """A field that must be an array."""
+        """Return a field that must be an array."""
         return self._typed(name, list, "an array", None)
 
     def document(self, name: str) -> Mapping[str, Any]:
@@ -432,7 +433,10 @@ class Call:
         return inner
 
     def run(self, steps: Steps[T]) -> Coroutine[Any, Any, T]:
-        """Run an operation on documents. Raises ZkvError."""
+        """Run an operation of the store, within the command's transaction or snapshot if it has one.
+
+        Raises ZkvError.
+        """
         if self.transaction is not None:
             steps = self.transaction.within(steps)
         elif self.snapshot is not None:

@@ -130,7 +130,7 @@ class Cursors(Generic[C]):
 
     def delete_of(self, is_chosen: Selection) -> None:
         """Delete the cursors whose owner and session `is_chosen` selects."""
-        for cursor_id in [number for number, one in self._open.items() if is_chosen(one.owner, one.session)]:
+        for cursor_id in [number for number, cursor in self._open.items() if is_chosen(cursor.owner, cursor.session)]:
             self.delete(cursor_id)
 
     def delete_idle(self) -> None:

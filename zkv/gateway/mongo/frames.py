@@ -32,7 +32,11 @@ _MESSAGE: Final = Struct("<iiiiIB")  # the header, flags, kind of the section
 _LEGACY_REPLY: Final = Struct("<iiiiiqii")  # the header, flags, cursor, first document, number of documents
 _AWAIT_CAPABLE: Final = 8
 _EMPTY_DOCUMENT_BYTES: Final = 5
-_WITH_VALUES: Final = ("findAndModify", "findandmodify", "aggregate")  # these can store values of their bodies
+_WITH_VALUES: Final = (
+    "findAndModify",
+    "findandmodify",
+    "aggregate",
+)  # they can store values, so their exact bytes are kept
 ENVELOPE_BYTES: Final = HEADER.size + _FLAGS.size
 
 # Dates that Python cannot represent stay as they are. `tz_aware` is False: a date is milliseconds in UTC.

@@ -1,4 +1,7 @@
-"""`$listLocalSessions`. A gateway registers no sessions: it knows those with a command, a cursor or a transaction."""
+"""Implements `$listLocalSessions`.
+
+A gateway does not register sessions. It lists those that have a running command, a cursor or a transaction.
+"""
 
 from collections.abc import Iterator, Mapping
 from datetime import UTC, datetime

@@ -1,4 +1,4 @@
-"""The owners of cursors, transactions and sessions, and the part of the gateway's limits that each may use."""
+"""Decides who owns a cursor, transaction or session, and what share of the gateway's limits each user gets."""
 
 from collections.abc import Callable
 from hashlib import sha256
@@ -91,5 +91,5 @@ def keep(charge: Charge, size: int) -> None:
 
 
 def memory_shares() -> Shares:
-    """The memory of all cursors and transactions of a gateway."""
+    """Return the Shares that divide the memory for open cursors and transactions among users."""
     return Shares(lambda: limits.OPEN_BYTES_MAX, "bytes for open cursors and transactions")

@@ -24,7 +24,7 @@ def is_in_profile(call: "Call") -> bool:
 
 
 def command_record(call: "Call", reply: Mapping[str, Any]) -> Record:
-    """The record of the whole command."""
+    """Return the profiler's record of a finished command: its description, and its counts or its error."""
     return describe(call) | (_counts(call, reply) if reply["ok"] else _error(reply))
 
 

@@ -52,7 +52,7 @@ class Activity:
 
     def forget_profile(self, database: str) -> None:
         """Delete the profiled commands of a database."""
-        self.profiled = deque((one for one in self.profiled if one[0] != database), self.profiled.maxlen)
+        self.profiled = deque((entry for entry in self.profiled if entry[0] != database), self.profiled.maxlen)
 
     def _add_time(self, key: tuple[str, str], seconds: float) -> None:
         total = self.times.get(key)
@@ -78,7 +78,7 @@ class Activity:
             self.slow.append(record)
             self.logged += 1
         if is_profiled:
-            self.profiled.extend((call.database, one) for one in statement_records(call, reply, record))
+            self.profiled.extend((call.database, entry) for entry in statement_records(call, reply, record))
 
 
 def _waits(call: "Call") -> bool:

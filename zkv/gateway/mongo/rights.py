@@ -49,7 +49,7 @@ class Rights(Authority):
         user = find_user(policy, login.user) if login is not None and self._caller.is_admitted else None
         grants = [grant for role in (user.roles if user is not None else ()) for grant in grants_of(policy, role)]
         prefix = f"{TABLE}." if database == ALL else f"{TABLE}.{database}."
-        return any(_RANKS[one.right] >= _RANKS[right] and _can_begin_with(one.tables, prefix) for one in grants)
+        return any(_RANKS[grant.right] >= _RANKS[right] and _can_begin_with(grant.tables, prefix) for grant in grants)
 
     def require(self, right: Right, namespace: Namespace) -> None:
         """Raise AccessDeniedError unless the user has the right and at least `least`. `confirm` repeats the check.

@@ -58,7 +58,10 @@ def name_of(given: object, database: str) -> str:
 
 
 def named(given: object, field: str, database: str) -> tuple[str, str]:
-    """The name and database of a user or role: NAME or {`field`: NAME, db: DATABASE}. Raises DocumentError."""
+    """Parse a user or role, given as NAME or as {`field`: NAME, db: DATABASE}, into its name and database.
+
+    Raises DocumentError.
+    """
     if type(given) is str:  # JavaScript is a subclass
         return given, database
     if isinstance(given, Mapping) and given.keys() == {field, "db"} and {type(one) for one in given.values()} == {str}:

@@ -61,9 +61,10 @@ class Snapshots:
         self._open: dict[Timestamp, KeptSnapshot] = {}
 
     def make_room(self, owner: Owner) -> KeptSnapshot | None:
-        """Forget the owner's least recently used snapshot without a command or a cursor. The caller closes it.
+        """Remove a snapshot of the owner if it may open no more, or is short of space for temporary files.
 
-        That happens only if the owner can have no more snapshots, or is short of space for temporary files.
+        This returns the least recently used snapshot without a command or a cursor, which the caller must close. It
+        returns None if there is enough room, or no such snapshot.
         """
         if self._slots.left(owner.account) > 0 and not self._files.is_short(owner.account):
             return None

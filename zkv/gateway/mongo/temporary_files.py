@@ -32,7 +32,7 @@ class TemporaryFiles:
         return self._shares.used(account) > max(self._shares.left(account), 0)
 
     def take(self, account: str, size: int, *, has_rights: bool) -> None:
-        """Count further bytes. Raises DocumentError."""
+        """Charge further bytes to the account. Raises DocumentError above its limit."""
         if not has_rights and self._shares.used(account) + size > limits.TEMPORARY_BYTES_WITHOUT_RIGHTS_MAX:
             most = f"{limits.TEMPORARY_BYTES_WITHOUT_RIGHTS_MAX} bytes (TEMPORARY_BYTES_WITHOUT_RIGHTS_MAX)"
             raise _refusal(f"{account} has no right on documents, so its temporary files can have only {most}")

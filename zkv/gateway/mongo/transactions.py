@@ -110,7 +110,7 @@ class Transactions:
             self._close_cursors(transaction)
 
     def end(self, retry: RetryId, transaction: OpenTransaction) -> None:
-        """Forget the transaction. Writes that are not committed have no effect."""
+        """Remove and unlock the transaction. Writes that were not committed are discarded."""
         if self._open.get(retry.owned_session) is transaction:
             self._remove(transaction)
         transaction.running.release()
@@ -124,15 +124,15 @@ class Transactions:
 
     def abort_of(self, is_chosen: Selection) -> None:
         """Abort the transactions that `is_chosen` selects. A commit that has already begun can still succeed."""
-        for transaction in [one for one in self._open.values() if is_chosen(one.owner, one.retry.session)]:
+        for transaction in [found for found in self._open.values() if is_chosen(found.owner, found.retry.session)]:
             self._remove(transaction)
 
     def idle(self) -> list[OpenTransaction]:
         """The transactions without a command in progress."""
-        return [one for one in self._open.values() if not one.running.locked()]
+        return [transaction for transaction in self._open.values() if not transaction.running.locked()]
 
     def has_failed(self, retry: RetryId) -> bool:
-        """Whether an error is known to have ended the transaction before any commit."""
+        """Return whether this gateway remembers that an error aborted the transaction before any commit."""
         return retry in self._aborted
 
     def abort_idle(self) -> None:

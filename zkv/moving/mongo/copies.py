@@ -62,7 +62,9 @@ class Copies:
     """
 
     def __init__(self, target: Target, state: SavedState, rows: dict[bytes, bytes], run: Run) -> None:
-        self._target, self._state, self._run = target, state, run
+        self._target = target
+        self._state = state
+        self._run = run
         loaded = [_decoded(value) for name, value in rows.items() if name.startswith(_ROW)]
         self.by_key = {copy.applied.key: copy for copy in loaded}
         self._lost: list[bytes] = []

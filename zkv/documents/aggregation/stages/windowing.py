@@ -39,7 +39,7 @@ def _accumulated(field: Field, bounds: Bounds, *, is_reversible: bool) -> Result
         values = partition.values(field.value, context)
         if not is_reversible or bounds.sort_path is not None or bounds.upper is not None or bounds.lower is None:
             return accumulate(values, bounds.window(partition), partition)
-        mirrored = Bounds(None, -bounds.lower).window(partition)  # each window then has one value more than the last
+        mirrored = Bounds(None, -bounds.lower).window(partition)  # in reverse, each window extends the one before
         return accumulate(values[::-1], mirrored, partition)[::-1]
 
     def accumulate(values: list[Any], window: Window, partition: Partition) -> list[Any]:

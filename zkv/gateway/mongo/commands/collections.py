@@ -71,7 +71,7 @@ async def create(call: Call) -> Reply:
 
 
 async def _exists(call: Call, options: Mapping[str, Any]) -> bool:
-    """Whether the collection exists with options that mean the same."""
+    """Return whether the collection already exists with equivalent options, so that `create` can succeed again."""
     listed = await call.run(call.store.list_collections(call.database, call.namespace.collection))
     found = [one["options"] for one in listed if one["name"] == call.namespace.collection]
     return any(same_options(options, stored) for stored in found)
@@ -136,7 +136,7 @@ def _namespace(text: str) -> Namespace:
 )
 async def list_collections(call: Call) -> Reply:
     """The collections of the database that the user may read."""
-    name = call.document("filter").get("name")  # drivers ask so for the options of one collection
+    name = call.document("filter").get("name")  # drivers filter by name to get the options of one collection
     prefix = name[:NAMESPACE_BYTES_MAX] if type(name) is str else ""
     found = await call.run(call.store.list_collections(call.database, prefix))
     listed = await _matching(call, found)
@@ -226,7 +226,7 @@ def _scaled(call: Call, stats: Mapping[str, Any]) -> dict[str, Any]:
 @command("dbStats", "dbstats", right=Needs.READ, fields={"scale": NUMBER, "freeStorage": FLAG})
 async def database_stats(call: Call) -> Reply:
     """Number and size of the documents of the database."""
-    call.authority.require(Right.READ, Namespace(call.database, ALL))  # else they would be those of a part of it
+    call.authority.require(Right.READ, Namespace(call.database, ALL))  # otherwise the sums would omit collections
     return {"db": call.database, **_scaled(call, await _database_stats(call, call.database)), "ok": 1.0}
 
 

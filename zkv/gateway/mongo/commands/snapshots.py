@@ -13,7 +13,10 @@ from zkv.gateway.mongo.steps import Allowance, run_steps
 
 
 async def run_on_snapshot(call: Call, handler: Handler) -> Reply:
-    """Run a read on the snapshot that its `atClusterTime` names, or on a new one. The reply has that time."""
+    """Run a read on the snapshot that its `atClusterTime` names, or on a new one.
+
+    The reply has the snapshot's `atClusterTime`, with which the client can read it again.
+    """
     if call.name in ("getMore", "killCursors"):  # a cursor knows its snapshot
         return await handler(call)
     if handler is not call.declared.run:

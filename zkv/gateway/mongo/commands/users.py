@@ -125,7 +125,7 @@ async def _change_roles(call: Call, change: RolesChange, verifier: Verifier | No
 
 
 async def _add_roles(call: Call, policy: AccessPolicy, wanted: Set[str], added: Set[str]) -> None:
-    """Create the roles of zkv for built-in roles that are used for the first time."""
+    """Create the zkv role for each built-in MongoDB role that is used for the first time."""
     roles.require_no_excess(policy, wanted, added)
     for name in sorted(added):
         if (grant := roles.built_in(name)) is not None and not grants_of(policy, name):
@@ -198,7 +198,7 @@ def _described_role(call: Call, policy: AccessPolicy, name: str) -> dict[str, An
 
 
 def _asked(call: Call) -> list[object] | None:
-    """The users or roles that the command names; None: all."""
+    """Return the users or roles that the command asks about, or None if it asks about all."""
     given = call.command[call.name]
     if isinstance(given, int | float) or given == {"forAllDBs": True}:
         return None

@@ -95,5 +95,5 @@ def _is_ordered(call: Call) -> bool:
 
 
 def _retry_id(call: Call) -> RetryId | None:
-    """The session and number with which a driver may send the write again."""
+    """Return the session and number that identify a retryable write, or None if the write is not retryable."""
     return None if call.command.get("txnNumber") is None or call.transaction is not None else call.retry_id

@@ -1,4 +1,4 @@
-"""Decides who owns a cursor, transaction or session, and what share of the gateway's limits each user gets."""
+"""Identifies the owner of a cursor, transaction or session, and gives each user a share of the gateway's limits."""
 
 from collections.abc import Callable
 from hashlib import sha256
@@ -15,7 +15,7 @@ _ID_DIGITS: Final = 24
 
 
 class Owner(NamedTuple):
-    """The user to whom a cursor, transaction or session belongs. All clients without a login are one owner.
+    """The user that owns a cursor, transaction or session. All clients without a login are one owner.
 
     `id` is stored with the outcomes of retryable writes. It depends only on the user's name, because a driver can retry
     a write after a change of the password. `account` is charged for memory and other limits: it is the user, or without

@@ -83,7 +83,7 @@ async def abort(call: Call) -> Reply:
 async def _is_committed(call: Call, retry: RetryId) -> bool:
     """Return whether a transaction that is not open at this gateway has been committed.
 
-    If it has not, `commit_again` also prevents a later commit. That is skipped for a user who may not write.
+    If it has not, `commit_again` also prevents a later commit. That is skipped for a user without the right to write.
     """
     if not call.authority.may_some(Right.READ):
         return False

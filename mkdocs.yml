@@ -79,6 +79,7 @@ nav:
       - reference/limits.md
       - reference/metrics.md
   - Internals:
+      - internals/glossary.md
       - internals/architecture.md
       - internals/redis.md
       - internals/documents.md

@@ -32,7 +32,7 @@ def tune(
     ] = None,
     split: Annotated[
         str | None,
-        typer.Option(metavar="BYTES|off", help="Split shards of range tables above this size: at least 64 KiB."),
+        typer.Option(metavar="BYTES|off", help="Split shards above this size: at least 64 KiB."),
     ] = None,
     merge: Annotated[
         str | None, typer.Option(metavar="BYTES|off", help="Merge cold neighbours up to this size.")
@@ -41,7 +41,7 @@ def tune(
         str | None,
         typer.Option(
             metavar="REQUESTS|off",
-            help="Split shards of range tables above this request rate, if they are a large part of a node's load.",
+            help="Split shards above this request rate, if they are a large part of a node's load.",
         ),
     ] = None,
     hot_for: Annotated[

@@ -72,12 +72,14 @@ def test_queues_and_their_dead_letters(cluster: Cluster, browser: Any) -> None:
 
 def test_ages_of_backups(cluster: Cluster, browser: Any) -> None:
     page = Page(browser, cluster.gateway().http_port, "operator")
-    assert [page.find(place).text for place in ("#last-backup", "#last-point")] == ["none", "none"]
+    page.find("#last-backup", "none")
+    page.find("#last-point", "none")
     with cluster.client(timeout_s=60) as client:
         for kind, age_h in [("full", 30), ("partial", 5), ("continuous", 3)]:
             assert record_success(client, kind, time.time() - age_h * 3_600) == ""
     page.find("#last-point", "3 h ago")
-    assert page.find("#last-backup").text == "30 h ago\nsome tables: 5 h ago"
+    assert page.all("#last-backup", "30 h ago")
+    assert page.all("#last-backup small", "some tables: 5 h ago")
 
 
 def test_events_of_tables_nodes_and_gateways(cluster: Cluster, browser: Any) -> None:

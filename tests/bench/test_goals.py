@@ -12,7 +12,7 @@ from zkv.lab.bench.goals import Effort, Goal, share_of
 from zkv.lab.bench.plan import Plan, Shell, Workload
 
 TINY = Effort(
-    turns=3, seconds=0.2, warmup=0.1, few_keys=10_000, many_keys=1_000, sustained_s=3.0, many_shards=13, many_clients=3
+    rounds=3, seconds=0.2, warmup=0.1, few_keys=10_000, many_keys=1_000, sustained_s=3.0, many_shards=13, many_clients=3
 )
 SHELL_COSTS = {Shell.driver: 1.0, Shell.aio: 0.8, Shell.sync: 0.4, Shell.bound: 0.6}
 

@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.release]  # they test the benchma
 
 KEYS, SECONDS = 500, 0.2
 ONCE = Effort(
-    turns=1, seconds=0.3, warmup=0.1, few_keys=500, many_keys=2_000, sustained_s=2.0, many_shards=13, many_clients=3
+    rounds=1, seconds=0.3, warmup=0.1, few_keys=500, many_keys=2_000, sustained_s=2.0, many_shards=13, many_clients=3
 )  # the shortest measurement that has results
 
 

@@ -7,7 +7,7 @@ import pytest
 
 from zkv.lab.bench.peers import stores
 from zkv.lab.bench.peers.etcd import field
-from zkv.lab.bench.peers.result import PeerResult, in_turns
+from zkv.lab.bench.peers.result import PeerResult, in_rounds
 from zkv.lab.bench.peers.stores import StoreName
 from zkv.lab.bench.plan import Plan, Workload
 from zkv.lab.bench.workloads import Stream
@@ -31,9 +31,9 @@ class FixedStore:
         return msgspec.convert(given | numbers | rest, PeerResult)
 
 
-def test_stores_take_turns_and_median_counts() -> None:
+def test_stores_alternate_and_median_counts() -> None:
     order: list[str] = []
-    found = in_turns(
+    found = in_rounds(
         [FixedStore("a", [5, 900, 7], order), FixedStore("b", [3, 1, 2], order)], Plan(workload=Workload.put), 3
     )
     assert [(result.store, result.ops_per_s, result.rates) for result in found] == [

@@ -1,4 +1,4 @@
-"""`zkv bench ratios`: how turns become a table, and a short run of each row."""
+"""`zkv bench ratios`: how rounds become a table, and a short run of each row."""
 
 import json
 import subprocess
@@ -25,7 +25,7 @@ def test_sides_alternate() -> None:
     assert {side: [one.value for one in found] for side, found in figures.items()} == {"a": [0, 3, 4], "b": [1, 2, 5]}
 
 
-def test_ratio_is_the_median_of_the_turns_and_more_is_faster() -> None:
+def test_ratio_is_the_median_of_the_rounds_and_more_is_faster() -> None:
     assert result("get", [100, 400, 1_000], [50, 100, 800]).ratio == 0.5  # the medians alone would give 0.25
     assert result("puts", [100, 400, 1_000], [50, 100, 800]).ratio == 2
 

@@ -12,7 +12,7 @@ from zkv.cli import options as o
 from zkv.cli.lab import bench_goals, bench_peers, bench_ratios
 from zkv.cli.render import note, print_json
 from zkv.lab.bench import ceiling as bare
-from zkv.lab.bench.compare import fields_of, in_turns
+from zkv.lab.bench.compare import fields_of, in_rounds
 from zkv.lab.bench.load import Result, loaded_table
 from zkv.lab.bench.plan import OPEN_LOOP_IN_FLIGHT, Plan, Shell, Workload
 from zkv.testing.cluster import Cluster
@@ -77,7 +77,7 @@ ShardsOption = Annotated[
 AgainstOption = Annotated[
     bool, typer.Option("--against-ceiling", help="Alternate with bare sockets, and print the ratio.")
 ]
-TurnsOption = Annotated[
+RoundsOption = Annotated[
     int, typer.Option("--turns", metavar="N", min=1, help="Rounds of --against-ceiling; the median counts.")
 ]
 OwnOption = Annotated[bool, typer.Option("--own-cluster", help="Start a cluster of three nodes on this machine.")]
@@ -106,7 +106,7 @@ def bench(
     r: o.ReadOption = "linearizable",
     shards: ShardsOption = 1,
     against_ceiling: AgainstOption = False,
-    turns: TurnsOption = 3,
+    rounds: RoundsOption = 3,
     own_cluster: OwnOption = False,
     plot: PlotOption = None,
     address: o.AddressOption = o.ADDRESS,
@@ -144,7 +144,7 @@ def bench(
     results: list[Result] = []
     with cluster_for(address, own=own_cluster) as target:
         for plan in plans:
-            results.append(_measured(target, plan, turns if against_ceiling else 0, as_json=as_json))
+            results.append(_measured(target, plan, rounds if against_ceiling else 0, as_json=as_json))
     if plot is not None:
         from zkv.lab.bench.plot import draw  # only for this option
 
@@ -187,10 +187,10 @@ def cluster_for(address: str, *, own: bool) -> Iterator[str]:
         yield cluster.address
 
 
-def _measured(addresses: str, plan: Plan, turns: int, *, as_json: bool) -> Result:
+def _measured(addresses: str, plan: Plan, rounds: int, *, as_json: bool) -> Result:
     with loaded_table(addresses, plan) as table:
-        if turns:
-            result, comparison = in_turns(lambda: table.measure(plan), plan, turns)
+        if rounds:
+            result, comparison = in_rounds(lambda: table.measure(plan), plan, rounds)
         else:
             result, comparison = table.measure(plan), {}
     _show(fields_of(result) | comparison, as_json=as_json)

@@ -17,7 +17,7 @@ ShortOption = Annotated[
     bool,
     typer.Option("--short", help="Smoke test: one round, fewer keys, clients, shards and minutes."),
 ]
-TurnsOption = Annotated[
+RoundsOption = Annotated[
     int | None, typer.Option("--turns", metavar="N", min=1, help="Rounds of each measurement; the median counts.")
 ]
 SecondsOption = Annotated[
@@ -59,7 +59,7 @@ _MEASURES: dict[Group, _Measure] = {
 def table(
     only: Annotated[list[Group] | None, typer.Option(help="Measure only this group; can be repeated.")] = None,
     short: ShortOption = False,
-    turns: TurnsOption = None,
+    rounds: RoundsOption = None,
     seconds: SecondsOption = None,
     as_json: o.JsonOption = False,
 ) -> None:
@@ -70,7 +70,7 @@ def table(
 
     Example: zkv bench table --short --only rates --only sustained
     """
-    effort = _effort(short=short, turns=turns, seconds=seconds)
+    effort = _effort(short=short, rounds=rounds, seconds=seconds)
     results: list[Goal] = []
     for group in only or list(Group):
         with Cluster() as cluster:
@@ -82,7 +82,7 @@ def growth(
     keys: Annotated[
         int, typer.Option(metavar="N", min=1, help="Number of keys in the large table.")
     ] = goals.FULL.many_keys,
-    turns: TurnsOption = None,
+    rounds: RoundsOption = None,
     seconds: SecondsOption = None,
     as_json: o.JsonOption = False,
 ) -> None:
@@ -92,7 +92,7 @@ def growth(
 
     Example: zkv bench growth --keys 500000 --turns 3
     """
-    effort = msgspec.structs.replace(_effort(short=False, turns=turns, seconds=seconds), many_keys=keys)
+    effort = msgspec.structs.replace(_effort(short=False, rounds=rounds, seconds=seconds), many_keys=keys)
     with Cluster() as cluster:
         results = list(goals.growth(cluster.address, effort, note))
     _show(results, as_json=as_json)
@@ -117,9 +117,9 @@ def sustained(
     _show(results, as_json=as_json)
 
 
-def _effort(*, short: bool, turns: int | None, seconds: float | None) -> Effort:
+def _effort(*, short: bool, rounds: int | None, seconds: float | None) -> Effort:
     effort = goals.SHORT if short else goals.FULL
-    return msgspec.structs.replace(effort, turns=turns or effort.turns, seconds=seconds or effort.seconds)
+    return msgspec.structs.replace(effort, rounds=rounds or effort.rounds, seconds=seconds or effort.seconds)
 
 
 def _show(results: Sequence[Goal], *, as_json: bool) -> None:

@@ -9,7 +9,7 @@ import typer
 from zkv.cli import options as o
 from zkv.cli.render import note, print_json, show_table
 from zkv.lab.bench.peers import stores
-from zkv.lab.bench.peers.result import PeerResult, in_turns
+from zkv.lab.bench.peers.result import PeerResult, in_rounds
 from zkv.lab.bench.peers.stores import StoreName
 from zkv.lab.bench.plan import Plan, Shell, Workload
 
@@ -32,7 +32,7 @@ def peers(
         list[int] | None, typer.Option("--outstanding", metavar="N", min=1, help="Requests in flight; can be repeated.")
     ] = None,
     store: Annotated[list[StoreName] | None, typer.Option(help="Measure only this store; can be repeated.")] = None,
-    turns: Annotated[
+    rounds: Annotated[
         int, typer.Option("--turns", metavar="N", min=1, help="Rounds of each measurement; the median counts.")
     ] = 1,
     seconds: Annotated[
@@ -76,7 +76,7 @@ def peers(
         for plan in plans:
             note(f"{plan.workload}, {plan.outstanding} outstanding")
             able = [one for one in running if plan.workload is not Workload.transaction or one.name in _TRANSACTIONAL]
-            results += in_turns(able, plan, turns)
+            results += in_rounds(able, plan, rounds)
     if as_json:
         print_json([msgspec.structs.asdict(result) for result in results])
     else:

@@ -23,7 +23,7 @@ def ratios(
     build: Annotated[
         list[Build] | None, typer.Option(help="Measure only this build; by default both, if zkv is compiled.")
     ] = None,
-    turns: Annotated[
+    rounds: Annotated[
         int, typer.Option("--turns", metavar="N", min=1, help="Rounds in which each row is measured.")
     ] = 5,
     seconds: Annotated[
@@ -64,7 +64,7 @@ def ratios(
     builds = [one for one in available if one in (build or available)]
     results = []
     try:
-        for result in measure(names, builds, turns=turns, seconds=seconds, warmup_s=warmup) if names else ():
+        for result in measure(names, builds, rounds=rounds, seconds=seconds, warmup_s=warmup) if names else ():
             results.append(result)
             spread = f"{min(result.turns):,.1f} to {max(result.turns):,.1f} {result.unit}"
             note(f"{result.row}, {result.build}: {spread}; leaders on at most {max(result.leader_nodes)} of 3 nodes")

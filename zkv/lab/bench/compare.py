@@ -29,12 +29,12 @@ def median_result(results: list[Result]) -> Result:
     return sorted(results, key=lambda result: result.ops_per_s)[len(results) // 2]
 
 
-def in_turns(measure: Callable[[], Result], plan: Plan, turns: int) -> tuple[Result, dict[str, object]]:
+def in_rounds(measure: Callable[[], Result], plan: Plan, rounds: int) -> tuple[Result, dict[str, object]]:
     """Measure the ceiling and zkv once in each round. Returns the median result and the comparison."""
     kind, shape = ceiling_of(plan.workload), shape_of(plan)
     results: list[Result] = []
     ceilings: list[int] = []
-    for _ in range(turns):
+    for _ in range(rounds):
         ceilings.append(ceiling.measure(kind, shape).ops_per_s)
         results.append(measure())
     top, rates = median(ceilings), [result.ops_per_s for result in results]

@@ -21,7 +21,7 @@ Report = Callable[[str], None]  # prints a line of progress
 class Effort(msgspec.Struct, frozen=True, kw_only=True):
     """Duration and size of the measurements."""
 
-    turns: int
+    rounds: int
     seconds: float
     warmup: float
     few_keys: int  # the keys of each table, except in the measurements of growth and restart
@@ -32,7 +32,7 @@ class Effort(msgspec.Struct, frozen=True, kw_only=True):
 
 
 FULL = Effort(
-    turns=5,
+    rounds=5,
     seconds=3.0,
     warmup=1.0,
     few_keys=10_000,
@@ -42,7 +42,7 @@ FULL = Effort(
     many_clients=500,
 )
 SHORT = msgspec.structs.replace(
-    FULL, turns=1, seconds=1.0, warmup=0.5, many_keys=100_000, sustained_s=15.0, many_shards=60, many_clients=100
+    FULL, rounds=1, seconds=1.0, warmup=0.5, many_keys=100_000, sustained_s=15.0, many_shards=60, many_clients=100
 )
 FEW_SHARDS = 12
 
@@ -113,16 +113,16 @@ def rates(addresses: str, effort: Effort, report: Report) -> Iterator[Goal]:
     values = Rates()
     plan = _puts(effort)
     with loaded_table(addresses, plan) as hashed, loaded_table(addresses, _of(plan, Workload.scan)) as ranged:
-        for turn in range(1, effort.turns + 1):
-            report(f"rates, turn {turn} of {effort.turns}")
-            _one_turn(plan, hashed, ranged, values)
+        for number in range(1, effort.rounds + 1):
+            report(f"rates, round {number} of {effort.rounds}")
+            _one_round(plan, hashed, ranged, values)
     for figure, measured, over, wanted in _RATE_GOALS:
         yield share_of(figure, values.of(measured), values.of(over), wanted)
     scanned = round(median(values.of("scan")))
     yield Goal(figure="scan of 100 rows, 8 outstanding, rows/s", measured=scanned, wanted=SCAN_ROWS_WANTED)
 
 
-def _one_turn(plan: Plan, hashed: LoadedTable, ranged: LoadedTable, values: Rates) -> None:
+def _one_round(plan: Plan, hashed: LoadedTable, ranged: LoadedTable, values: Rates) -> None:
     for size in _SIZES:
         shape = shape_of(_of(plan, Workload.put, outstanding=size))
         values.add(f"durable {size}", ceiling.measure(ceiling.Kind.durable, shape).ops_per_s)
@@ -141,7 +141,7 @@ def growth(addresses: str, effort: Effort, report: Report) -> Iterator[Goal]:
     few = _puts(effort)
     many = msgspec.structs.replace(few, keys=effort.many_keys)
     report(f"growth: storing {effort.many_keys:,} keys")
-    yield _in_turns(
+    yield _in_rounds(
         f"put, table of {effort.many_keys:,} keys / table of {effort.few_keys:,} keys",
         addresses,
         many,
@@ -158,7 +158,7 @@ def clients(addresses: str, effort: Effort, report: Report) -> Iterator[Goal]:
         many = msgspec.structs.replace(one, clients=effort.many_clients, outstanding=1)
         report(f"{effort.many_clients} clients: {workload}")
         figure = f"{workload}, {effort.many_clients} clients with 1 outstanding / one client with 64"
-        yield _in_turns(figure, addresses, many, one, 1.0, effort)
+        yield _in_rounds(figure, addresses, many, one, 1.0, effort)
 
 
 def shards(addresses: str, effort: Effort, report: Report) -> Iterator[Goal]:
@@ -167,7 +167,7 @@ def shards(addresses: str, effort: Effort, report: Report) -> Iterator[Goal]:
     many = msgspec.structs.replace(few, shards=effort.many_shards)
     report(f"{effort.many_shards} shards")
     figure = f"put, 64 outstanding, {effort.many_shards} active shards / {FEW_SHARDS} shards"
-    yield _in_turns(figure, addresses, many, few, 0.75, effort)
+    yield _in_rounds(figure, addresses, many, few, 0.75, effort)
 
 
 def sustained(addresses: str, effort: Effort, report: Report) -> Iterator[Goal]:
@@ -197,13 +197,13 @@ def sustained(addresses: str, effort: Effort, report: Report) -> Iterator[Goal]:
     )
 
 
-def _in_turns(figure: str, addresses: str, plan: Plan, baseline: Plan, wanted: float, effort: Effort) -> Goal:
+def _in_rounds(figure: str, addresses: str, plan: Plan, baseline: Plan, wanted: float, effort: Effort) -> Goal:
     """Return the goal for the ratio of two plans. Each plan keeps its table for all rounds."""
     measured: list[float] = []
     over: list[float] = []
     with ExitStack() as stack:
         tables = [stack.enter_context(loaded_table(addresses, each)) for each in (plan, baseline)]
-        for _ in range(effort.turns):
+        for _ in range(effort.rounds):
             measured.append(_rate(tables[0], plan))
             over.append(_rate(tables[1], baseline))
     return share_of(figure, measured, over, wanted)

@@ -183,25 +183,25 @@ class Member:
     """One client of a `ClientFleet`, with its own connections."""
 
     def __init__(self, addresses: tuple[str, ...], context: zmq.Context[zmq.Socket[bytes]]) -> None:
-        self.turns = SocketLoop(addresses, direct=True, context=context)
+        self.loop = SocketLoop(addresses, direct=True, context=context)
 
     def submit(self, request: Request[object], done: Done) -> None:
         """Queue a request. The next call of `turn` sends it."""
         now = now_ms()
-        self.turns.router.submit(request, done, now + int(TIMEOUT_S * 1_000), now)
+        self.loop.router.submit(request, done, now + int(TIMEOUT_S * 1_000), now)
 
     def turn(self) -> None:
         """Receive, run callbacks and send until no input is left.
 
         Input that was left would not make the file descriptor ready again.
         """
-        turns = self.turns
+        loop = self.loop
         while True:
-            now = turns.receive(turns.poller.ready(0))
-            for token, result in turns.finished():
+            now = loop.receive(loop.poller.ready(0))
+            for token, result in loop.finished():
                 token(result)  # type: ignore[operator]  # tokens are the callbacks that `submit` took
-            turns.send(now)
-            if not turns.poller.recheck():
+            loop.send(now)
+            if not loop.poller.recheck():
                 return
 
 
@@ -219,7 +219,7 @@ class ClientFleet:
         self._context.set(zmq.MAX_SOCKETS, count * _FILES)
         self.members = [Member(parse_addresses((addresses,)), self._context) for _ in range(count)]
         for member in self.members:
-            self._selector.register(member.turns.poller, selectors.EVENT_READ, member)
+            self._selector.register(member.loop.poller, selectors.EVENT_READ, member)
 
     def ready(self) -> None:
         """Return when every member has the shard map. Raises Unavailable."""
@@ -253,5 +253,5 @@ class ClientFleet:
         """Close every client."""
         self._selector.close()
         for member in self.members:
-            member.turns.close(clean=False)
+            member.loop.close(clean=False)
         self._context.term()

@@ -34,8 +34,8 @@ from zkv.lab.chaos.namespaces import Namespaces
 from zkv.lab.chaos.network import Network
 from zkv.lab.chaos.proxy import SOCKETS
 from zkv.lab.chaos.proxy_network import Proxies
+from zkv.lab.chaos.shortcut_turns import ShortcutTurnCount
 from zkv.lab.chaos.small_disk import SmallDisk
-from zkv.lab.chaos.steady_turns import SteadyTurnCount
 from zkv.lab.chaos.verdict import RunData, RunVerdict
 from zkv.lab.checkers.history import Call, Verb, from_lines
 from zkv.testing.cluster import Cluster, coordinator_names
@@ -82,7 +82,7 @@ class _Run:
         self._stack = stack
         self._rng = Random(settings.seed)
         self._failures: list[str] = []
-        self._steady_turns = SteadyTurnCount()
+        self._shortcut_turns = ShortcutTurnCount()
         self._network: Network | None = None
         self._disk: SmallDisk | None = None
         self._cluster: Cluster | None = None
@@ -134,7 +134,7 @@ class _Run:
             records_of(settings.folder),
             read_result(settings.folder / _GATEWAY_RESULT),
             cache_hits_of(settings.folder),
-            self._steady_turns.total,
+            self._shortcut_turns.total,
         )
         result = verdict.judge_run(calls, run_data, shard_of)
         title = f"zkv chaos --seed {settings.seed}: {'passed' if result.passed else 'FAILED'}"
@@ -251,12 +251,12 @@ class _Run:
         for kind in fault_schedule.fault_sequence(self._kinds, self._rng) if self._kinds else ():
             if time.monotonic() > end:
                 break
-            self._steady_turns.read(client)
+            self._shortcut_turns.read(client)
             context.run_fault(kind, FAULTS[kind].does)
             context.sleep(*_QUIET_S)
         while time.monotonic() < end:
             context.sleep(0.5, 0.5)
-        self._steady_turns.read(client)
+        self._shortcut_turns.read(client)
 
     def _check_gateway_logs(self) -> None:
         """Fail the run if a gateway has logged a traceback. It survives such an exception, so only its log shows it."""

@@ -19,7 +19,7 @@ from zkv.lab.bench.peers.rows import ROWS, Build, Calls, Pipelined, Row, Unit
 from zkv.lab.bench.peers.store_process import PeerStore
 from zkv.lab.bench.peers.worker import Worker
 from zkv.lab.bench.peers.zkv_builds import build_process
-from zkv.lab.bench.peers.zkv_side import Figure, Turn, checked_rate
+from zkv.lab.bench.peers.zkv_side import Figure, Round, checked_rate
 
 OTHER: Final = "other"
 FLOOR: Final = "floor"
@@ -46,11 +46,11 @@ class RowResult(msgspec.Struct, frozen=True, kw_only=True):
     leader_nodes: list[int]
 
 
-def alternating(sides: Mapping[str, Callable[[], Figure]], turns: int) -> dict[str, list[Figure]]:
+def alternating(sides: Mapping[str, Callable[[], Figure]], rounds: int) -> dict[str, list[Figure]]:
     """Measure all sides in each round, every second round in reverse order."""
     figures: dict[str, list[Figure]] = {name: [] for name in sides}
-    for turn in range(turns):
-        for name in list(sides)[:: -1 if turn % 2 else 1]:
+    for number in range(rounds):
+        for name in list(sides)[:: -1 if number % 2 else 1]:
             figures[name].append(sides[name]())
     return figures
 
@@ -78,7 +78,7 @@ def result_of(name: str, build: Build, figures: Mapping[str, list[Figure]]) -> R
 
 
 def measure(
-    names: Sequence[str], builds: Sequence[Build], *, turns: int, seconds: float, warmup_s: float
+    names: Sequence[str], builds: Sequence[Build], *, rounds: int, seconds: float, warmup_s: float
 ) -> Iterator[RowResult]:
     """Yield the results row by row. The first row with a new number of requests in flight warms each cluster up."""
     with ExitStack() as stack:
@@ -91,15 +91,15 @@ def measure(
         for name in names:
             row = ROWS[name]
             for cluster in clusters.values() if row.in_flight > in_flight and row.unit is not Unit.wait else ():
-                _take(cluster, Turn(name, seconds, warmup_s))
+                _take(cluster, Round(name, seconds, warmup_s))
             in_flight = row.in_flight
-            sides = {str(build): partial(_take, cluster, Turn(name, seconds)) for build, cluster in clusters.items()}
-            figures = alternating({**sides, **others.sides(row)}, turns)
+            sides = {str(build): partial(_take, cluster, Round(name, seconds)) for build, cluster in clusters.items()}
+            figures = alternating({**sides, **others.sides(row)}, rounds)
             yield from (result_of(name, build, figures) for build in builds)
 
 
-def _take(cluster: Worker, turn: Turn) -> Figure:
-    cluster.send(turn)
+def _take(cluster: Worker, request: Round) -> Figure:
+    cluster.send(request)
     return cluster.receive(Figure)
 
 

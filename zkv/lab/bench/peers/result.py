@@ -44,10 +44,10 @@ def median_of(results: list[PeerResult]) -> PeerResult:
     return msgspec.structs.replace(middle, rates=[result.ops_per_s for result in ordered])
 
 
-def in_turns(stores: list[Store], plan: Plan, turns: int) -> list[PeerResult]:
+def in_rounds(stores: list[Store], plan: Plan, rounds: int) -> list[PeerResult]:
     """Measure all stores in each round, every second round in reverse order. Returns the median of each store."""
     results: dict[str, list[PeerResult]] = {store.name: [] for store in stores}
-    for turn in range(turns):
-        for store in stores if turn % 2 == 0 else reversed(stores):
+    for number in range(rounds):
+        for store in stores if number % 2 == 0 else reversed(stores):
             results[store.name].append(store.measure(plan))
     return [median_of(found) for found in results.values()]

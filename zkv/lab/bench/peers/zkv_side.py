@@ -25,7 +25,7 @@ _CACHING_READS: Final = 20
 _HITS: Final = re.compile(rb"^zkv_gateway_cache_hits_total\S* [1-9]", re.MULTILINE)
 
 
-class Turn(msgspec.Struct, frozen=True):
+class Round(msgspec.Struct, frozen=True):
     """The request to measure a row once.
 
     Before that, the load runs up to `warmup_s`, until the leaders have gathered.
@@ -50,11 +50,11 @@ class _Side:
     def __init__(self, cluster: Cluster, table: LoadedTable, callers: Callers) -> None:
         self._cluster, self._table, self._callers = cluster, table, callers
 
-    def take(self, turn: Turn) -> Figure:
-        row, end = ROWS[turn.row], time.monotonic() + turn.warmup_s
+    def take(self, request: Round) -> Figure:
+        row, end = ROWS[request.row], time.monotonic() + request.warmup_s
         while time.monotonic() < end and len(self._table.leaders()) > 1:
             self._measure(row, _WARMUP_STEP_S)
-        return Figure(self._measure(row, turn.seconds), len(self._table.leaders()))
+        return Figure(self._measure(row, request.seconds), len(self._table.leaders()))
 
     def _measure(self, row: Row, seconds: float) -> float:
         load = row.own
@@ -116,7 +116,7 @@ def main() -> None:
         side = _Side(cluster, table, callers)
         answer("ready")
         for line in sys.stdin:
-            answer(side.take(msgspec.json.decode(line, type=Turn)))
+            answer(side.take(msgspec.json.decode(line, type=Round)))
 
 
 if __name__ == "__main__":

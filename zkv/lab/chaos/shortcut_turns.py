@@ -7,7 +7,7 @@ import zkv
 from zkv.errors import ZkvError
 
 
-class SteadyTurnCount:
+class ShortcutTurnCount:
     """Sums the shortcut turns that the nodes report in their status.
 
     `total` is a lower bound: a node that restarts counts from 0 again, and its turns since the last reading are lost.

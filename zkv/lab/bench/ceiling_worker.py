@@ -163,12 +163,14 @@ class _Primary:
     """Handles puts, replicates them, and acknowledges a put when two of the three processes have it."""
 
     def __init__(self, folder: str, replicas: list[str]) -> None:
-        self._socket, self._log = _serve(), _Log(folder)
+        self._socket = _serve()
+        self._log = _Log(folder)
         self._rows: dict[bytes, bytes] = {}
         self._peers = [_connect(port) for port in replicas]
         self._matched = dict.fromkeys(self._peers, 0)
         self._waiting: deque[tuple[bytes, int]] = deque()
-        self._appended = self._acknowledged = 0
+        self._appended = 0
+        self._acknowledged = 0
 
     def run(self) -> None:
         wait = _waiter(self._socket, *self._peers)

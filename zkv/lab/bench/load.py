@@ -57,7 +57,9 @@ class LoadedTable:
     """A table with the keys of a plan, for one or more measurements."""
 
     def __init__(self, addresses: str, client: Client, name: str) -> None:
-        self._addresses, self._client, self.name = addresses, client, name
+        self._addresses = addresses
+        self._client = client
+        self.name = name
         self._nodes = len(client.shard_map().nodes)
 
     def measure(self, plan: Plan) -> Result:

@@ -42,7 +42,8 @@ class Stream:
     """
 
     def __init__(self, plan: Plan, table: str, part: int = 0, *, keys: list[bytes] | None = None) -> None:
-        self._plan, self._table = plan, table
+        self._plan = plan
+        self._table = table
         self._keys = [key_of(number) for number in range(plan.keys)] if keys is None else keys
         self._value = b"v" * plan.value_bytes
         self._position = part * (len(self._keys) // 7 + 1) % len(self._keys)

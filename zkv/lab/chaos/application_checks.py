@@ -44,11 +44,11 @@ def check_applications(records: Sequence[Record]) -> tuple[Verdict, ...]:
     """The verdicts on transfers, locks and rows with a TTL."""
     transfers, statements = _of_type(records, Transfer), _of_type(records, Statement)
     holds, rows = _of_type(records, Hold), _of_type(records, ExpiringRow)
-    banks = [f"bank {one.bank}" for one in transfers if one.effect == "done"]
+    banks = [f"bank {transfer.bank}" for transfer in transfers if transfer.effect == "done"]
     return (
         _verdict("transfers", banks, _transfer_findings(transfers, statements)),
-        _verdict("locks", [one.lock for one in holds], lock_findings(holds)),
-        _verdict(ROWS_WITH_TTL, [one.key for one in rows if one.effect == "done"], row_findings(rows)),
+        _verdict("locks", [hold.lock for hold in holds], lock_findings(holds)),
+        _verdict(ROWS_WITH_TTL, [row.key for row in rows if row.effect == "done"], row_findings(rows)),
     )
 
 
@@ -77,14 +77,14 @@ def _verdict(checker: str, succeeded: Sequence[str], findings: Iterable[Evidence
     found = tuple(findings)
     if not succeeded:
         found += (Evidence("*", Status.UNKNOWN, "no operation has succeeded"),)
-    return Verdict(checker, worst(one.status for one in found), len(succeeded), len(set(succeeded)), found)
+    return Verdict(checker, worst(finding.status for finding in found), len(succeeded), len(set(succeeded)), found)
 
 
 def _transfer_findings(transfers: Sequence[Transfer], statements: Sequence[Statement]) -> Iterator[Evidence]:
-    for bank in sorted({one.bank for one in transfers}):
-        own = {one.name: one for one in transfers if one.bank == bank}
-        read = sorted((one for one in statements if one.bank == bank), key=lambda one: one.began_ns)
-        if not read or read[-1].began_ns < max(one.ended_ns for one in own.values()):
+    for bank in sorted({transfer.bank for transfer in transfers}):
+        own = {transfer.name: transfer for transfer in transfers if transfer.bank == bank}
+        read = sorted((statement for statement in statements if statement.bank == bank), key=lambda one: one.began_ns)
+        if not read or read[-1].began_ns < max(transfer.ended_ns for transfer in own.values()):
             yield Evidence(f"bank {bank}", Status.UNKNOWN, "the accounts were not read after the last transfer")
         for statement in read:
             for what in _statement_faults(statement, own, read):
@@ -100,7 +100,11 @@ def _statement_faults(
     if total:
         yield f"the accounts add up to {total}, not 0"
     counts = _entries(statement)
-    required = {name for name, one in transfers.items() if one.effect == "done" and one.ended_ns < statement.began_ns}
+    required = {
+        name
+        for name, transfer in transfers.items()
+        if transfer.effect == "done" and transfer.ended_ns < statement.began_ns
+    }
     required.update(*(_entries(other) for other in others if other.ended_ns < statement.began_ns))
     for name in sorted(required - counts.keys()):
         yield f"transfer {name} is missing, although it had taken effect"

@@ -131,7 +131,7 @@ class ApplicationLoad:
 
     async def _write_protected(self, hold: Hold) -> None:
         """Write the token to a row of the other table, in a transaction that requires the lock."""
-        key, table = f"protected-by-{hold.lock}", next(one for one in self._tables if one != hold.lock)
+        key, table = f"protected-by-{hold.lock}", next(name for name in self._tables if name != hold.lock)
 
         async def write(txn: AsyncTransaction) -> int:
             replaced = int(await txn.get(key, table=table) or 0)

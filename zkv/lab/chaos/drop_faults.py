@@ -73,7 +73,8 @@ class _Moves:
 
     def __init__(self, context: FaultContext, client: zkv.Client) -> None:
         tag = f"chaos-{os.urandom(4).hex()}"
-        self.source, self.target = f"{tag}-source", f"{tag}-target"
+        self.source = f"{tag}-source"
+        self.target = f"{tag}-target"
         self._context = context
         self._client = client
         self._effects: dict[str, Effect] = {}

@@ -112,7 +112,7 @@ class FaultContext:
         self.load.check_processes()
         if self._cluster is not None:
             ended = self._cluster.died()
-            for name, status in [one for one in ended.items() if self._allowed_exits.get(one[0]) != one[1]]:
+            for name, status in [item for item in ended.items() if self._allowed_exits.get(item[0]) != item[1]]:
                 log_end = self._cluster.log(name)[-_LOG_CHARACTERS:]
                 raise ChaosFailed(f"{name} ended unexpectedly with exit status {status}:\n{log_end}")
 

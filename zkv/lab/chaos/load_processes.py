@@ -27,11 +27,13 @@ class LoadProcesses:
     """The load processes. If this process ends, their stdin is closed and they end too."""
 
     def __init__(self, settings: Sequence[Settings], folder: Path) -> None:
-        self._logs = [folder / f"load-{one.name}.log" for one in settings]
-        self._end_s = _GATEWAY_END_S if any(isinstance(one, GatewayLoadSettings) for one in settings) else _END_S
-        self._processes = [_start(one, log) for one, log in zip(settings, self._logs, strict=True)]
+        self._logs = [folder / f"load-{load.name}.log" for load in settings]
+        self._end_s = _GATEWAY_END_S if any(isinstance(load, GatewayLoadSettings) for load in settings) else _END_S
+        self._processes = [_start(load, log) for load, log in zip(settings, self._logs, strict=True)]
         started = zip(settings, self._processes, strict=True)
-        self._holders = [(one.name, process) for one, process in started if isinstance(one, LoadSettings) and one.cache]
+        self._holders = [
+            (load.name, process) for load, process in started if isinstance(load, LoadSettings) and load.cache
+        ]
 
     @contextmanager
     def holder_paused(self, rng: Random) -> Iterator[str]:

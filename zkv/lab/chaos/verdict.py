@@ -92,9 +92,9 @@ def judge_run(calls: Sequence[Call], ran: RunData, shard_of: Callable[[Call], in
         history_stats.without_final_read(calls),
     )
     if not ran.is_recorded:
-        verdicts = tuple(replace(one, status=Status.UNKNOWN, findings=()) for one in verdicts)
+        verdicts = tuple(replace(verdict, status=Status.UNKNOWN, findings=()) for verdict in verdicts)
         doubled = 0
-    failures = [*ran.failures, *(str(one) for one in verdicts if one.status is not Status.PASSED)]
+    failures = [*ran.failures, *(str(verdict) for verdict in verdicts if verdict.status is not Status.PASSED)]
     failures += [f"{lost} acknowledged writes were lost"] if lost else []
     failures += [f"{doubled} writes were applied twice"] if doubled else []
     failures += [f"{unread} keys have no final read"] if unread else []
@@ -104,7 +104,7 @@ def judge_run(calls: Sequence[Call], ran: RunData, shard_of: Callable[[Call], in
         else ["nothing was written"]
     )
     pauses, quiet = history_stats.longest_pauses(calls, ran.spans, shard_of)
-    by_checker = {one.checker: one.status for one in verdicts}
+    by_checker = {verdict.checker: verdict.status for verdict in verdicts}
     if ran.gateways is not None:
         operations |= {name: dict(counts) for name, counts in ran.gateways.counts.items()}
         for name, found in ran.gateways.failures.items():

@@ -32,14 +32,14 @@ def violations(history: Sequence[ListTransaction], final: Mapping[str, Elements]
     """Describe each violation in the history. `final` has each list as it was read after all transactions."""
     places = {(key, element): place for key, elements in final.items() for place, element in enumerate(elements, 1)}
     found = [*_wrong_elements(history, final)]
-    for one in history:
-        found += _wrong_appends(one, places)
-        found += _wrong_reads(one, final)
-    return found or serializability.violations([_with_versions(one, places) for one in history])
+    for transaction in history:
+        found += _wrong_appends(transaction, places)
+        found += _wrong_reads(transaction, final)
+    return found or serializability.violations([_with_versions(transaction, places) for transaction in history])
 
 
 def _wrong_elements(history: Sequence[ListTransaction], final: Mapping[str, Elements]) -> Iterator[str]:
-    appended = {pair for one in history for pair in one.appends.items()}
+    appended = {pair for transaction in history for pair in transaction.appends.items()}
     for key, elements in final.items():
         for element, count in Counter(elements).items():
             if (key, element) not in appended:
@@ -48,33 +48,35 @@ def _wrong_elements(history: Sequence[ListTransaction], final: Mapping[str, Elem
                 yield f"doubled: {key} has {element} {count} times"
 
 
-def _wrong_appends(one: ListTransaction, places: Mapping[tuple[str, str], int]) -> Iterator[str]:
-    missing = [key for key, element in one.appends.items() if (key, element) not in places]
-    if one.effect == "done" and missing:
-        yield f"lost: {one.name} was acknowledged, but {missing[0]} lacks its element"
-    elif one.effect == "none" and len(missing) < len(one.appends):
-        yield f"{one.name} returned that nothing was written, but has appended its element"
-    elif 0 < len(missing) < len(one.appends):
-        yield f"torn: {one.name} has appended to some lists, but not to {missing[0]}"
+def _wrong_appends(transaction: ListTransaction, places: Mapping[tuple[str, str], int]) -> Iterator[str]:
+    missing = [key for key, element in transaction.appends.items() if (key, element) not in places]
+    if transaction.effect == "done" and missing:
+        yield f"lost: {transaction.name} was acknowledged, but {missing[0]} lacks its element"
+    elif transaction.effect == "none" and len(missing) < len(transaction.appends):
+        yield f"{transaction.name} returned that nothing was written, but has appended its element"
+    elif 0 < len(missing) < len(transaction.appends):
+        yield f"torn: {transaction.name} has appended to some lists, but not to {missing[0]}"
 
 
-def _wrong_reads(one: ListTransaction, final: Mapping[str, Elements]) -> Iterator[str]:
-    for key, elements in one.reads.items():
+def _wrong_reads(transaction: ListTransaction, final: Mapping[str, Elements]) -> Iterator[str]:
+    for key, elements in transaction.reads.items():
         if final[key][: len(elements)] != elements:
-            yield f"{one.name} read {key} as {list(elements)}, which is not the beginning of {list(final[key])}"
+            yield f"{transaction.name} read {key} as {list(elements)}, which is not the beginning of {list(final[key])}"
 
 
-def _with_versions(one: ListTransaction, places: Mapping[tuple[str, str], int]) -> Transaction:
-    versions = {("", key.encode()): places[key, new] for key, new in one.appends.items() if (key, new) in places}
+def _with_versions(transaction: ListTransaction, places: Mapping[tuple[str, str], int]) -> Transaction:
+    versions = {
+        ("", key.encode()): places[key, new] for key, new in transaction.appends.items() if (key, new) in places
+    }
     return Transaction(
-        one.name,
-        one.began_ns,
-        one.ended_ns if one.effect == "done" else ENDLESS_NS,
-        "done" if versions else one.effect,
+        transaction.name,
+        transaction.began_ns,
+        transaction.ended_ns if transaction.effect == "done" else ENDLESS_NS,
+        "done" if versions else transaction.effect,
         reads={
             ("", key.encode()): ReadRow(len(elements), elements[-1].encode() if elements else None)
-            for key, elements in one.reads.items()
+            for key, elements in transaction.reads.items()
         },
-        writes={("", key.encode()): element.encode() for key, element in one.appends.items()},
+        writes={("", key.encode()): element.encode() for key, element in transaction.appends.items()},
         versions=versions,
     )

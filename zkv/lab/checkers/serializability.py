@@ -96,7 +96,11 @@ def violations(history: Sequence[Transaction]) -> list[str]:
     found = _Writes(history)
     if found.errors:
         return found.errors
-    sent = [Dependency(old, one, f"{old.name} was sent before {one.name}") for one in history for old in one.after]
+    sent = [
+        Dependency(old, transaction, f"{old.name} was sent before {transaction.name}")
+        for transaction in history
+        for old in transaction.after
+    ]
     cycle = _shortest_cycle([*_data_dependencies(found), *_time_dependencies(found.committed), *sent])
     if not cycle:
         return []
@@ -112,35 +116,37 @@ class _Writes:
 
     def __init__(self, history: Sequence[Transaction]) -> None:
         self.errors: list[str] = []
-        self._writers = {(key, value): one for one in history for key, value in one.writes.items()}
+        self._writers = {
+            (key, value): transaction for transaction in history for key, value in transaction.writes.items()
+        }
         self._versions: dict[tuple[Key, bytes], int] = {}
-        waiting = [one for one in history if one.effect == "done"]
+        waiting = [transaction for transaction in history if transaction.effect == "done"]
         seen = set(map(id, waiting))
         while waiting:
-            one = waiting.pop()
-            shown = [(key, ReadRow(version, one.writes[key])) for key, version in one.versions.items()]
-            for key, row in [*shown, *_rows_of(one)]:
-                writer = self._show(one, key, row)
+            transaction = waiting.pop()
+            shown = [(key, ReadRow(version, transaction.writes[key])) for key, version in transaction.versions.items()]
+            for key, row in [*shown, *_rows_of(transaction)]:
+                writer = self._show(transaction, key, row)
                 if writer is not None and id(writer) not in seen:
                     seen.add(id(writer))
                     waiting.append(writer)
-        self.committed = [one for one in history if id(one) in seen]
+        self.committed = [transaction for transaction in history if id(transaction) in seen]
         self.by_key: dict[Key, list[Write]] = {}
-        for one in self.committed:
-            for key, value in one.writes.items():
+        for transaction in self.committed:
+            for key, value in transaction.writes.items():
                 version: float | None = self._versions.get((key, value))
-                if version is None and key in one.reads:
-                    version = one.reads[key].version + 0.5
+                if version is None and key in transaction.reads:
+                    version = transaction.reads[key].version + 0.5
                 if version is not None:
-                    self.by_key.setdefault(key, []).append(Write(version, one))
+                    self.by_key.setdefault(key, []).append(Write(version, transaction))
         for writes in self.by_key.values():
             writes.sort(key=_version)
         self._keys = sorted(self.by_key)
 
-    def reads_of(self, one: Transaction) -> Iterator[tuple[Key, int]]:
+    def reads_of(self, transaction: Transaction) -> Iterator[tuple[Key, int]]:
         """Each key and version that the transaction read. A range also shows which keys have no row."""
-        yield from ((key, row.version) for key, row in one.reads.items())
-        for table, start, end, rows in one.ranges:
+        yield from ((key, row.version) for key, row in transaction.reads.items())
+        for table, start, end, rows in transaction.ranges:
             for key in self._keys[bisect_left(self._keys, (table, start)) : bisect_left(self._keys, (table, end))]:
                 yield key, rows[key[1]].version if key[1] in rows else 0
 
@@ -159,9 +165,9 @@ class _Writes:
         return writer
 
 
-def _rows_of(one: Transaction) -> Iterator[tuple[Key, ReadRow]]:
-    yield from one.reads.items()
-    for table, _, _, rows in one.ranges:
+def _rows_of(transaction: Transaction) -> Iterator[tuple[Key, ReadRow]]:
+    yield from transaction.reads.items()
+    for table, _, _, rows in transaction.ranges:
         yield from (((table, key), row) for key, row in rows.items())
 
 
@@ -188,29 +194,34 @@ def _data_dependencies(found: _Writes) -> Iterator[Dependency]:
 
 def _time_dependencies(committed: Iterable[Transaction]) -> Iterator[Dependency]:
     """Yield the edges for real time. They pass through a chain of moments, so their number is linear, not quadratic."""
-    by_end = sorted((one for one in committed if one.ended_ns < ENDLESS_NS), key=lambda one: one.ended_ns)
-    moments = [Moment(one.ended_ns) for one in by_end]
+    by_end = sorted(
+        (transaction for transaction in committed if transaction.ended_ns < ENDLESS_NS),
+        key=lambda transaction: transaction.ended_ns,
+    )
+    moments = [Moment(transaction.ended_ns) for transaction in by_end]
     for earlier, later in pairwise(moments):
         yield Dependency(earlier, later, "")
-    for one, moment in zip(by_end, moments, strict=True):
-        yield Dependency(one, moment, f"{one.name} ended at {_seconds(one.ended_ns)}")
-    for one in committed:
-        place = bisect_left(moments, (one.began_ns,))
+    for transaction, moment in zip(by_end, moments, strict=True):
+        yield Dependency(transaction, moment, f"{transaction.name} ended at {_seconds(transaction.ended_ns)}")
+    for transaction in committed:
+        place = bisect_left(moments, (transaction.began_ns,))
         if place:
-            yield Dependency(moments[place - 1], one, f"{one.name} began later, at {_seconds(one.began_ns)}")
+            yield Dependency(
+                moments[place - 1], transaction, f"{transaction.name} began later, at {_seconds(transaction.began_ns)}"
+            )
 
 
 def _shortest_cycle(dependencies: Iterable[Dependency]) -> list[Dependency]:
     """A short cycle of the graph, or an empty list."""
     after: dict[Node, dict[Node, Dependency]] = {}
-    for one in dependencies:
-        if one.earlier != one.later:  # two transactions can end at the same moment
-            after.setdefault(one.earlier, {}).setdefault(one.later, one)
+    for edge in dependencies:
+        if edge.earlier != edge.later:  # two transactions can end at the same moment
+            after.setdefault(edge.earlier, {}).setdefault(edge.later, edge)
     try:
         TopologicalSorter(after).prepare()
     except CycleError as error:
         cycles = [_cycle_through(node, after) for node in error.args[1] if isinstance(node, Transaction)]
-        return min(cycles, key=lambda cycle: sum(bool(one.why) for one in cycle))
+        return min(cycles, key=lambda cycle: sum(bool(edge.why) for edge in cycle))
     return []
 
 

@@ -45,7 +45,11 @@ class CappedLog(MongoLoad):
         center = self._place()
         for operator in ("$near", "$nearSphere"):
             found = await persist(partial(self.read, {"find": _LOG, "filter": {"place": {operator: center}}}))
-            expect(sorted(one["_id"] for one in found), sorted(one["_id"] for one in documents), operator)
+            expect(
+                sorted(document["_id"] for document in found),
+                sorted(document["_id"] for document in documents),
+                operator,
+            )
 
     async def _insert(self) -> None:
         count = self.rng.choice((1, 1, 3))
@@ -69,7 +73,7 @@ class CappedLog(MongoLoad):
             await self._scan()
         center = self._place()
         found = await self.read({"find": _LOG, "filter": {"place": {"$near": center}}, "limit": 5})
-        distances = [dist(one["place"], center) for one in found]
+        distances = [dist(document["place"], center) for document in found]
         expect(distances, sorted(distances), "the distances of $near")
 
     async def _scan(self) -> list[Document]:

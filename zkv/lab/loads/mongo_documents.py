@@ -50,40 +50,46 @@ class Appends(MongoLoad):
     async def _step(self) -> None:
         if len(self._history) // (_LISTS * self.scale.key_uses) > self._generation:
             await self._create(self._generation + 1)
-        one = ListTransaction(self.unique(), self.driver.now_ns())
-        self._history.append(one)
+        transaction = ListTransaction(self.unique(), self.driver.now_ns())
+        self._history.append(transaction)
         keys = self.rng.sample(_keys(self._generation), self.rng.choice((1, 1, 1, 2, 3)))
-        one.appends = {key: one.name for key in keys if self.rng.random() < 0.7}
+        transaction.appends = {key: transaction.name for key in keys if self.rng.random() < 0.7}
         reads: dict[str, Elements] = {}
 
         async def run(session: MongoSession) -> None:
             for key in keys:
-                await self._use(session, key, one, reads, is_alone=len(keys) == 1)
+                await self._use(session, key, transaction, reads, is_alone=len(keys) == 1)
 
-        with self.recorded(one):
+        with self.recorded(transaction):
             if len(keys) > 1:
                 await self.transact(run)
             else:
                 async with self.session(is_hasty=self.rng.random() < 0.5) as session:
                     await run(session)
-        one.reads = reads
+        transaction.reads = reads
 
     async def _use(
-        self, session: MongoSession, key: str, one: ListTransaction, reads: dict[str, Elements], *, is_alone: bool
+        self,
+        session: MongoSession,
+        key: str,
+        transaction: ListTransaction,
+        reads: dict[str, Elements],
+        *,
+        is_alone: bool,
     ) -> None:
         collection, name = key.split("/")
-        where, push = {self.rng.choice(("_id", "name")): name}, {"$push": {"log": self.padded(one.name)}}
+        where, push = {self.rng.choice(("_id", "name")): name}, {"$push": {"log": self.padded(transaction.name)}}
         write = session.write if is_alone else session.command
-        if key not in one.appends:
+        if key not in transaction.appends:
             found = await all_of(session, await session.command({"find": collection, "filter": where}))
             expect(len(found), 1, f"the number of documents with {where}")
             reads[key] = _elements(found[0])
         elif self.rng.random() < 0.5:
             reply = await write(update(collection, where, push))
-            expect((reply["n"], reply["nModified"]), (1, 1), f"the update of {one.name}")
+            expect((reply["n"], reply["nModified"]), (1, 1), f"the update of {transaction.name}")
         else:
             before = (await write({"findAndModify": collection, "query": where, "update": push}))["value"]
-            expect(before and before["_id"], name, f"the findAndModify of {one.name}")
+            expect(before and before["_id"], name, f"the findAndModify of {transaction.name}")
             reads[key] = _elements(before)
 
     async def check(self) -> None:

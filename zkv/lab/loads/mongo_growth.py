@@ -62,68 +62,70 @@ class Growth(MongoLoad):
         return [self._write, self._write, self._write, self._administer]
 
     async def _write(self) -> None:
-        one, name = self._all[-1], self.unique()
-        span = one.writes[name] = Span(self.driver.now_ns())
-        if not one.inserted or self.rng.random() < 0.4:
-            mail = self.rng.choice([name, name, *one.inserted[-2:]])
+        watched, name = self._all[-1], self.unique()
+        span = watched.writes[name] = Span(self.driver.now_ns())
+        if not watched.inserted or self.rng.random() < 0.4:
+            mail = self.rng.choice([name, name, *watched.inserted[-2:]])
             document = {"_id": name, "mail": mail, "log": [name], "text": self.padded("")}
             try:
                 with self.recorded(span):
-                    await self.write({"insert": one.name, "documents": [document]})
-                one.inserted.append(name)
+                    await self.write({"insert": watched.name, "documents": [document]})
+                watched.inserted.append(name)
             except Refused as error:
                 expect((error.code, mail != name), (_DUPLICATE, True), f"the insert of {document}")
                 span.effect = "none"
             return
-        push = update(one.name, {"_id": self.rng.choice(one.inserted)}, {"$push": {"log": name}})
+        push = update(watched.name, {"_id": self.rng.choice(watched.inserted)}, {"$push": {"log": name}})
         with self.recorded(span):
             is_alone = self.rng.random() < 0.7
             reply = await (self.write(push) if is_alone else self.transact(lambda own: own.command(push)))
         expect(reply["nModified"], 1, f"the update {name}")
 
     async def _administer(self) -> None:
-        one = self._all[-1]
-        if len(one.writes) > 2 * self.scale.key_uses:
+        watched = self._all[-1]
+        if len(watched.writes) > 2 * self.scale.key_uses:
             await self.prepare()
-        elif len(one.inserted) > 3 and len(self._all) % 3 and self.rng.random() < 0.3:
-            await self.command({"shardCollection": f"{DATABASE}.{one.name}", "key": {"mail": 1}, "$db": "admin"})
+        elif len(watched.inserted) > 3 and len(self._all) % 3 and self.rng.random() < 0.3:
+            await self.command({"shardCollection": f"{DATABASE}.{watched.name}", "key": {"mail": 1}, "$db": "admin"})
             self.counts["sharded"] += 1
         elif self.rng.random() < 0.3:
             await self._follow(self.rng.choice(self._all[-2:]), self.rng.randint(1, 5))
 
-    async def _follow(self, one: _Watched, most: int, wait_ms: int = _WAIT_MS) -> None:
+    async def _follow(self, watched: _Watched, most: int, wait_ms: int = _WAIT_MS) -> None:
         """Resume the stream, and apply its next events."""
         async with self.session() as session:
-            cursor = (await session.command(_watch(one.name, {"resumeAfter": one.token})))["cursor"]
-            more = {"getMore": Int64(cursor["id"]), "collection": one.name, "batchSize": most, "maxTimeMS": wait_ms}
+            cursor = (await session.command(_watch(watched.name, {"resumeAfter": watched.token})))["cursor"]
+            more = {"getMore": Int64(cursor["id"]), "collection": watched.name, "batchSize": most, "maxTimeMS": wait_ms}
             last = (await session.command(more))["cursor"]
             events = cursor["firstBatch"] + last["nextBatch"]
             for event in events:
-                _apply(event, one.copy)
+                _apply(event, watched.copy)
             # As drivers do it. Otherwise each attempt would read the changes of other collections again.
-            one.token = events[-1]["_id"] if events else last["postBatchResumeToken"]
-            await session.command({"killCursors": one.name, "cursors": [Int64(cursor["id"])]})
+            watched.token = events[-1]["_id"] if events else last["postBatchResumeToken"]
+            await session.command({"killCursors": watched.name, "cursors": [Int64(cursor["id"])]})
 
     async def check(self) -> None:
         """Check the writes, the unique index and the change stream of each collection."""
-        for one in self._all:
-            documents = await persist(partial(self.read, {"find": one.name}))
+        for watched in self._all:
+            documents = await persist(partial(self.read, {"find": watched.name}))
             names = Counter(name for document in documents for name in document["log"])
-            for name, span in one.writes.items():
+            for name, span in watched.writes.items():
                 allowed = {"done": (1,), "none": (0,), "unknown": (0, 1)}[span.effect]
                 expect(names[name] in allowed, True, f"{name} ({span.effect}) is stored {names[name]} times: that")
             expect(len({document["mail"] for document in documents}), len(documents), f"the mails of {documents}")
-            await self._check_stream(one, documents)
+            await self._check_stream(watched, documents)
 
-    async def _check_stream(self, one: _Watched, documents: Sequence[Document]) -> None:
+    async def _check_stream(self, watched: _Watched, documents: Sequence[Document]) -> None:
         logs = {document["_id"]: document["log"] for document in documents}
         empty_waits = 0
-        while empty_waits < _EMPTY_WAITS_MAX and any(len(one.copy.get(key, ())) < len(logs[key]) for key in logs):
-            before = sum(map(len, one.copy.values()))
-            await persist(partial(self._follow, one, len(one.writes), _LAST_WAIT_MS))
-            empty_waits += sum(map(len, one.copy.values())) == before
+        while empty_waits < _EMPTY_WAITS_MAX and any(len(watched.copy.get(key, ())) < len(logs[key]) for key in logs):
+            before = sum(map(len, watched.copy.values()))
+            await persist(partial(self._follow, watched, len(watched.writes), _LAST_WAIT_MS))
+            empty_waits += sum(map(len, watched.copy.values())) == before
         for identity, log in logs.items():  # a write with an unknown outcome can take effect after the read
-            expect(one.copy.get(identity, [])[: len(log)], log, f"the change stream of {one.name}, for {identity},")
+            expect(
+                watched.copy.get(identity, [])[: len(log)], log, f"the change stream of {watched.name}, for {identity},"
+            )
 
 
 def _watch(collection: str, options: Document) -> Document:

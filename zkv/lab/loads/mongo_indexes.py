@@ -99,7 +99,11 @@ async def check_indexes(load: MongoLoad, collection: str) -> None:
             expect([value for value in ids if len(ids[value]) > 1], [], f"the duplicates in the unique index {field}")
         find = {"find": collection, "filter": {field: {"$gte": ""}}, "hint": index["name"]}
         found = sorted(str(document["_id"]) for document in await load.read(find))
-        expect(found, sorted({one for some in ids.values() for one in some}), f"the index {field} of {collection}")
+        expect(
+            found,
+            sorted({identity for some in ids.values() for identity in some}),
+            f"the index {field} of {collection}",
+        )
 
 
 def _is_ordinary(index: Document) -> bool:

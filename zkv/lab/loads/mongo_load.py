@@ -103,5 +103,5 @@ def count(collection: str, **equal: object) -> Document:
 
 def create_indexes(collection: str, *fields: str, unique: str = "") -> Document:
     """Build the command that creates an index on each field, named like it. The index on `unique` is unique."""
-    indexes = [{"key": {one: 1}, "name": one} | ({"unique": True} if one == unique else {}) for one in fields]
+    indexes = [{"key": {field: 1}, "name": field} | ({"unique": True} if field == unique else {}) for field in fields]
     return {"createIndexes": collection, "indexes": indexes}

@@ -131,8 +131,8 @@ class Model(MongoLoad):
         command |= {"hint": name} if name != "_id" and model.exists and self.rng.random() < 0.5 else {}
         code = _BAD_HINT if "hint" in command and name not in model.indexes else 0
         if (found := await self._expect(self.read(command), code, command)) is not None:
-            wanted = {number: one for number, one in model.documents.items() if one[name] == like[name]}
-            expect(({one["_id"]: one for one in found}, len(found)), (wanted, len(wanted)), command)
+            wanted = {number: document for number, document in model.documents.items() if document[name] == like[name]}
+            expect(({document["_id"]: document for document in found}, len(found)), (wanted, len(wanted)), command)
 
     async def _find_any(self) -> None:
         """Sort or count the documents of an `$in` or `$or`. With the compound index, a sort merges its scans."""
@@ -142,7 +142,9 @@ class Model(MongoLoad):
         spec: Document = {"$or": [dict([pair]) for pair in pairs]}
         if len(set(names)) == 1 and self.rng.random() < 0.5:
             spec = {names[0]: {"$in": [value for _, value in pairs]}}
-        wanted = [one for one in self._model.documents.values() if any(pair in one.items() for pair in pairs)]
+        wanted = [
+            document for document in self._model.documents.values() if any(pair in document.items() for pair in pairs)
+        ]
         if self.rng.random() < 0.3:
             command: Document = {"count": self._collection, "query": spec}
             expect((await self.command(command))["n"], len(wanted), command)
@@ -165,10 +167,13 @@ class Model(MongoLoad):
         pipeline = [{"$lookup": join}, {"$unwind": "$alike"}, {"$sort": {"_id": -1}}, {"$group": group}]
         found = await self.read({"aggregate": self._collection, "pipeline": pipeline, "cursor": {"batchSize": 2}})
         wanted = [
-            (one["_id"], sorted((other["_id"] for other in documents if other[field] == one[field]), reverse=True))
-            for one in documents
+            (
+                document["_id"],
+                sorted((other["_id"] for other in documents if other[field] == document[field]), reverse=True),
+            )
+            for document in documents
         ]
-        expect(sorted((one["_id"], one["ids"]) for one in found), sorted(wanted), pipeline)
+        expect(sorted((document["_id"], document["ids"]) for document in found), sorted(wanted), pipeline)
 
     async def _read_view(self) -> None:
         """Define a view, and read it through any gateway. Another view or a collection had its name before."""
@@ -178,7 +183,7 @@ class Model(MongoLoad):
             await self.write({"insert": name, "documents": [{"_id": -1}]})
             await self.command({"drop": name})
         await self.command({"create": name, "viewOn": self._collection, "pipeline": [{"$match": {"state": state}}]})
-        wanted = [one for _, one in sorted(self._model.documents.items()) if one["state"] == state]
+        wanted = [document for _, document in sorted(self._model.documents.items()) if document["state"] == state]
         expect(await self.read({"find": name, "sort": {"_id": 1}}), wanted, f"the view of {state}")
 
     async def _create_indexes(self) -> None:
@@ -220,7 +225,11 @@ class Model(MongoLoad):
             except Refused as error:
                 expect(error.code, _KILLED, f"as its error code, a cursor beside {command}")
             else:
-                expect(sorted(one["_id"] for one in found), sorted(self._model.documents), f"a cursor beside {command}")
+                expect(
+                    sorted(document["_id"] for document in found),
+                    sorted(self._model.documents),
+                    f"a cursor beside {command}",
+                )
 
     async def _restore(self) -> None:
         if self._saved is None or self.rng.random() < 0.3:

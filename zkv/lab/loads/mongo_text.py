@@ -51,8 +51,8 @@ class Text(MongoLoad):
     async def _search(self) -> None:
         word = self.rng.choice(_WORDS)
         found = await self.read({"find": "notes", "filter": self.rng.choice(_filters(word)), "batchSize": 2})
-        expect([one for one in found if word not in one["body"]["words"]], [], f"the results without {word}")
-        expect(len({one["_id"] for one in found}), len(found), "the number of different results")
+        expect([note for note in found if word not in note["body"]["words"]], [], f"the results without {word}")
+        expect(len({note["_id"] for note in found}), len(found), "the number of different results")
 
     async def check(self) -> None:
         """Validate the collection, and compare the results of both indexes with a scan."""
@@ -61,9 +61,11 @@ class Text(MongoLoad):
 
     async def _compare_with_scan(self) -> None:
         notes = await self.read({"find": "notes"})
-        expect(len({one["_id"].lower() for one in notes}), len(notes), "the number of different _ids in the collation")
+        expect(
+            len({note["_id"].lower() for note in notes}), len(notes), "the number of different _ids in the collation"
+        )
         for word in _WORDS:
-            wanted = sorted(one["_id"] for one in notes if word in one["body"]["words"])
+            wanted = sorted(note["_id"] for note in notes if word in note["body"]["words"])
             for filter in _filters(word):
                 found = await self.read({"find": "notes", "filter": filter})
-                expect(sorted(one["_id"] for one in found), wanted, f"the results of {filter}")
+                expect(sorted(note["_id"] for note in found), wanted, f"the results of {filter}")

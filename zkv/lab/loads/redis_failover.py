@@ -32,7 +32,8 @@ class Failover(RedisLoad):
 
     def __init__(self, driver: Driver, rng: Random, scale: Scale) -> None:
         super().__init__(driver, rng, scale)
-        self._done = self._unknown = 0
+        self._done = 0
+        self._unknown = 0
         self._subscribers: list[tuple[str, RedisConnection]] = []
 
     def steps(self) -> Sequence[Step]:

@@ -86,11 +86,11 @@ class Fields(RedisLoad):
     async def _persist(self) -> None:
         fields = self._some()
         await self.call("HPERSIST", self._key, "FIELDS", len(fields), *fields)
-        self._fields |= {one: (self._fields[one][0], _NO_TTL) for one in fields if one in self._fields}
+        self._fields |= {field: (self._fields[field][0], _NO_TTL) for field in fields if field in self._fields}
 
     async def _expire(self) -> None:
         fields = self._some()
-        wanted = [1 if self._fields.pop(one, None) else -2 for one in fields]
+        wanted = [1 if self._fields.pop(field, None) else -2 for field in fields]
         expect(await self.call("HPEXPIRE", self._key, _TTL_MS, "FIELDS", len(fields), *fields), wanted, "HPEXPIRE")
         await asyncio.sleep(_TTL_MS / 1_000 + 0.002)
 
@@ -107,7 +107,7 @@ class Fields(RedisLoad):
             (("HGETALL", key), [word for field, (number, _) in fields for word in (field, str(number))]),
             (
                 ("HPEXPIRETIME", key, "FIELDS", str(len(_FIELDS)), *_FIELDS),
-                [self._fields.get(one, (0, -2))[1] for one in _FIELDS],
+                [self._fields.get(field, (0, -2))[1] for field in _FIELDS],
             ),
         ]
         for words, wanted in self.rng.sample(reads, 2):

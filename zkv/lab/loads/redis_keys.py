@@ -43,15 +43,17 @@ class Appends(RedisLoad):
     async def _step(self) -> None:
         generation = len(self._history) // (4 * self.scale.key_uses)
         keys = [f"{kind}:{generation}:{number}" for kind in ("list", "text") for number in range(2)]
-        one = ListTransaction(self.unique(), self.driver.now_ns())
-        self._history.append(one)
+        transaction = ListTransaction(self.unique(), self.driver.now_ns())
+        self._history.append(transaction)
         kind = self.rng.choice(("single", "single", "multi", "multi", "mget", "script"))
         keys = keys[2:] if kind == "mget" else self.rng.sample(keys, 1 if kind == "single" else self.rng.randint(2, 4))
         if kind in ("single", "multi"):
-            one.appends = {key: one.name for key in keys if self.rng.random() < 0.7}
-        with self.recorded(one):
-            replies = await self._send(kind, keys, [self._command(key, one) for key in keys])
-        one.reads = {key: _elements(reply) for key, reply in zip(keys, replies, strict=True) if key not in one.appends}
+            transaction.appends = {key: transaction.name for key in keys if self.rng.random() < 0.7}
+        with self.recorded(transaction):
+            replies = await self._send(kind, keys, [self._command(key, transaction) for key in keys])
+        transaction.reads = {
+            key: _elements(reply) for key, reply in zip(keys, replies, strict=True) if key not in transaction.appends
+        }
 
     async def _send(self, kind: str, keys: Sequence[str], commands: Sequence[Words]) -> Any:
         if kind == "single":
@@ -60,14 +62,18 @@ class Appends(RedisLoad):
             return await self.multi(commands)
         return await (self.call("MGET", *keys) if kind == "mget" else self.call("EVAL", _READ_SCRIPT, len(keys), *keys))
 
-    def _command(self, key: str, one: ListTransaction) -> Words:
-        if key not in one.appends:
+    def _command(self, key: str, transaction: ListTransaction) -> Words:
+        if key not in transaction.appends:
             return _read_command(key)
-        return ("RPUSH", key, self.padded(one.name)) if key.startswith("list") else ("APPEND", key, f"{one.name:40} ")
+        return (
+            ("RPUSH", key, self.padded(transaction.name))
+            if key.startswith("list")
+            else ("APPEND", key, f"{transaction.name:40} ")
+        )
 
     async def check(self) -> None:
         """Read the final values, and check the history for strict serializability."""
-        keys = dict.fromkeys(key for one in self._history for key in (*one.appends, *one.reads))
+        keys = dict.fromkeys(key for transaction in self._history for key in (*transaction.appends, *transaction.reads))
         final = {key: _elements(await persist(partial(self.call, *_read_command(key)))) for key in keys}
         self.fail(*list_append.violations(self._history, final))
 

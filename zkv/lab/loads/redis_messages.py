@@ -97,7 +97,7 @@ class Flushes(RedisLoad):
         if self.rng.random() > 5 / self.scale.key_uses:
             return
         kind = self.rng.choice(("FLUSHDB", "FLUSHALL", "MULTI")) if self.scale.may_flush_all else "FLUSHDB"
-        if kind == "MULTI" and self._unused and all(one.effect != "unknown" for one in self._flushes):
+        if kind == "MULTI" and self._unused and all(flush.effect != "unknown" for flush in self._flushes):
             await self._flush_beside_first_key(self._unused.pop())
         else:
             await self._recorded_flush(self._flush_in_multi if kind == "MULTI" else partial(self.call, kind))
@@ -196,8 +196,12 @@ class Channel(RedisLoad):
             subscriber.connection = None
 
     def _due(self, subscriber: _Subscriber) -> list[str]:
-        later = [one for one in self._published if one.effect == "done" and one.began_ns > subscriber.since_ns]
-        return [one.elements[0] for one in later]
+        later = [
+            message
+            for message in self._published
+            if message.effect == "done" and message.began_ns > subscriber.since_ns
+        ]
+        return [message.elements[0] for message in later]
 
     def _is_lagging(self, subscriber: _Subscriber) -> bool:
         return subscriber.connection is not None and not set(self._due(subscriber)[-1:]) <= set(subscriber.messages)

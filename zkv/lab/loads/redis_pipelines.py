@@ -40,7 +40,10 @@ class Pipelines(RedisLoad):
             pipelines = [self._pipeline_of(0, written), self._pipeline_of(1, written[::-1] * 2)]
         else:
             keys = [key for own in self._keys for key in own]
-            pipelines = [self._pipeline_of(one, self.rng.sample(keys, self.rng.randint(2, 4))) for one in range(2)]
+            pipelines = [
+                self._pipeline_of(transaction, self.rng.sample(keys, self.rng.randint(2, 4)))
+                for transaction in range(2)
+            ]
         await self.together([partial(self._send_as, writer, commands) for writer, commands in enumerate(pipelines)])
 
     def _pipeline_of(self, writer: int, keys: Sequence[str]) -> list[Words]:
@@ -68,11 +71,13 @@ class Pipelines(RedisLoad):
         sent = [self._transaction_of(words) for words in commands]
         self._history += sent
         replies, failure = await self.pipeline(commands), None
-        for one, words, reply, earlier in zip(sent, commands, replies, self.promised_order(commands), strict=True):
+        for transaction, words, reply, earlier in zip(
+            sent, commands, replies, self.promised_order(commands), strict=True
+        ):
             try:
-                with self.recorded(one):
-                    _note_result(one, words, success_of(reply, words))
-                one.after = [sent[place] for place in earlier if sent[place].effect == "done"]
+                with self.recorded(transaction):
+                    _note_result(transaction, words, success_of(reply, words))
+                transaction.after = [sent[place] for place in earlier if sent[place].effect == "done"]
             except Unanswered as error:
                 failure = error
         if failure is not None:
@@ -84,7 +89,7 @@ class Pipelines(RedisLoad):
 
     async def check(self) -> None:
         """Read all keys, which shows the effects of failed pipelines, and check the order of all commands."""
-        keys = dict.fromkeys(key for one in self._history for _, key in one.writes)
+        keys = dict.fromkeys(key for transaction in self._history for _, key in transaction.writes)
         if keys:
             await persist(partial(self._send, [("GET", key.decode()) for key in keys]))
         self.fail(*serializability.violations(self._history))
@@ -130,10 +135,10 @@ def _tag(key: str | int) -> str:
     return str(key).partition("}")[0]
 
 
-def _note_result(one: Transaction, words: Words, value: Any) -> None:
+def _note_result(transaction: Transaction, words: Words, value: Any) -> None:
     """Record a successful command. The writers count up, so the value of a key serves as its version."""
     key = ("", str(words[1]).encode())
     if words[0] == "GET":
-        one.reads[key] = ReadRow(int(value or 0), value and value.encode())
+        transaction.reads[key] = ReadRow(int(value or 0), value and value.encode())
     else:
-        one.versions[key] = int(words[2])
+        transaction.versions[key] = int(words[2])

@@ -27,7 +27,7 @@ class _Cache:
             return False
         names = message[1]
         self.replies = (
-            {} if names is None else {read: one for read, one in self.replies.items() if read[1] not in names}
+            {} if names is None else {read: reply for read, reply in self.replies.items() if read[1] not in names}
         )
         return True
 
@@ -98,7 +98,7 @@ class Tracking(RedisLoad):
         """Check that each cached reply is current, or gets invalidated."""
         loop = asyncio.get_running_loop()
         end_s = loop.time() + _DELIVERY_S
-        for cache, read in [(one, read) for one in self._caches.values() for read in one.replies]:
+        for cache, read in [(held, read) for held in self._caches.values() for read in held.replies]:
             while not await self._is_fresh(cache, read):
                 if loop.time() > end_s:
                     self.fail(f"a client still has the reply {cache.replies[read]!r} to {read} in its cache")

@@ -30,7 +30,9 @@ async def cut_at_rows(client: AsyncClient, table: str, rng: Random) -> None:
         if table != TABLE:
             await client.ask(admin.cut_group(table, key))
         elif not is_in_root(key):
-            for listed in [one for one in await run_async(client.ask, catalogue.all_names()) if key.startswith(one.id)]:
+            for listed in [
+                named for named in await run_async(client.ask, catalogue.all_names()) if key.startswith(named.id)
+            ]:
                 await run_async(client.ask, cut_collection(catalogue, listed, [key]))
 
 

@@ -96,7 +96,7 @@ class BackupLoad:
         self.files = Files()
         self._world = world
         self._client = client
-        self._transfers = [one for one in transfers if one is not None]
+        self._transfers = [load for load in transfers if load is not None]
         self._rng = rng = world.rng("backups")
         self._recorder = Recorder(
             _POINT_US // MS,
@@ -148,7 +148,7 @@ class BackupLoad:
         self._start(writer, lambda: self._record(writer))
 
     def _record(self, writer: int) -> Steps[None]:
-        markers = {marker for one in self._transfers for marker, effect in one.effects.items() if effect == "done"}
+        markers = {marker for load in self._transfers for marker, effect in load.effects.items() if effect == "done"}
         versions = dict(self._versions)
         previous = self._last.pop(writer) if writer in self._last else self._resumed()
         with suppress(ZkvError):
@@ -264,7 +264,7 @@ def _check_unchanged(point: Point, state: State, snapshot: OpenSnapshot, later: 
     positions = dict(point.tables)
     for table, key, value, _ in sorted(_lasting(later)):
         info = snapshot.tables[table][0]
-        own = [one for one in positions.get(info.table, ()) if one.start <= partition_key(info.partitioner, key)]
+        own = [shard for shard in positions.get(info.table, ()) if shard.start <= partition_key(info.partitioner, key)]
         found = state.get((table, key))
         if own and later[table, key].version <= own[-1].counter and (found is None or found.value != value):
             raise InvariantViolation(f"the point {point.name.file} has {found} for {key!r} of {table}, not {value!r}")

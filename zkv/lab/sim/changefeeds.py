@@ -113,7 +113,7 @@ def check_changefeeds(
 
     Another client reads the rest of each feed first. It connects to every node, if there is such a client.
     """
-    client = next((one for one in clients if one.router.endpoints.direct), clients[0])
+    client = next((client for client in clients if client.router.endpoints.direct), clients[0])
     begun = [consumer for consumer in consumers if consumer.begun_ns is not None]
     for consumer in begun:
         consumer.read_rest(client)

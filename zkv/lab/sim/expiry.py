@@ -121,7 +121,7 @@ class ExpiryLoad:
 
     def _write_protected(self, hold: Hold) -> Script:
         """Write the token to a row of the other table, in a transaction that requires the lock."""
-        table = next(one for one in _TABLES if one != hold.lock)
+        table = next(name for name in _TABLES if name != hold.lock)
         row = yield self._step(op.with_receipt(op.get(_PROTECTED, table=table)))
         if not isinstance(row, Receipt):
             return
@@ -174,7 +174,7 @@ class ExpiryLoad:
         if rng.random() < _TRANSACTIONS:
             tables = list(_TABLES)
             operation = IncrementWithTtl(key, 1, ttl_ms) if write == "increment" else PutWithTtl(key, b"", ttl_ms)
-            request = commit_request((), [(one, operation) for one in tables])
+            request = commit_request((), [(name, operation) for name in tables])
         result = yield self._step(request)
         if isinstance(result, ZkvError) and result.results:  # an mput reports a result for each key
             result = result.results[key]

@@ -90,7 +90,7 @@ class LargeValueLoad:
         def add(place: int, result: object) -> None:
             results[place] = result
             if len(results) == len(requests):
-                self._resume(steps, [results[one] for one in sorted(results)], deadline_ms)
+                self._resume(steps, [results[index] for index in sorted(results)], deadline_ms)
 
         for place, request in enumerate(requests):
             self._client.send_admin(request, deadline_ms, partial(add, place))
@@ -147,7 +147,7 @@ class LargeValueLoad:
         rows = [row for page in (yield from Scan(table, prefix=_PREFIX, reverse=reverse).pages()) for row in page.rows]
         keys = [row[0] for row in rows]
         if len(set(keys)) != len(keys) or not set(keys) <= set(_KEYS):
-            raise InvariantViolation(f"a scan of large values has returned the keys {[one[:20] for one in keys]}")
+            raise InvariantViolation(f"a scan of large values has returned the keys {[key[:20] for key in keys]}")
         for row in rows:
             self._was_read(table, row, began_ns)
 
@@ -165,16 +165,22 @@ def check_large_values(
     """Return the violations in the values that clients have read, and in the pieces that the nodes still store."""
     if not world.run(world.now_us + wait_us, lambda: not any(load.running for load in loads)):
         return ["requests for large values have not ended"]
-    if not world.run(world.now_us + wait_us, lambda: not any(one.uploads.unnamed for one in _machines(nodes))):
+    if not world.run(world.now_us + wait_us, lambda: not any(machine.uploads.unnamed for machine in _machines(nodes))):
         return ["the pieces of an upload that no row names are not deleted"]
-    seen = [one for load in loads for one in load.seen]
+    seen = [record for load in loads for record in load.seen]
     refused = {value for load in loads for value in load.refused}
-    failures = [f"{one.value!r} was read, although its write had no effect" for one in seen if one.value in refused]
-    return [*failures, *_order_failures(seen), *[what for one in _machines(nodes) for what in _piece_failures(one)]]
+    failures = [
+        f"{record.value!r} was read, although its write had no effect" for record in seen if record.value in refused
+    ]
+    return [
+        *failures,
+        *_order_failures(seen),
+        *[what for machine in _machines(nodes) for what in _piece_failures(machine)],
+    ]
 
 
 def _machines(nodes: Sequence[SimNode]) -> list[ShardStateMachine]:
-    return [one.machine for node in nodes for one in node.node.host.hosted.values() if one.machine is not None]
+    return [hosted.machine for node in nodes for hosted in node.node.host.hosted.values() if hosted.machine is not None]
 
 
 def _order_failures(seen: Sequence[Seen]) -> Iterator[str]:

@@ -73,36 +73,36 @@ class MixedTransactions:
 
     def _new(self) -> Transaction:
         self._open += 1
-        one = Transaction(f"{self._client.name} {len(self.history) + 1}", self._client.moment_ns())
-        self.history.append(one)
-        return one
+        transaction = Transaction(f"{self._client.name} {len(self.history) + 1}", self._client.moment_ns())
+        self.history.append(transaction)
+        return transaction
 
-    def _end(self, one: Transaction, result: object) -> None:
+    def _end(self, transaction: Transaction, result: object) -> None:
         self._open -= 1
         if isinstance(result, ZkvError):
-            one.effect = result.effect
+            transaction.effect = result.effect
         else:
-            one.effect, one.ended_ns = "done", self._client.moment_ns()
+            transaction.effect, transaction.ended_ns = "done", self._client.moment_ns()
 
     def _send_plain(self, key: Key, deadline_ms: int) -> None:
         """Read or write one register without a transaction."""
-        one = self._new()
+        transaction = self._new()
         table, name = key
         if self._rng.random() < 0.5:
 
             def on_row(result: object) -> None:
                 if isinstance(result, Receipt):
-                    one.reads[key] = ReadRow(result.version or 0, result.result)
-                self._end(one, result)
+                    transaction.reads[key] = ReadRow(result.version or 0, result.result)
+                self._end(transaction, result)
 
             self._client.send_admin(op.with_receipt(op.get(name, table=table)), deadline_ms, on_row)
             return
-        value = one.writes[key] = one.name.encode()
+        value = transaction.writes[key] = transaction.name.encode()
 
         def on_written(result: object) -> None:
             if isinstance(result, Receipt):
-                one.versions[key] = result.version or 0
-            self._end(one, result)
+                transaction.versions[key] = result.version or 0
+            self._end(transaction, result)
 
         self._client.send_admin(op.with_receipt(op.put(name, value, table=table)), deadline_ms, on_written)
 
@@ -114,7 +114,7 @@ class MixedTransactions:
         limit_ms: int,
     ) -> None:
         """Read the registers and ranges concurrently, then write and commit. If `written` is None, write nothing."""
-        one, buffer = self._new(), TransactionBuffer()
+        transaction, buffer = self._new(), TransactionBuffer()
         errors: list[object] = []
         unread = [*registers, *ranges]
 
@@ -123,13 +123,13 @@ class MixedTransactions:
             errors.extend([error] if error else [])
             if not unread and errors:
                 self._open -= 1
-                one.effect = "none"
+                transaction.effect = "none"
             elif not unread:
-                self._commit(one, buffer, written, limit_ms)
+                self._commit(transaction, buffer, written, limit_ms)
 
         def on_row(key: Key, result: object) -> None:
             if isinstance(result, Receipt):
-                one.reads[key] = ReadRow(result.version or 0, result.result)
+                transaction.reads[key] = ReadRow(result.version or 0, result.result)
                 buffer.row_read(*key, ReadValue(result.result, result.version or 0), check=True)
                 finished(key)
             else:
@@ -139,11 +139,11 @@ class MixedTransactions:
             request = op.with_receipt(op.get(key[1], table=key[0]))
             self._client.send_admin(request, limit_ms, partial(on_row, key))
         for place in ranges:
-            self._read_range(one, buffer, place, limit_ms, partial(finished, place))
+            self._read_range(transaction, buffer, place, limit_ms, partial(finished, place))
 
     def _read_range(
         self,
-        one: Transaction,
+        transaction: Transaction,
         buffer: TransactionBuffer,
         place: tuple[str, bytes, bytes],
         limit_ms: int,
@@ -167,24 +167,24 @@ class MixedTransactions:
                 return
             buffer.range_read(table, start, end, pages)
             rows = {key: ReadRow(version, value) for page in pages for key, version, value in page.rows}
-            one.ranges.append(ReadRange(table, start, end, rows))
+            transaction.ranges.append(ReadRange(table, start, end, rows))
             finished(None)
 
         read_page()
 
     def _commit(
-        self, one: Transaction, buffer: TransactionBuffer, written: Sequence[Key] | None, limit_ms: int
+        self, transaction: Transaction, buffer: TransactionBuffer, written: Sequence[Key] | None, limit_ms: int
     ) -> None:
         for table, key in written or ():
-            value = one.writes[table, key] = one.name.encode()
+            value = transaction.writes[table, key] = transaction.name.encode()
             buffer.write(table, Put(key, value))
-        if written is not None and self._rng.random() < (_NEW_ROW_READ if one.ranges else _NEW_ROW):
-            table, start, *_ = one.ranges[0] if one.ranges else self._rng.choice(RANGES)
-            new = table, start + one.name.encode()
-            one.reads[new] = ReadRow(0, None)
-            value = one.writes[new] = one.name.encode()
+        if written is not None and self._rng.random() < (_NEW_ROW_READ if transaction.ranges else _NEW_ROW):
+            table, start, *_ = transaction.ranges[0] if transaction.ranges else self._rng.choice(RANGES)
+            new = table, start + transaction.name.encode()
+            transaction.reads[new] = ReadRow(0, None)
+            value = transaction.writes[new] = transaction.name.encode()
             buffer.write(table, PutIf(new[1], value, 0))
-        self._client.send_admin(buffer.commit(), limit_ms, partial(self._end, one))
+        self._client.send_admin(buffer.commit(), limit_ms, partial(self._end, transaction))
         if self._rng.random() < _CRASH:
             self._world.after(self._rng.randrange(5 * MS), self._client.crash)
 
@@ -194,7 +194,7 @@ def check_transactions(world: World, loads: Sequence[MixedTransactions], wait_us
     for load in loads:
         load.read_all()
     last = [load.history[-1] for load in loads]
-    world.run(world.now_us + wait_us, lambda: all(one.effect != "unknown" for one in last))
-    if not any(one.effect == "done" for one in last):
+    world.run(world.now_us + wait_us, lambda: all(transaction.effect != "unknown" for transaction in last))
+    if not any(transaction.effect == "done" for transaction in last):
         return ["no transaction can read the rows after the last fault"]
-    return violations([one for load in loads for one in load.history])
+    return violations([transaction for load in loads for transaction in load.history])

@@ -105,8 +105,10 @@ class Run:
         self._testbed = testbed = Testbed(
             self.world, swarm, nodes=_NODES, coordinators=plan.coordinators, has_twins=plan.twins
         )
-        self.cluster, self.clients = testbed.cluster, testbed.clients
-        self.checkers, self.recorder = testbed.checkers, testbed.recorder
+        self.cluster = testbed.cluster
+        self.clients = testbed.clients
+        self.checkers = testbed.checkers
+        self.recorder = testbed.recorder
         self.gateways: Gateways | None = None
         self._alone_ms = draw_single_node_ms(self.world.rng("lonely start"), plan.without) if plan.elastic else 0
         self._hot_shards = draw_hot_shard_settings(self.world.rng("hot shards"), plan.without) if plan.elastic else None

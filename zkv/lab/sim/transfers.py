@@ -143,7 +143,7 @@ class Transfers:
             rows[account] = result
             if len(rows) < len(accounts):
                 return
-            found = {one: row for one, row in rows.items() if isinstance(row, Receipt)}
+            found = {read: row for read, row in rows.items() if isinstance(row, Receipt)}
             if len(found) == len(accounts):
                 then(found, deadline_ms)
             else:
@@ -156,9 +156,11 @@ class Transfers:
     def _transfer(self, rows: dict[Account, Receipt[bytes | None]], deadline_ms: int) -> None:
         marker = MARKERS + f"{self._client.name}.{len(self.effects)}".encode()
         has_parts = limits.PART_OPERATIONS_MAX < limits.BATCH_OPERATIONS_MAX
-        markers = [b"%b.%d" % (marker, one) for one in range(self._rng.randrange(1, 7))] if has_parts else [marker]
+        markers = (
+            [b"%b.%d" % (marker, number) for number in range(self._rng.randrange(1, 7))] if has_parts else [marker]
+        )
         amount = self._rng.randrange(1, 100)
-        writes: Operations = [(table, Put(one, b"")) for table in _TABLES for one in markers]
+        writes: Operations = [(table, Put(part, b"")) for table in _TABLES for part in markers]
         for place, ((table, key), row) in enumerate(rows.items()):
             change = -amount * (len(rows) - 1) if place == 0 else amount
             writes.append((table, Put(key, b"%d" % (_balance(row) + change))))

@@ -65,7 +65,7 @@ class Callers:
         for worker in workers:
             worker.send((begin, begin + seconds))
         timings = [worker.receive(Timing) for worker in workers]
-        return timings[0].median_s * 1e6 if calls.processes == 1 else sum(one.calls for one in timings) / seconds
+        return timings[0].median_s * 1e6 if calls.processes == 1 else sum(timing.calls for timing in timings) / seconds
 
     def __enter__(self) -> Self:
         return self

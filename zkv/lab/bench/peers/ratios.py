@@ -58,7 +58,7 @@ def alternating(sides: Mapping[str, Callable[[], Figure]], rounds: int) -> dict[
 def result_of(name: str, build: Build, figures: Mapping[str, list[Figure]]) -> RowResult:
     """Summarize the rounds of a row for one build."""
     row = ROWS[name]
-    own, other, floor = ([one.value for one in figures.get(side, [])] for side in (build, OTHER, FLOOR))
+    own, other, floor = ([figure.value for figure in figures.get(side, [])] for side in (build, OTHER, FLOOR))
     ratios = [a / b if row.unit is Unit.rate else b / a for a, b in zip(own, other, strict=False)]
     ratio, target = median(ratios or [0.0]), row.target(build)
     is_wait = row.unit is Unit.wait
@@ -73,7 +73,7 @@ def result_of(name: str, build: Build, figures: Mapping[str, list[Figure]]) -> R
         target=target,
         is_met=(max(own) <= target if is_wait else ratio >= target) if target else None,
         turns=own,
-        leader_nodes=[one.leader_nodes for one in figures[build]],
+        leader_nodes=[figure.leader_nodes for figure in figures[build]],
     )
 
 
@@ -107,7 +107,8 @@ class _Others:
     """Redis, etcd and the bare sockets. Each starts before the first row that needs it."""
 
     def __init__(self, stack: ExitStack, seconds: float) -> None:
-        self._stack, self._seconds = stack, seconds
+        self._stack = stack
+        self._seconds = seconds
         self._callers = stack.enter_context(Callers())
 
     def sides(self, row: Row) -> dict[str, Callable[[], Figure]]:

@@ -86,7 +86,7 @@ def load(addresses: list[str], plan: Plan) -> Outcome:
         _PrimaryLoad(address, own, plan, share) for address, own, share in zip(addresses, keys, shares, strict=True)
     ]
     recorder = start()
-    threads = [threading.Thread(target=one.run, args=(recorder,)) for one in loads if one.share]
+    threads = [threading.Thread(target=primary.run, args=(recorder,)) for primary in loads if primary.share]
     for thread in threads:
         thread.start()
     while (now := time.perf_counter()) < recorder.end:
@@ -107,7 +107,8 @@ class _PrimaryLoad:
         host, _, port = address.rpartition(":")
         self._client = redis.Redis(host=host, port=int(port))
         self._failure = redis.exceptions.RedisError
-        self._stream, self._value = Stream(plan, "", keys=keys), b"v" * plan.value_bytes
+        self._stream = Stream(plan, "", keys=keys)
+        self._value = b"v" * plan.value_bytes
         self.share = share
         for first in range(0, len(keys), _FILL):
             pipeline = self._client.pipeline(transaction=False)

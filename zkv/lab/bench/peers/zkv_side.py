@@ -48,7 +48,9 @@ class Figure(msgspec.Struct, frozen=True):
 
 class _Side:
     def __init__(self, cluster: Cluster, table: LoadedTable, callers: Callers) -> None:
-        self._cluster, self._table, self._callers = cluster, table, callers
+        self._cluster = cluster
+        self._table = table
+        self._callers = callers
 
     def take(self, request: Round) -> Figure:
         row, end = ROWS[request.row], time.monotonic() + request.warmup_s

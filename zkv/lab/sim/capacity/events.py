@@ -109,7 +109,7 @@ class CapacitySimulation:
         connected = self._process.core.driver.liveness.connections
         live = [node for node in self._model.nodes.values() if node.is_alive]
         self._run_until(
-            lambda: len(connected) == len(live) and all(one.is_registered and not one.changed for one in live)
+            lambda: len(connected) == len(live) and all(node.is_registered and not node.changed for node in live)
         )
 
     def _steady(self) -> None:
@@ -156,7 +156,9 @@ class CapacitySimulation:
     def _ask(self, requests: list[Message]) -> None:
         """Send each request from a client of its own, and wait for all replies."""
         self._client_replies = 0
-        self._process.inbox += [(_CLIENT_PREFIX + b"%d" % at, codec.encode(one)) for at, one in enumerate(requests)]
+        self._process.inbox += [
+            (_CLIENT_PREFIX + b"%d" % at, codec.encode(request)) for at, request in enumerate(requests)
+        ]
         self._run_until(lambda: self._client_replies == len(requests))
 
     def _run_until(self, is_done: Callable[[], bool]) -> None:

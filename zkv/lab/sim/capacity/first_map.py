@@ -40,7 +40,9 @@ def first_command(state: CoordinatorState, nodes: Sequence[NodeInfo], shards: in
         state.map.incarnation, state.map.version + 1, tables, tuple(nodes), tuple(descriptors), tuning=_SETTINGS
     )
     counters = Counters(len(tables) + 1, len(descriptors) + 1, len(descriptors) * limits.DEFAULT_REPLICAS + 1)
-    settings = tuple(TableSettings(one.table, one.name, 0, one.partitioner, one.replicas, 0, ()) for one in tables)
+    settings = tuple(
+        TableSettings(table.table, table.name, 0, table.partitioner, table.replicas, 0, ()) for table in tables
+    )
     return MapCommand(delta, counters, settings=settings)
 
 

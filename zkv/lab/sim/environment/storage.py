@@ -212,7 +212,9 @@ class SimulatedStore:
         self._found_full: _Job | None = None  # a batch to be written again when there is space
         self._points: Mapping[ReplicaId, EntryId] | None = None  # of a checkpoint that waits for the engine flush
         self._engine_flushed = False
-        self._host_wants_flush = self._host_flush_runs = self._host_flush_ended = False
+        self._host_wants_flush = False
+        self._host_flush_runs = False
+        self._host_flush_ended = False
         self._finished = False  # a batch has been flushed and not yet reported
         self._closed = False
         self._confirmed = True

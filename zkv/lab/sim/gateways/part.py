@@ -36,11 +36,14 @@ class Gateways:
         self._world = world
         self._report = report
         names = [name for name in swarm.kinds if name in kinds.LOADS]
-        self._protocols = [one for one in ("redis", "mongo") if any(name.startswith(one) for name in names)]
+        self._protocols = [
+            protocol for protocol in ("redis", "mongo") if any(name.startswith(protocol) for name in names)
+        ]
         self._processes = GatewayProcesses(
             world, report, new_process, count, self._protocols, has_modes="redis failover" in names
         )
-        self._gateways, self._driver = self._processes.gateways, self._processes.driver
+        self._gateways = self._processes.gateways
+        self._driver = self._processes.driver
         is_alone = [name for name in names if name.startswith("mongo")] == ["mongo model"]
         pause_s = world.rng("load pace").choice([0.15, 0.3, 0.3])
         split_bytes = world.rng("split size").choice([0, 1_000, 3_000])

@@ -101,5 +101,6 @@ class _Io:
 class _Client(AsyncClient):
     def __init__(self, io: _Io) -> None:
         self._timeout_ms = _TIMEOUT_MS
-        self._cache, self._io = io.cache, cast(AsyncIo, io)
+        self._cache = io.cache
+        self._io = cast(AsyncIo, io)
         self._documents = None

@@ -32,7 +32,8 @@ class PagedScan:
     """Scans all rows with a prefix, forwards or backwards, in pages of random size. Has the interface of `Scan`."""
 
     def __init__(self, table: str, prefix: bytes, rng: Random) -> None:
-        reverse, rows = rng.random() < 0.5, rng.choice([1, 2, 5])
+        reverse = rng.random() < 0.5
+        rows = rng.choice([1, 2, 5])
         self._scan = partial(Scan, table, prefix=prefix, limit=rows, reverse=reverse)
         if rng.random() < 0.5:  # scan the range instead of the prefix; with a hash table, that visits all shards
             self._scan = partial(Scan, table, start=prefix, end=after_prefix(prefix), limit=rows, reverse=reverse)

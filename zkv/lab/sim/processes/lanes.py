@@ -21,7 +21,9 @@ class _Call:
     """A request that a shortcut has taken. `message` is its frame, or None once that is sent."""
 
     def __init__(self, path: Shortcut, request: KeyRequest[object], token: object, message: Message) -> None:
-        self.path, self.request, self.token = path, request, token
+        self.path = path
+        self.request = request
+        self.token = token
         self.message: Message | None = message
         self.look_ms = request.submitted_ms + LOOK_MS
 
@@ -34,7 +36,8 @@ class SimLanes:
     """
 
     def __init__(self, router: Router, rng: Random) -> None:
-        self._router, self._rng = router, rng
+        self._router = router
+        self._rng = rng
         self._share = rng.choice(_SHARES)
         self._has_own_sockets = rng.random() < 0.7
         self._free = [router.new_shortcut(shares_thread=not self._has_own_sockets) for _ in range(_PATHS)]

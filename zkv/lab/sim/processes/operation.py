@@ -57,7 +57,7 @@ class SimOperation:
         def add(place: int, answer: object) -> None:
             answers[place] = answer
             if len(answers) == len(step.requests):
-                self._answered([answers[one] for one in sorted(answers)])
+                self._answered([answers[index] for index in sorted(answers)])
 
         for place, request in enumerate(step.requests):
             self._send(request, self._deadline_ms(), partial(add, place))

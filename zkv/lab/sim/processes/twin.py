@@ -105,7 +105,9 @@ class NodeRecorder(_Actions):
     def __init__(self, process: NodeIo, store: SimulatedStore, node: Node) -> None:
         super().__init__(process)
         self.answers = _Answers(flushed=False)
-        self._io, self._store, self._host = process, store, node.host
+        self._io = process
+        self._store = store
+        self._host = node.host
         self._read_cpu_times = node.registration.cpu.read_times
         node.registration.cpu.read_times = self._cpu_times
 
@@ -193,7 +195,9 @@ class _Replay(_Actions):
 
     def __init__(self, recorder: NodeRecorder, twin: Node, engine: MemoryEngine) -> None:
         super().__init__(None)
-        self._recorder, self._host, self._engine = recorder, twin.host, engine
+        self._recorder = recorder
+        self._host = twin.host
+        self._engine = engine
         twin.registration.cpu.read_times = self._cpu_times
 
     @property
@@ -262,7 +266,8 @@ class Twin:
         self.node = twin
         self.recorder = NodeRecorder(process, store, node)
         self._replay = _Replay(self.recorder, twin, engine)
-        self._process, self._original = process, node
+        self._process = process
+        self._original = node
         store.on_drop = engine.delete_range
 
     def repeat_turn(self, *, stopping: bool, took_shortcut: bool) -> None:

@@ -28,8 +28,11 @@ class Mirror:
     """Writes a collection, and keeps a copy of it from its change stream. The methods raise Unanswered or Refused."""
 
     def __init__(self, load: MongoLoad, scene: Scene) -> None:
-        self._load, self._scene, self._rng = load, scene, load.rng
-        self._number = self._since_ns = 0
+        self._load = load
+        self._scene = scene
+        self._rng = load.rng
+        self._number = 0
+        self._since_ns = 0
         self._token: Document | None = None  # None: there is no collection to follow
         self._copy: dict[Any, Document] = {}
         self._sent: set[str] = set()
@@ -99,7 +102,10 @@ class Mirror:
             {"l": [1, 2, 3, value], "p": _PADDING},
         ]
         chosen = [(self._rng.choice("aab"), self._rng.choice(changes)) for _ in range(count)]
-        return {"update": self._name, "updates": [{"q": {"_id": one}, "u": u, "upsert": True} for one, u in chosen]}
+        return {
+            "update": self._name,
+            "updates": [{"q": {"_id": identity}, "u": u, "upsert": True} for identity, u in chosen],
+        }
 
     def _deletion(self, identity: str) -> Document:
         return {"delete": self._name, "deletes": [{"q": {"_id": identity}, "limit": 1}]}

@@ -48,7 +48,8 @@ class NativeLoad:
         self._rng = rng = scene.world.rng("native load")
         self._model = model = Model(scene.losses)
         self._points = Points(scene, self._add_state)
-        self._locks, self._queues = transactions.Locks(scene), Queues(scene)
+        self._locks = transactions.Locks(scene)
+        self._queues = Queues(scene)
         self._has_queue = matrix.QUEUES in uses
         self._consumers = [Consumer(scene, model, table) for table in rng.sample(TABLES, 2)]
         self.events: dict[str, Event] = {matrix.BACKUP_POINT: self._points.take}

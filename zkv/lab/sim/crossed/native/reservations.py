@@ -83,7 +83,7 @@ def check_progress(scene: Scene, workers: Sequence[Worker], holder: Worker) -> N
         return SimOperation(scene.world, worker.client, steps, lambda: _CALM_TIMEOUT_MS)
 
     def write() -> Steps[None]:
-        while any(one.is_running for one in transactions):
+        while any(transaction.is_running for transaction in transactions):
             operation = yield from _put(holder, row)
             if operation.ended_ns - operation.began_ns > _WRITE_MS_MAX * 1_000_000:
                 raise InvariantViolation(f"{operation} has waited too long for reservations")
@@ -101,8 +101,10 @@ def check_progress(scene: Scene, workers: Sequence[Worker], holder: Worker) -> N
     ]
     writer = start(holder, write())
     scene.wait("a repeated transaction", lambda: not writer.is_running)
-    if max([cast(int, one.result) for one in transactions]) > _ATTEMPTS_MAX:
-        raise InvariantViolation(f"transactions have needed {[one.result for one in transactions]} attempts")
+    if max([cast(int, transaction.result) for transaction in transactions]) > _ATTEMPTS_MAX:
+        raise InvariantViolation(
+            f"transactions have needed {[transaction.result for transaction in transactions]} attempts"
+        )
     services = [node.node.service.grants for node in scene.cluster.alive()]
     scene.wait("a reservation", lambda: not any(grants.figures()["reservation_bytes"] for grants in services))
 
@@ -186,7 +188,7 @@ def _check_waits(node: SimNode, check_others: Callable[[], None]) -> None:
         return
     latest_ms = node.node.host.now_ms - _TIMERS_MS
     for shard, grants in node.node.service.grants.shards.items():
-        ends_ms = [one.end_ms for one in grants.reservations.held.values()]
+        ends_ms = [held.end_ms for held in grants.reservations.held.values()]
         lines = [held for line, held in grants.waiting.items() if line.is_for_reservations]
         ends_ms += [held.writes[0].arrived_ms + limits.RESERVATION_MS for held in lines]
         if min(ends_ms, default=latest_ms) < latest_ms:

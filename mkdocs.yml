@@ -88,3 +88,4 @@ nav:
       - internals/invariants.md
       - internals/protocol.md
       - internals/testing.md
+      - internals/simulator.md

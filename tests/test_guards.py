@@ -49,7 +49,7 @@ def test_each_rule_has_a_mutant() -> None:
     assert set(RULES) - rules_with_a_mutant() == WITHOUT_MUTANT
 
 
-@pytest.mark.parametrize("page", ["invariants.md", "testing.md"])
+@pytest.mark.parametrize("page", ["invariants.md", "testing.md", "simulator.md"])
 def test_paths_on_the_page_exist(page: str) -> None:
     paths = set(_PATH.findall((DOCS / page).read_text()))
     assert paths

@@ -46,7 +46,7 @@ from zkv.lab.sim.shortcut_callers import ShortcutCallers, with_short_delays
 from zkv.lab.sim.testbed import Testbed
 from zkv.lab.sim.workload import TABLES, TABLES_MAX, ClientWorkload, elements_of, final_reads, set_of
 
-SETTLE_US = 30 * SECOND  # recovery time after the last fault (stated in docs/internals/testing.md)
+SETTLE_US = 30 * SECOND  # recovery time after the last fault (stated in docs/internals/simulator.md)
 CHANGES_COMPLETE_US = 180 * SECOND  # the recovery time of runs in which nodes are added and removed
 _START_US = 20 * SECOND
 _NODES = 3

@@ -32,7 +32,7 @@ class FaultInterval(msgspec.Struct):
 
     @property
     def end_ns(self) -> int:
-        """The latest of the known times."""
+        """The latest time that is known of this fault."""
         return max(self.begun_ns, self.undone_ns, self.whole_ns)
 
 

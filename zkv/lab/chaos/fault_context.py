@@ -179,7 +179,7 @@ class FaultContext:
         return self.rng.choice([name for name in self.nodes() if name != except_for])
 
     def random_gateway(self) -> str:
-        """The name of a gateway."""
+        """Return the name of a random gateway."""
         return self.rng.choice(self.cluster.gateways).name
 
     def nodes(self) -> list[str]:
@@ -187,7 +187,7 @@ class FaultContext:
         return [name for name in self.cluster.names if name not in self.cluster.coordinators]
 
     def random_coordinator(self) -> str:
-        """The leading coordinator with a probability of one half, otherwise a random one."""
+        """Return the leading coordinator with a probability of one half, and otherwise a random one."""
         coordinators = self.cluster.coordinators
         if len(coordinators) > 1 and self.rng.random() < 0.5:
             leaders: list[str] = []
@@ -202,7 +202,7 @@ class FaultContext:
         return self.rng.choice(coordinators)
 
     def random_leader(self, table: str) -> str:
-        """The leader of a random shard of the load."""
+        """Return the node that leads a random shard of this table of the load."""
         keys = keys_of(table, 0)
         number = self.rng.randrange(REGISTERS + COUNTERS)
         return self.cluster.leader_of((keys.registers + keys.counters)[number], table)

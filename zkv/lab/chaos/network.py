@@ -14,11 +14,11 @@ class Network(Protocol):
 
     @property
     def name(self) -> str:
-        """The description for the event log."""
+        """A description of this kind of network, for the event log."""
 
     @property
     def places(self) -> Mapping[str, Place]:
-        """The settings that the processes of the cluster need to use this network."""
+        """By process, the addresses and the command prefix that it needs to use this network."""
 
     def cut(self, links: Iterable[Link]) -> None:
         """Block these links."""

@@ -44,7 +44,7 @@ class NotLinearizable:
 
     key: str
     status: Status
-    placed: int  # number of operations in that order
+    placed: int  # the number of operations in that order
     state: State  # register state after them
     next: tuple[Call, ...]  # operations of which none can follow
 

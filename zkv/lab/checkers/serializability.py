@@ -144,7 +144,7 @@ class _Writes:
         self._keys = sorted(self.by_key)
 
     def reads_of(self, transaction: Transaction) -> Iterator[tuple[Key, int]]:
-        """Each key and version that the transaction read. A range also shows which keys have no row."""
+        """Yield each key and version that the transaction has read. A range also shows which keys had no row."""
         yield from ((key, row.version) for key, row in transaction.reads.items())
         for table, start, end, rows in transaction.ranges:
             for key in self._keys[bisect_left(self._keys, (table, start)) : bisect_left(self._keys, (table, end))]:
@@ -212,7 +212,7 @@ def _time_dependencies(committed: Iterable[Transaction]) -> Iterator[Dependency]
 
 
 def _shortest_cycle(dependencies: Iterable[Dependency]) -> list[Dependency]:
-    """A short cycle of the graph, or an empty list."""
+    """Return a short cycle of the graph, or an empty list if it has none."""
     after: dict[Node, dict[Node, Dependency]] = {}
     for edge in dependencies:
         if edge.earlier != edge.later:  # two transactions can end at the same moment

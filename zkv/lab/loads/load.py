@@ -28,7 +28,7 @@ class WrongReply(Exception):
 
 
 class Outcome(Protocol):
-    """The record of an operation in a history."""
+    """The record of an operation in any history, as far as `Load.recorded` fills it in."""
 
     ended_ns: int
     effect: Effect
@@ -108,7 +108,7 @@ class Load:
         return name + "." * self.rng.choice((0, self.scale.padding // 4, self.scale.padding))
 
     def gateway(self) -> int:
-        """A random gateway."""
+        """Return the number of a random gateway."""
         return self.rng.randrange(self.driver.gateways)
 
     @contextmanager

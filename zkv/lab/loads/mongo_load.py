@@ -88,12 +88,12 @@ async def all_of(session: MongoSession, reply: Document, *, batch: int = 4) -> l
 
 
 def update(collection: str, where: Document, change: Document, **options: Any) -> Document:
-    """The command for one update."""
+    """Build the command for one update."""
     return {"update": collection, "updates": [{"q": where, "u": change, **options}]}
 
 
 def count(collection: str, **equal: object) -> Document:
-    """The command of pymongo's `count_documents(equal)`."""
+    """Build the command that pymongo's `count_documents(equal)` sends."""
     return {
         "aggregate": collection,
         "pipeline": [{"$match": equal}, {"$group": {"_id": 1, "n": {"$sum": 1}}}],

@@ -252,7 +252,7 @@ def _read_table(snapshot: OpenSnapshot, table: str) -> Steps[State]:
 
 
 def _lasting(state: State) -> set[tuple[str, bytes, bytes, int]]:
-    """The rows that do not expire soon, with their TTLs in days."""
+    """Return the rows that do not expire soon, with their TTLs rounded to days."""
     return {
         (table, key, row.value, round(row.ttl_ms / _DAY_MS))
         for (table, key), row in state.items()

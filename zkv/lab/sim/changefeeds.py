@@ -43,7 +43,7 @@ class Consumer:
         self._is_waiting = False
 
     def start(self) -> None:
-        """Start to read."""
+        """Start to read the changefeed, and continue until `stop`."""
         self._period += 1
         self._next(self._period)
 
@@ -52,7 +52,7 @@ class Consumer:
         self._period += 1
 
     def read_rest(self, client: SimClient) -> None:
-        """Continue with another client until nothing is left."""
+        """Continue to read with another client until no change is left."""
         self.stop()
         self.is_complete = False
         self._client, self._feed = client, self._continued(self._cursor)
@@ -140,7 +140,7 @@ def _failures(consumer: Consumer, calls: Sequence[Call]) -> Iterator[str]:
 
 
 def _written(consumer: Consumer, calls: Iterable[Call]) -> Iterator[tuple[str, int]]:
-    """The key and version of each acknowledged write that began after the feed."""
+    """Yield the key and version of each acknowledged write that began after the feed."""
     assert consumer.begun_ns is not None
     for call in calls:
         outcome = call.outcome
@@ -152,6 +152,6 @@ def _written(consumer: Consumer, calls: Iterable[Call]) -> Iterator[tuple[str, i
 
 
 def _final_rows(calls: Iterable[Call]) -> dict[str, Outcome]:
-    """The result of the last linearizable read of each key, after all writes have ended."""
+    """Return the result of the last linearizable read of each key. These reads come after all writes."""
     reads = [call for call in calls if call.op is Verb.GET and call.stale_ms in (None, -1)]
     return {call.key: call.outcome for call in reads if call.outcome is not None}

@@ -193,7 +193,7 @@ def _order_failures(seen: Sequence[Seen]) -> Iterator[str]:
 
 
 def _piece_failures(machine: ShardStateMachine) -> Iterator[str]:
-    """The stored pieces must be exactly those of the stored headers."""
+    """Describe a mismatch between the stored pieces and the pieces that the stored headers name."""
     rows = {key[SPACE_BYTES:]: stored for key, stored in scan(machine.rows.engine, machine.row_ranges())}
     headers = {key: decode_header(unpack_row_with_ttl(row)[0].value) for key, row in rows.items() if has_header(row)}
     named = {

@@ -19,12 +19,12 @@ def token_of(text: str) -> int:
 
 
 def key_tokens(count: int) -> list[int]:
-    """The tokens of `user1`, `user2` and so on."""
+    """Return the tokens of the keys `user1`, `user2` and so on."""
     return [token_of(f"user{number}") for number in range(1, count + 1)]
 
 
 def node_names(count: int) -> list[str]:
-    """`node:5001`, `node:5002` and so on."""
+    """Return the names `node:5001`, `node:5002` and so on."""
     return [f"node:{_FIRST_PORT + number}" for number in range(count)]
 
 
@@ -40,7 +40,7 @@ class ModelRing:
         self._tokens = [token for token, _ in self._points]
 
     def owner(self, token: int) -> str:
-        """The node of a key."""
+        """Return the node that owns the key with this token."""
         return self._points[bisect_left(self._tokens, token) % len(self._points)][1]
 
     def counts(self, tokens: Iterable[int]) -> dict[str, int]:

@@ -92,14 +92,14 @@ class Row:
 
     @property
     def unit(self) -> Unit:
-        """The unit of its figures."""
+        """The unit in which this row is measured."""
         if isinstance(self.own, KilledGateway):
             return Unit.wait
         return Unit.latency if isinstance(self.own, Calls) and self.own.processes == 1 else Unit.rate
 
     @property
     def other_store(self) -> str:
-        """The store to compare with, or an empty string."""
+        """The name of the store to compare with, or "" if there is none."""
         if isinstance(self.own, KilledGateway):
             return ""
         return "etcd" if self.own == Pipelined(Workload.transaction) else "redis"

@@ -72,7 +72,7 @@ class CapacitySimulation:
 
     @property
     def state(self) -> CoordinatorState:
-        """The coordinator's committed state."""
+        """The state that the coordinator has committed."""
         return self._process.core.state
 
     def costs(self) -> Iterator[EventCost]:

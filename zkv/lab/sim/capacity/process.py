@@ -82,7 +82,7 @@ class MemoryCoordinator:
             self.core.host.engine_flushed()
 
     def flushed(self) -> bool:
-        """Whether a flush has ended."""
+        """Whether a flush has ended since the last call."""
         has_ended, self.is_flushing = self.is_flushing, False
         return has_ended
 
@@ -96,7 +96,7 @@ class MemoryCoordinator:
         return ((peer, codec.decode_to_coordinator(body)) for peer, body in taken), False
 
     def now_ms(self) -> int:
-        """The simulated time."""
+        """Return the simulated time."""
         return self.clock_ms
 
     def reply(self, peer: bytes, message: Message) -> None:

@@ -28,7 +28,7 @@ class _PublishedMap:
 
 
 class MapChecker:
-    """The maps that coordinators have published, and the version that each follower has reached."""
+    """Remembers the maps that coordinators have published, and checks the map of each follower against them."""
 
     def __init__(self) -> None:
         self._published_maps: dict[tuple[int, int], _PublishedMap] = {}  # by incarnation and version

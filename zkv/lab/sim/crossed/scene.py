@@ -84,7 +84,7 @@ class Load(Protocol):
 
     @property
     def events(self) -> Mapping[str, Event]:
-        """The events that only this load has."""
+        """The events that this load adds to the common ones, or replaces, by name."""
 
     def prepare(self) -> None:
         """Enter the tables in `Scene.tables`, and run the world until the uses can begin."""
@@ -126,7 +126,7 @@ class Scene:
 
     @property
     def map(self) -> ShardMap:
-        """The shard map of the coordinator."""
+        """The current shard map of the leading coordinator."""
         return self.cluster.coordinator.core.state.map
 
     def now_ns(self) -> int:
@@ -168,7 +168,7 @@ class Scene:
                 return
 
     def start(self, steps: Steps[object]) -> SimOperation:
-        """Run steps with the operator's client."""
+        """Start to run the steps with the admin client of the run."""
         return SimOperation(self.world, self.testbed.admin_client(), steps, lambda: _ADMIN_MS)
 
     def complete(self, what: str, steps: Steps[T]) -> T:

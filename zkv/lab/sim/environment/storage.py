@@ -62,7 +62,7 @@ class DiskSpeed:
 
 
 class Kind(Enum):
-    """Kinds of log writes. CONFIRM is an empty record that confirms the last batch (rule 4)."""
+    """The kinds of write to the log. CONFIRM is an empty record that confirms the last batch (rule 4)."""
 
     BATCH = 0
     CHECKPOINT = 1
@@ -110,7 +110,7 @@ class SimulatedDataDir:
         raise InvariantViolation(f"the log opened without an error, but has other content: {found.replicas}")
 
     def copies(self) -> tuple[MemoryEngine, dict[ReplicaId, RecoveredReplica]]:
-        """Copies of the rows, and of the content of the log that was just opened."""
+        """Return copies of the engine and of the log's content, from which the twin of a node is loaded."""
         engine = MemoryEngine()
         engine.apply(dict(self.engine.scan(b"", _AFTER_ALL_KEYS)))
         return engine, _copy(self.expected_log).replicas
@@ -210,7 +210,8 @@ class SimulatedStore:
         self._jobs: deque[_Job] = deque()
         self._held_back: LogBatch | None = None  # a batch that waits for a checkpoint, until the turn ends
         self._found_full: _Job | None = None  # a batch to be written again when there is space
-        self._points: Mapping[ReplicaId, EntryId] | None = None  # of a checkpoint that waits for the engine flush
+        # The log positions of a checkpoint that waits for the engine flush.
+        self._points: Mapping[ReplicaId, EntryId] | None = None
         self._engine_flushed = False
         self._host_wants_flush = False
         self._host_flush_runs = False
@@ -224,7 +225,7 @@ class SimulatedStore:
 
     @property
     def backlogged(self) -> bool:
-        """The simulated engine is backlogged while a flush of it runs."""
+        """Whether the engine counts as backlogged. The simulated one does while it is being flushed."""
         return self._host_flush_runs or self._points is not None
 
     @property

@@ -98,7 +98,7 @@ class Clock:
         self.went_back = False  # it has ever gone back
 
     def now_ms(self) -> int:
-        """The current reading."""
+        """Return the time that this clock shows now."""
         return self.offset_ms + int(self._world.now_us * self.rate) // MS
 
     def jump(self, by_ms: int) -> None:

@@ -117,7 +117,7 @@ class Swarm:
     weather: NetworkConditions
     disk: DiskSpeed
     drift: float  # clocks run at 1 - drift to 1 + drift
-    timing: Timing  # of every replica
+    timing: Timing  # the Raft timing of every replica
     limits: dict[str, int]  # lower values, so that runs reach them: see `small_limits`
     every_us: dict[str, int]
 

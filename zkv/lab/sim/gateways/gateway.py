@@ -38,7 +38,7 @@ class SimGateway(Program):
 
     @property
     def is_serving(self) -> bool:
-        """Whether it accepts connections of all protocols."""
+        """Whether the gateway accepts connections of all its protocols."""
         return len(self._services) == len(self._protocols)
 
     async def _start_services(self) -> None:

@@ -60,7 +60,7 @@ _CONNECT_US = 5 * MS
 
 
 class RecordedCall(NamedTuple):
-    """An operation of a client, and its entry in the history."""
+    """An operation that a client is to send, with the key, verb and arguments under which the history records it."""
 
     key: bytes
     verb: Verb
@@ -97,7 +97,7 @@ class SimClient(Process):
         self.outcomes: dict[str, int] = {}
         self.has_lanes = True  # an asyncio client has `send_shortcut` in their place
         self._process_at = process_at
-        self._identity = name  # of its connections
+        self._identity = name  # the routing id of its connections, which changes with each crash
         self._recorder = recorder
         self._links: dict[str, int] = {}  # address -> `starts` of the connected process
         self._calls: dict[Token, RecordedCall] = {}
@@ -111,12 +111,12 @@ class SimClient(Process):
 
     @property
     def pending_calls(self) -> int:
-        """The number of unfinished requests."""
+        """The number of this client's requests that have not ended."""
         return self._lanes.unfinished
 
     @property
     def cache_hits(self) -> int:
-        """The number of keys that its caches have returned."""
+        """The number of keys that the read cache has returned, over all starts of the process."""
         return self._earlier_hits + self.router.cache.statistics().hits
 
     def start(self) -> None:
@@ -167,7 +167,7 @@ class SimClient(Process):
     def _from_cache(self, request: object) -> object:
         """Return the cached answer to a read, or MISS.
 
-        Unlike in the product, reads of transactions and locks use the cache too, so that their checkers also test it.
+        All reads of keys use the cache here, also those of transactions and locks, so that their checkers test it too.
         """
         cache = self.router.cache
         if cache.capacity and self.has_lanes and type(request) is KeyRequest and request.kind == READ:

@@ -66,7 +66,7 @@ class SimCoordinator(StatefulProcess):
         self._subscribers = subscribers
 
     def start(self) -> None:
-        """Start with the data directory."""
+        """Start the coordinator from its data directory."""
         data_dir = self.machine.data_dir
         rng = self.world.rng(f"core {self.name} {self.starts}")
         try:
@@ -104,7 +104,7 @@ class SimCoordinator(StatefulProcess):
 
     @property
     def leads(self) -> tuple[bool, int]:
-        """Whether it considers itself the leader, and its term."""
+        """Whether this coordinator considers itself the leader, and its term."""
         hosted = self.core.hosted if self.alive else None
         term = hosted.replica.term if hosted is not None else 0
         return (self.alive and self.core.leadership.leading, term)

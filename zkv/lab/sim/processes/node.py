@@ -131,7 +131,7 @@ class SimNode(StatefulProcess):
 
     @property
     def host(self) -> MultiRaft[ShardStateMachine]:
-        """The replicas of this node."""
+        """The host of this node's replicas."""
         return self.node.host
 
     @property

@@ -28,7 +28,7 @@ T = TypeVar("T")
 
 
 class _Process(NodeIo, Protocol):
-    """The process of the node."""
+    """What a twin needs from the simulated process of its node."""
 
     name: str
     turns: int

@@ -258,7 +258,7 @@ class Documents(Use, MongoLoad):
         self._record(await persist(self._contents), began_ns, ended_ns)
 
     async def _contents(self) -> dict[str, list[User]]:
-        """The documents of all collections. Raises WrongReply if an index differs from them."""
+        """Return the documents of all collections. Raises WrongReply if an index differs from them."""
         for collection in await self.read({"listCollections": 1}):
             await check_indexes(self, collection["name"])
         return {name: model.users_of(await self.read({"find": name})) for name in _COLLECTIONS}
@@ -272,7 +272,7 @@ class Documents(Use, MongoLoad):
 
 
 class _Reads:
-    """The reads of a transaction. They must show one moment, also if it does not commit."""
+    """Records the reads of a transaction. They must show one moment, even if it does not commit."""
 
     def __init__(self, scene: Scene, family: Family, session: MongoSession) -> None:
         self.changes: list[Change] = []

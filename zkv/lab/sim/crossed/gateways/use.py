@@ -98,7 +98,7 @@ class Use(Load):
         return self.rng.choice(usable)
 
     def begin(self, history: list[Operation], text: str, change: Change) -> Operation:
-        """Add an operation that begins now."""
+        """Add an operation that begins now to `history`, and return it."""
         history.append(Operation(text, change, self.scene.now_ns()))
         return history[-1]
 

@@ -92,7 +92,7 @@ class Model:
         return self._by_name.get(value.partition(_NAME_END)[0])
 
     def rows(self) -> list[Key]:
-        """The rows that any operation has tried to write."""
+        """Return the rows that any operation has tried to write."""
         return list({row: None for operation in self.operations for row in operation.writes})
 
     def settled(self) -> dict[Operation, int]:

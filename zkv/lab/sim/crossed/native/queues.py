@@ -169,7 +169,7 @@ class Queues:
             yield from [f"a job {finding}: {job}" for finding in findings]
 
     def _lasting_row(self, operation: Operation) -> Key | None:
-        """The row that a transaction of the queue has written, unless its table may have lost it."""
+        """Return the row that a transaction of the queue has written, or None if its table may have lost it."""
         row = next(iter(operation.writes), None)
         return None if row is None or self._scene.has_loss(row[0], operation.began_ns) else row
 

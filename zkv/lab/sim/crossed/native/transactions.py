@@ -22,7 +22,7 @@ _LOCK_TTLS_MS: Final = (100, 400)
 
 
 def transact(worker: Worker) -> Steps[None]:
-    """Read a shared row of one table. Delete or replace it, and write a row of another table."""
+    """Read a shared row. Then delete or replace it in a transaction that also writes rows of another table."""
     rng, operation = worker.rng, worker.begin("transaction")
     first, second = rng.sample(TABLES, 2)
     source, target, value = worker.shared_row(first), worker.shared_row(second), operation.value()

@@ -103,7 +103,7 @@ class Worker:
         )
 
     def begin(self, kind: str) -> Operation:
-        """Add an operation to the model."""
+        """Add an operation that begins now to the model, and return it."""
         return self.model.add(kind, self.scene.now_ns())
 
     @contextmanager

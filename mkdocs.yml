@@ -86,6 +86,18 @@ nav:
       - internals/rebalancing.md
       - internals/decisions.md
       - internals/invariants.md
+      - Rules:
+          - internals/rules/replication.md
+          - internals/rules/requests.md
+          - internals/rules/shards.md
+          - internals/rules/transactions.md
+          - internals/rules/tables.md
+          - internals/rules/caches-and-queues.md
+          - internals/rules/gateways.md
+          - internals/rules/documents.md
+          - internals/rules/redis.md
+          - internals/rules/backups.md
+      - internals/time-outs.md
       - internals/protocol.md
       - internals/testing.md
       - internals/simulator.md

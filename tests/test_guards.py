@@ -1,4 +1,4 @@
-"""The page of promises and rules is complete: all rules, each with tests that exist and a mutant that breaks it."""
+"""The pages of promises and rules are complete: each rule has tests that exist, and a mutant that breaks it."""
 
 import re
 from pathlib import Path
@@ -9,6 +9,8 @@ from tests.mutants.catalogue import MUTANTS
 
 ROOT = Path(__file__).parents[1]
 DOCS = ROOT / "docs/internals"
+RULE_PAGES = sorted(page.relative_to(DOCS).as_posix() for page in DOCS.glob("rules/*.md"))
+PAGES_WITH_TESTS = ["invariants.md", *RULE_PAGES, "time-outs.md", "testing.md", "simulator.md"]
 RULES = range(1, 75)
 WITHOUT_MUTANT = {31}
 
@@ -17,21 +19,36 @@ _TEST = re.compile(r"`(tests/[^`]+\.(?:py|txt))`")
 _PATH = re.compile(r"(?<![\w/.-])(?:bin|docs|tests|zkv)/[\w./-]*\w")
 
 
+def text_of(pages: list[str]) -> str:
+    return "\n".join((DOCS / page).read_text() for page in pages)
+
+
 def rules() -> dict[int, str]:
     """Rule -> its text, up to the next heading."""
-    _, *parts = _HEADING.split((DOCS / "invariants.md").read_text())
+    _, *parts = _HEADING.split(text_of(RULE_PAGES))
     numbers, texts = map(int, parts[::2]), parts[1::2]
-    return {number: text.partition("\n## ")[0] for number, text in zip(numbers, texts, strict=True)}
+    return {number: text.partition("\n#")[0] for number, text in zip(numbers, texts, strict=True)}
 
 
 def rules_with_a_mutant() -> set[int]:
-    """`Mutant.rule` is "8" or "1, 22"; other texts name no rule of the page."""
+    """`Mutant.rule` is "8" or "1, 22"; other texts name no rule of the pages."""
     numbered = [mutant.rule for mutant in MUTANTS if re.fullmatch(r"[\d, ]+", mutant.rule)]
     return {int(number) for rule in numbered for number in re.findall(r"\d+", rule)}
 
 
-def test_all_rules_are_on_the_page_in_order() -> None:
-    assert [int(number) for number in _HEADING.findall((DOCS / "invariants.md").read_text())] == list(RULES)
+def test_each_rule_is_on_one_page() -> None:
+    assert sorted(map(int, _HEADING.findall(text_of(RULE_PAGES)))) == list(RULES)
+
+
+@pytest.mark.parametrize("page", RULE_PAGES)
+def test_invariants_list_the_rules_of_the_page(page: str) -> None:
+    titles = re.findall(r"^### (Rule .+)", text_of([page]), re.MULTILINE)
+    listed = text_of(["invariants.md"]).partition(f"]({page}):\n\n")[2].partition("\n\n")[0]
+    assert listed.splitlines() == [f"- {title}" for title in titles]
+
+
+def test_each_rule_names_the_failure_that_it_prevents() -> None:
+    assert [number for number, text in rules().items() if "\n**Prevents:** " not in text] == []
 
 
 def test_each_rule_names_a_test() -> None:
@@ -49,16 +66,15 @@ def test_each_rule_has_a_mutant() -> None:
     assert set(RULES) - rules_with_a_mutant() == WITHOUT_MUTANT
 
 
-@pytest.mark.parametrize("page", ["invariants.md", "testing.md", "simulator.md"])
+@pytest.mark.parametrize("page", PAGES_WITH_TESTS)
 def test_paths_on_the_page_exist(page: str) -> None:
     paths = set(_PATH.findall((DOCS / page).read_text()))
     assert paths
     assert sorted(path for path in paths if not (ROOT / path).exists()) == []
 
 
-@pytest.mark.parametrize("page", ["invariants.md", "testing.md"])
-def test_test_functions_on_the_page_exist(page: str) -> None:
+def test_test_functions_on_the_pages_exist() -> None:
     files = list((ROOT / "tests").rglob("test_*.py"))
-    named = set(re.findall(r"\btest_\w+", (DOCS / page).read_text())) - {path.stem for path in files}
+    named = set(re.findall(r"\btest_\w+", text_of(PAGES_WITH_TESTS))) - {path.stem for path in files}
     code = "\n".join(path.read_text() for path in files)
     assert sorted(name for name in named if f"def {name}(" not in code) == []

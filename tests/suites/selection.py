@@ -11,7 +11,12 @@ ROOT = Path(__file__).parents[2]
 _NEVER_QUICK = frozenset({"slow", "timing", "release"})
 _MARKERS_OF_FILE = re.compile(r"^pytestmark = .*", re.MULTILINE)
 _MARKER = re.compile(r"\bmark\.(\w+)")
-_PAGES_OF_PROMISES = ("README.md", "docs/internals/invariants.md")
+_PAGES_OF_PROMISES = (
+    "README.md",
+    "docs/internals/invariants.md",
+    "docs/internals/rules/*.md",
+    "docs/internals/time-outs.md",
+)
 _CITED_PATH = re.compile(r"\btests/[\w/]*\w(?:\.\w+)?")
 _RUNS_SCENARIOS = "tests/scenarios/test_scenarios.py"
 # The tests of upgrades, of released data, of restores and of features in combination count even if no page cites them.
@@ -64,8 +69,9 @@ def _can_have_quick_test(source: str) -> bool:
 
 
 def cited_paths(root: Path = ROOT) -> set[str]:
-    """Return the files and folders under `tests` that the README and the page of invariants name."""
-    return {path for page in _PAGES_OF_PROMISES for path in _CITED_PATH.findall((root / page).read_text())}
+    """Return the files and folders under `tests` that the README, the invariants, rules and time-outs name."""
+    pages = [page for pattern in _PAGES_OF_PROMISES for page in root.glob(pattern)]
+    return {path for page in pages for path in _CITED_PATH.findall(page.read_text())}
 
 
 def files_of_promises(root: Path = ROOT) -> set[str]:

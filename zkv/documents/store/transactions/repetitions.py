@@ -3,7 +3,7 @@
 The attempt reserves each row and range just before it reads them, so it delays other writes no longer than it must.
 Rows that an earlier attempt has written are reserved exclusively, so their writers form a queue. If no attempt has
 written, the transaction reads a snapshot instead, where that costs little. Neither way changes what the commit checks:
-see rule 74 in docs/internals/invariants.md.
+see rule 74 in docs/internals/rules/transactions.md.
 """
 
 from collections.abc import Callable, Iterable, Sequence

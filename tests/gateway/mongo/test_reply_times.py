@@ -1,16 +1,18 @@
 """A change stream that begins at the `operationTime` of a reply has each write that the command has not seen."""
 
 import asyncio
+from datetime import UTC, datetime
 from typing import Any
 
 import pytest
 from bson import Binary, Int64, Timestamp
 
 from tests.gateway.mongo.secured import Document, Secured, frame
-from zkv.core.client.request import KeyRequest
+from zkv.core.client.request import SCAN, KeyRequest
 from zkv.core.client.scan import VersionedRow
 from zkv.documents.errors import Code
 from zkv.documents.store.layout.keys import GATEWAY_MEMBERS
+from zkv.gateway.mongo.steps import Allowance, run_steps
 from zkv.net import machine
 
 
@@ -23,6 +25,20 @@ def watch(shop: Secured, gateway: int = 0, **options: Any) -> list[int]:
     cursor = shop.ok("admin", command, gateway=gateway)["cursor"]
     more = shop.ok("admin", {"getMore": cursor["id"], "collection": "people", "maxTimeMS": 20}, gateway=gateway)
     return [one["documentKey"]["_id"] for one in cursor["firstBatch"] + more["cursor"]["nextBatch"]]
+
+
+def hold_first_write(shop: Secured, monkeypatch: pytest.MonkeyPatch) -> tuple[asyncio.Event, asyncio.Event]:
+    """Return the event that the next write sets when it is sent, and the one that it waits for before it commits."""
+    is_sent, may_commit, ask = asyncio.Event(), asyncio.Event(), shop.ask
+
+    async def hold(request: Any, **options: object) -> Any:
+        if isinstance(request, KeyRequest) and request.is_atomic and not is_sent.is_set():
+            is_sent.set()
+            await may_commit.wait()
+        return await ask(request, **options)
+
+    monkeypatch.setattr(shop, "ask", hold)
+    return is_sent, may_commit
 
 
 @pytest.fixture
@@ -38,15 +54,7 @@ def test_a_write_in_progress_is_not_before_the_time_of_a_reply(
     shop: Secured, monkeypatch: pytest.MonkeyPatch, reader: int, knows_of_others: bool
 ) -> None:
     shop.gateways[1].replica_set.has_others = knows_of_others
-    is_sent, may_commit, ask = asyncio.Event(), asyncio.Event(), shop.ask
-
-    async def hold_first_write(request: Any, **options: object) -> Any:
-        if isinstance(request, KeyRequest) and request.is_atomic and not is_sent.is_set():
-            is_sent.set()
-            await may_commit.wait()
-        return await ask(request, **options)
-
-    monkeypatch.setattr(shop, "ask", hold_first_write)
+    is_sent, may_commit = hold_first_write(shop, monkeypatch)
     slow = shop.loop.create_task(shop.send("admin", frame(insert(1))))
     shop.loop.run_until_complete(is_sent.wait())
     shop.ok("admin", insert(2) | {"insert": "pets"}, gateway=reader)
@@ -55,6 +63,47 @@ def test_a_write_in_progress_is_not_before_the_time_of_a_reply(
     may_commit.set()
     for reply in (read, shop.loop.run_until_complete(slow)):
         assert 1 in watch(shop, startAtOperationTime=reply["operationTime"])
+
+
+@pytest.mark.parametrize("knows_of_others", [False, True])
+def test_a_write_during_a_slow_read_is_not_before_the_time_of_its_reply(
+    shop: Secured, monkeypatch: pytest.MonkeyPatch, knows_of_others: bool
+) -> None:
+    shop.gateways[1].replica_set.has_others = knows_of_others
+    has_read, may_reply, ask, wall_s = asyncio.Event(), asyncio.Event(), shop.ask, machine.wall_s
+
+    async def hold_first_scan(request: Any, **options: object) -> Any:
+        answer = await ask(request, **options)
+        if isinstance(request, KeyRequest) and request.kind == SCAN and not has_read.is_set():
+            has_read.set()
+            await may_reply.wait()
+        return answer
+
+    monkeypatch.setattr(shop, "ask", hold_first_scan)
+    slow = shop.loop.create_task(shop.send("admin", frame({"find": "people", "$db": "shop"}), gateway=1))
+    shop.loop.run_until_complete(has_read.wait())
+    shop.ok("admin", insert(1))
+    shop.ok("admin", {"aggregate": 1, "pipeline": [{"$changeStream": {}}], "cursor": {}})  # stores a checkpoint
+    monkeypatch.setattr(machine, "wall_s", lambda: wall_s() + 1)
+    may_reply.set()
+    read = shop.loop.run_until_complete(slow)
+    assert [one["_id"] for one in read["cursor"]["firstBatch"]] == [0]
+    assert 1 in watch(shop, startAtOperationTime=read["operationTime"])
+
+
+def test_an_expiry_in_progress_is_not_before_the_time_of_a_reply(
+    shop: Secured, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    shop.ok("admin", {"createIndexes": "people", "indexes": [{"key": {"at": 1}, "name": "a", "expireAfterSeconds": 1}]})
+    shop.insert("shop.people", {"_id": 1, "at": datetime(2000, 1, 1, tzinfo=UTC)})
+    is_sent, may_commit = hold_first_write(shop, monkeypatch)
+    expiry = shop.loop.create_task(run_steps(shop, shop.gateways[0].store_without_users.expire(), Allowance()))
+    shop.loop.run_until_complete(is_sent.wait())
+    read = shop.ok("admin", {"find": "people"})
+    assert [one["_id"] for one in read["cursor"]["firstBatch"]] == [0, 1]
+    may_commit.set()
+    assert shop.loop.run_until_complete(expiry) == 1
+    assert watch(shop, startAtOperationTime=read["operationTime"]) == [1]
 
 
 @pytest.mark.parametrize("has_others", [False, True])

@@ -327,7 +327,7 @@ class DocumentStore:
 
     def expire(self) -> Steps[int]:
         """Delete the documents whose time in a TTL index has passed. Returns their number."""
-        return (yield from housekeeping.expire(self._state))
+        return (yield from housekeeping.expire(self._in_background()))
 
     def create_collection(
         self, namespace: Namespace, options: Mapping[str, Any] = _EMPTY, *, is_sharded: bool = False
@@ -407,14 +407,20 @@ class DocumentStore:
     def finish_builds(self, namespace: Namespace | None = None) -> Steps[None]:
         """Finish or roll back the index builds that no client works on: those of a collection, or all."""
         if namespace is None:
-            yield from housekeeping.finish_builds(self._state)
+            yield from housekeeping.finish_builds(self._in_background())
         elif not self._state.is_in_transaction and (found := (yield from self._state.catalogue.current(namespace))):
             yield from builds.finish_builds(self._state, found)
 
     def collect_garbage(self) -> Steps[None]:
         """Finish or roll back what stopped clients have left of drops and `$out`, and delete all dropped rows."""
         if not self._state.is_in_transaction:
-            yield from housekeeping.collect_garbage(self._state)
+            yield from housekeeping.collect_garbage(self._in_background())
+
+    def _in_background(self) -> StoreState:
+        """Return the state for work that belongs to no command, see `Clock.for_background`."""
+        catalogue = self._state.catalogue.acting_for(self._state.catalogue.authority)
+        catalogue.clock = catalogue.clock.for_background()
+        return self._state._replace(catalogue=catalogue)
 
     def _with(self, state: StoreState) -> "DocumentStore":
         store = object.__new__(DocumentStore)  # without caches of its own

@@ -6,7 +6,6 @@ from functools import partial
 from typing import Any, Final
 
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store.changes.clock import Moment
 from zkv.documents.store.layout.exact_bson import Inexact, with_exact_literals
 from zkv.documents.store.layout.parallel import at_once
 from zkv.errors import ZkvError
@@ -33,6 +32,7 @@ from zkv.gateway.mongo.error_replies import Repetition, error_reply
 from zkv.gateway.mongo.fail_points import FailPoints
 from zkv.gateway.mongo.frames import Request
 from zkv.gateway.mongo.read_concern import wants_snapshot
+from zkv.gateway.mongo.reply_times import Start
 from zkv.gateway.mongo.write_concern import concern_error
 
 _NO_FAILURE: Final[Mapping[str, Any]] = {}
@@ -46,7 +46,7 @@ async def reply_to(gateway: Gateway, peer: Peer, request: Request) -> Reply:
     """Run the command. Errors of the command are replies too. Raises CloseConnection."""
     if "txnNumber" in request.body and peer.stalls != gateway.stalls.count:
         raise CloseConnection
-    since = _moment_of(gateway, request.name, request.body)
+    start = _start_of(gateway, request.name, request.body)
     failure = await _planned_failure(gateway.fail_points, peer, request) if gateway.fail_points else _NO_FAILURE
     if "errorCode" in failure:
         reply = _failed_reply(failure, _repetition(request))
@@ -57,12 +57,12 @@ async def reply_to(gateway: Gateway, peer: Peer, request: Request) -> Reply:
         if "writeConcernError" in failure:
             reply["writeConcernError"] = failure["writeConcernError"]
             reply |= {"errorLabels": failure["errorLabels"]} if "errorLabels" in failure else {}
-    reply.update(gateway.times.fields(request.name, since, gateway.replica_set.has_others))
+    reply.update(gateway.times.fields(request.name, start))
     return reply
 
 
-def _moment_of(gateway: Gateway, name: str, body: Mapping[str, Any]) -> Moment | None:
-    """Return the moment from which the `operationTime` of the reply is computed.
+def _start_of(gateway: Gateway, name: str, body: Mapping[str, Any]) -> Start | None:
+    """Return the start from which the `operationTime` of the reply is computed.
 
     Returns None if the command can read data from before its own start: in a transaction, a snapshot or a cursor. The
     fields of the command are not checked yet.
@@ -73,7 +73,7 @@ def _moment_of(gateway: Gateway, name: str, body: Mapping[str, Any]) -> Moment |
         shows_earlier = wants_snapshot(body)
     else:
         shows_earlier = name == "getMore"
-    return None if shows_earlier else gateway.times.since()
+    return None if shows_earlier else gateway.times.start(gateway.replica_set.has_others)
 
 
 async def _run(gateway: Gateway, peer: Peer, request: Request) -> Reply:

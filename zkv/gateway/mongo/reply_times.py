@@ -24,6 +24,10 @@ from zkv.net import machine
 _SIGNATURE: Final = {"hash": bytes(20), "keyId": Int64(0)}
 _WRITES: Final = frozenset(("insert", "update", "delete", "findAndModify", "commitTransaction"))
 
+# The moment after which all writes get their stamps that a command may miss, and the command's time as a read. That
+# time is taken before the command runs, because other gateways can write and store checkpoints until its reply.
+Start = tuple[Moment, int]
+
 
 class ReplyTimes:
     """Tracks the writes that one gateway has in progress, and derives the times of its replies from them."""
@@ -32,12 +36,13 @@ class ReplyTimes:
         self._clock = clock
         self._writes: dict[object, Moment] = {}  # the commands in progress, the oldest first
 
-    def since(self) -> Moment:
-        """Return the clock's moment at the start of the oldest write in progress, or the present one.
-
-        Every write of this gateway that a command starting now can miss gets its stamp after that moment.
-        """
-        return next(iter(self._writes.values())) if self._writes else self._clock.now
+    def start(self, has_others: bool) -> Start:
+        """Return the start of a command that begins now. `has_others` says whether this gateway knows of others."""
+        clock, now_ms = self._clock, int(machine.wall_s() * 1_000)
+        since = next(iter(self._writes.values())) if self._writes else clock.now
+        if has_others:  # to the millisecond, so that a stream one increment later leaves out their earlier writes
+            return since, time_of_read(NO_TAG, since.stamp, clock.last, now_ms)
+        return since, time_of_read(clock.tag, since.stamp, clock.last, now_ms - now_ms % 1_000)
 
     def begin_write(self, call: object, command: Mapping[str, Any]) -> None:
         """Register a command that may write, and advance the clock to the `$clusterTime` that it has sent."""
@@ -50,27 +55,16 @@ class ReplyTimes:
         """Note that a command of any kind has ended."""
         self._writes.pop(call, None)
 
-    def fields(self, command: str, since: Moment | None, has_others: bool) -> Mapping[str, Any]:
-        """Return the times of a reply. `has_others` says whether this gateway knows of other gateways.
-
-        `since` is the result of that method at the start of the command, or None if the command continues a
-        transaction, a snapshot or a cursor.
-        """
-        clock, now_s = self._clock, machine.wall_s()
-        if since is None:
-            return _fields(int(now_s), clock.last, reading_time(int(now_s * 1_000)))
-        if since.stamp and command in _WRITES:
-            return _fields(int(now_s), clock.last, since.stamp)
-        if has_others:  # to the millisecond, so that a stream one increment later leaves out their earlier writes
-            return _fields_of_read(int(now_s * 1_000), clock.last, since.stamp, NO_TAG)
-        return _fields_of_read(int(now_s) * 1_000, clock.last, since.stamp, clock.tag)
+    def fields(self, command: str, start: Start | None) -> Mapping[str, Any]:
+        """Return the times of a reply. `start` is None if the command continues a transaction, snapshot or cursor."""
+        last, now_s = self._clock.last, int(machine.wall_s())
+        if start is None:
+            return _fields(now_s, last, reading_time(now_s * 1_000))
+        since, read_time = start
+        return _fields(now_s, last, since.stamp if since.stamp and command in _WRITES else read_time)
 
 
 @lru_cache(maxsize=1)
-def _fields_of_read(now_ms: int, last: int, first: int, tag: int) -> Mapping[str, Any]:
-    return _fields(now_ms // 1_000, last, time_of_read(tag, first, last, now_ms))
-
-
 def _fields(now_s: int, last: int, operation: int) -> Mapping[str, Any]:
     now = max(Timestamp(now_s, 1), timestamp_of(max(last, operation)))
     cluster_time = RawDocument(bson.encode({"clusterTime": now, "signature": _SIGNATURE}))

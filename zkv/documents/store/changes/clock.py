@@ -62,6 +62,15 @@ class Clock:
         """Give this process a tag of its own. A gateway needs one, because its replies have the times of reads."""
         self.tag = _TAG_OF_CLIENTS + 1 + random_number % (_TAGS - 2)
 
+    def for_background(self) -> "Clock":
+        """Return a clock for writes that belong to no command.
+
+        The times of reads do not know when such writes are in progress, so their stamps must not have this tag.
+        """
+        clock = Clock()
+        clock.is_wanted, clock.last = self.is_wanted, self.last
+        return clock
+
     def stamp(self, now_ms: int) -> int:
         """Return a stamp that is later than all earlier ones of this process."""
         tick = max(self.last, _start_of(now_ms)) // _TICK + 1

@@ -42,7 +42,8 @@ def require_release(state: ClusterState, release: str) -> None:
         silent = ", ".join(state.unreachable)
         raise Unavailable(f"the release of {silent} is unknown", advice="start or remove it first")
     if state.gateways is None:
-        raise Unavailable(f"the gateways are unknown: the table {TABLE} cannot be read", advice="see `zkv status`")
+        advice = "use a login with the right `read` on that table, or see `zkv status` for its shards"
+        raise Unavailable(f"the gateways are unknown: the table {TABLE} cannot be read", advice=advice)
 
 
 def _releases(state: ClusterState) -> dict[str, str]:

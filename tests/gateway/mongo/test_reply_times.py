@@ -63,6 +63,20 @@ def test_a_write_in_progress_is_not_before_the_time_of_a_reply(
     may_commit.set()
     for reply in (read, shop.loop.run_until_complete(slow)):
         assert 1 in watch(shop, startAtOperationTime=reply["operationTime"])
+    assert 1 in watch(shop, startAtOperationTime=read["$clusterTime"]["clusterTime"])
+
+
+def test_a_stream_just_after_an_event_has_the_later_events_with_earlier_times(
+    shop: Secured, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    is_sent, may_commit = hold_first_write(shop, monkeypatch)
+    slow = shop.loop.create_task(shop.send("admin", frame(insert(1))))
+    shop.loop.run_until_complete(is_sent.wait())
+    follows = {"$clusterTime": shop.ok("admin", {"ping": 1})["$clusterTime"], "documents": [{"_id": 2}, {"_id": 3}]}
+    time = shop.ok("admin", insert(2) | follows, gateway=1)["operationTime"]
+    may_commit.set()
+    assert shop.loop.run_until_complete(slow)["operationTime"] < time
+    assert watch(shop, startAtOperationTime=Timestamp(time.time, time.inc + 1)) == [1]
 
 
 @pytest.mark.parametrize("knows_of_others", [False, True])

@@ -17,7 +17,16 @@ from typing import Any, Final
 import bson
 from bson import Int64, Timestamp
 
-from zkv.documents.store.changes.clock import NO_TAG, Clock, Moment, reading_time, stamp_of, time_of_read, timestamp_of
+from zkv.documents.store.changes.clock import (
+    NO_TAG,
+    Clock,
+    Moment,
+    reading_time,
+    stamp_of,
+    time_of_cluster,
+    time_of_read,
+    timestamp_of,
+)
 from zkv.gateway.mongo.raw_replies import RawDocument
 from zkv.net import machine
 
@@ -66,6 +75,6 @@ class ReplyTimes:
 
 @lru_cache(maxsize=1)
 def _fields(now_s: int, last: int, operation: int) -> Mapping[str, Any]:
-    now = max(Timestamp(now_s, 1), timestamp_of(max(last, operation)))
+    now = timestamp_of(time_of_cluster(max(last, operation), now_s * 1_000))
     cluster_time = RawDocument(bson.encode({"clusterTime": now, "signature": _SIGNATURE}))
     return {"$clusterTime": cluster_time, "operationTime": timestamp_of(operation)}

@@ -130,6 +130,7 @@ class _Search:
         self._present: dict[bytes, Namespace] = {}
         self._read: dict[bytes, bytes] = {}  # by bucket, the position after all of its rows so far
         self._reached: set[bytes] = set()  # the buckets with an event from the time on
+        self._resumed: set[bytes] = set()  # the buckets with an event whose stamp is the time less one increment
         self._untimed: set[bytes] = set()  # the buckets whose last event has no stamp
 
     @property
@@ -142,8 +143,7 @@ class _Search:
         key_group = key_group_of(change.key) + SLASH
         self._read[key_group] = position_of(change.version + 1)
         for event in self._rows.add(change.key, None if change.stored is None else as_bytes(change.stored)):
-            is_left_out = event.stamp > 0 and is_before(event.stamp, self._stamp, _COMMIT_MS_MAX)
-            if is_left_out and key_group not in self._reached:
+            if self._is_left_out(event.stamp, key_group) and key_group not in self._reached:
                 self._skip(event, key_group)
             elif event.stamp:
                 self._reached.add(key_group)
@@ -151,6 +151,17 @@ class _Search:
                 self._untimed.add(key_group)
             if key_group in self._untimed and key_group in self._reached:
                 raise _untimed()
+
+    def _is_left_out(self, stamp: int, key_group: bytes) -> bool:
+        """Return whether the stream begins after the next event of this bucket.
+
+        Programs resume one increment after the time of their last event. The events that follow its commit then belong
+        to the stream, although a concurrent write can have an earlier stamp.
+        """
+        if stamp and stamp + 1 == self._stamp:
+            self._resumed.add(key_group)
+            return True
+        return stamp > 0 and key_group not in self._resumed and is_before(stamp, self._stamp, _COMMIT_MS_MAX)
 
     def _skip(self, event: Event, key_group: bytes) -> None:
         """Move the start of the stream past an event that is before the wanted time.

@@ -143,6 +143,11 @@ def time_of_read(tag: int, first: int, last: int, now_ms: int) -> int:
     return tick * _TICK + tag * _KINDS + _OF_READ
 
 
+def time_of_cluster(latest: int, now_ms: int) -> int:
+    """Return a `$clusterTime`: later than `latest`, and the time of a read that is exact for no process."""
+    return time_of_read(NO_TAG, 0, latest + _TICK, now_ms)
+
+
 def time_of_snapshot(now_ms: int, random_number: int) -> int:
     """Return the name of a new snapshot: the time of a read in the last millisecond, with a random tick and tag."""
     return _start_of(now_ms - 1) + random_number % (_INCREMENTS_PER_MS // _KINDS) * _KINDS + _OF_READ

@@ -122,3 +122,23 @@ def test_users_see_only_the_queues_of_their_tables(monkeypatch: pytest.MonkeyPat
 @pytest.mark.parametrize("query", [{}, {"queue": "a/b"}, {"queue": "mail", "cursor": "?"}])
 def test_bad_requests_for_dead_letters_are_refused(query: dict[str, str]) -> None:
     assert get(MemoryGateway(), "dead-letters", **query).status == 400
+
+
+@pytest.mark.parametrize(("dead", "shown"), [(10, (10, [])), (11, (10, ["dead"]))])
+def test_counting_goes_on_after_short_pages(monkeypatch: pytest.MonkeyPatch, dead: int, shown: object) -> None:
+    """A node ends a page early if its rows are large, as dead letters with long errors are."""
+    monkeypatch.setattr(limits, "CONSOLE_COUNTED_JOBS_MAX", 10)
+    monkeypatch.setattr("zkv.limits.SCAN_PAGE_ROWS_MAX", 3)
+    gateway = MemoryGateway()
+    store_jobs(gateway, "mail", "dead", dead)
+    (item,) = get(gateway, "queues").json["items"]
+    assert (item["dead"], item["at_least"]) == shown
+
+
+def test_a_job_whose_lease_is_beyond_the_limit_does_not_count_as_ready(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "CONSOLE_COUNTED_JOBS_MAX", 10)
+    gateway = MemoryGateway()
+    for job_id in store_jobs(gateway, "mail", "held", 9)[1:]:
+        gateway.cluster.store(f"mail/held/{job_id}/lease".encode(), b"", "queues")
+    (item,) = get(gateway, "queues").json["items"]
+    assert (item["ready"], item["claimed"], item["at_least"]) == (1, 4, ["ready", "claimed"])

@@ -22,7 +22,7 @@ from zkv.gateway.dashboard.sources import SearchTime, Shown, scanned_page
 from zkv.gateway.dashboard.texts import bytes_of, line_of, text_of
 from zkv.gateway.http import limits
 from zkv.gateway.redis.model.tables import first_bytes
-from zkv.limits import QUEUE_NAME_CHARACTERS_MAX, SCAN_PAGE_ROWS_MAX
+from zkv.limits import QUEUE_NAME_CHARACTERS_MAX
 
 # Each job has a body, which is the first row of its queue. A queue without jobs can still have one of the other rows.
 _OF_QUEUE: Final = re.compile(rb"[^/]+/(?:body/[0-9a-f]{24}|waiters|waiter/\d+)")
@@ -109,17 +109,17 @@ class Queues:
         return {"queue": line_of(name.encode()), **counts._asdict(), "at_least": at_least}
 
     async def _count(self, span: Span) -> _Count:
-        page_size = min(SCAN_PAGE_ROWS_MAX, limits.CONSOLE_COUNTED_JOBS_MAX)
-        scan = Scan(self._table, start=span.start, end=span.end, page_size=page_size, headers=True)
-        found = leases = 0
-        for _ in range(limits.CONSOLE_COUNTED_JOBS_MAX // page_size):
-            if (request := scan.next_request()) is None:
-                break
+        """Count up to the limit. One further row tells whether there are more, and whether the last job has a lease."""
+        most = limits.CONSOLE_COUNTED_JOBS_MAX
+        scan = Scan(self._table, start=span.start, end=span.end, limit=most + 1, headers=True)
+        are_leases: list[bool] = []
+        while (request := scan.next_request()) is not None:
             page = await self._client.ask(request)
             scan.add_page(page)
-            found += len(page.rows)
-            leases += sum([key.endswith(LEASE) for key, _, _ in page.rows])
-        return _Count(found, leases, is_cut=scan.next_request() is not None)
+            are_leases += [key.endswith(LEASE) for key, _, _ in page.rows]
+        is_cut = len(are_leases) > most
+        counted = are_leases[: most - 1 if is_cut and are_leases[most] else most]
+        return _Count(len(counted), sum(counted), is_cut)
 
 
 def _queue_names(page: ScanPage) -> list[str]:

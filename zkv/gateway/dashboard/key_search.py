@@ -12,6 +12,9 @@ from zkv.limits import SCAN_PAGE_ROWS_MAX
 
 _WILDCARD: Final = re.compile(r"[*?\[]")
 _SPECIAL: Final = re.compile(rb"[*?\[\]\\]")
+_CLASS_OR_ESCAPED: Final = re.compile(rb"\\.|(\[\^?)((?:\\.|[^\]])*)", re.DOTALL)
+_CLASS_MEMBER: Final = re.compile(rb"(\\x[0-9a-fA-F]{2}|\\?.)(?:-(\\x[0-9a-fA-F]{2}|.))?", re.DOTALL)
+_ALL_ESCAPED: Final = b"".join([b"\\%c" % byte for byte in range(256)])
 _COST_PER_READ: Final = 16_000  # in units of `Glob.cost`; other clients wait while the rows of one read are matched
 
 
@@ -59,8 +62,22 @@ def without_wildcards(data: bytes) -> bytes:
 
 
 def _glob_of(text: str) -> Glob:
-    pattern = ESCAPES.sub(lambda found: without_wildcards(bytes_of(found[0].decode())), text.encode())
+    pattern = _CLASS_OR_ESCAPED.sub(_spelled_class, text.encode())
+    pattern = ESCAPES.sub(lambda found: without_wildcards(bytes_of(found[0].decode())), pattern)
     try:
         return compile_glob(pattern)
     except RedisError as error:
         raise InvalidRequest(str(error).removeprefix("ERR "), advice="use a shorter pattern") from error
+
+
+def _spelled_class(found: re.Match[bytes]) -> bytes:
+    r"""Replace each `\xNN` in a class such as `[a-c]`, where `-` and `^` have a meaning too."""
+    return found[0] if found[1] is None else found[1] + _CLASS_MEMBER.sub(_spelled_member, found[2])
+
+
+def _spelled_member(found: re.Match[bytes]) -> bytes:
+    r"""List the bytes of a member or range of a class that has `\xNN`. Redis has no escape for the end of a range."""
+    if not ESCAPES.search(found[0]):
+        return found[0]
+    ends = [int(end[2:], 16) if ESCAPES.match(end) else end[-1] for end in found.groups() if end]
+    return _ALL_ESCAPED[2 * min(ends) : 2 * max(ends) + 2]

@@ -62,7 +62,10 @@ class FileArchive:
 
 @contextmanager
 def open_archive(source: str, keys: Keys) -> Iterator[Archive]:
-    """Open the backup at a path or URL. If `source` is a location, open its newest backup of all tables."""
+    """Open the backup at a path or URL. If `source` is a location, open its newest backup of all tables.
+
+    Raises FileNotFoundError if there is no such backup. `keys` decrypt the backup when it is read.
+    """
     location, name = locate(source, keys)
     with stored_archive(location, name or _newest(location), check_time=not name) as archive:
         yield archive

@@ -72,9 +72,9 @@ class CollectionWriter:
                     self._run(restore.abandon())
 
     def renew(self) -> None:
-        """Renew the leases of the temporary collections if due.
+        """Renew each lease of a temporary collection that is due for renewal.
 
-        A gateway drops a collection whose lease has expired.
+        The restore calls this regularly, because a gateway drops a temporary collection whose lease has expired.
         """
         for restore in [one for one in self._restores.values() if one.lease.is_due]:
             self._run(restore.lease.renew())
@@ -94,7 +94,10 @@ class CollectionWriter:
         return structs.replace(piece, row=rows[0]) if is_part else Rows(piece.table, tuple(rows))
 
     def finish(self, *, replace: bool) -> None:
-        """Give each temporary collection its final name. Raises ZkvError."""
+        """Give each temporary collection its final name, one after the other. Raises ZkvError.
+
+        With `replace`, it takes the place of an existing collection with that name.
+        """
         for name, restore in list(self._restores.items()):
             try:
                 self.renew()

@@ -81,16 +81,19 @@ def encrypting(file: BinaryIO, keys: Keys) -> Iterator[BinaryIO]:
 
 
 def is_encrypted(file: BinaryIO) -> bool:
-    """Return whether a seekable file begins with MAGIC. This leaves the file's position behind those first bytes."""
+    """Return whether a seekable file begins with the MAGIC of encrypted backups.
+
+    This reads from the start of the file, and leaves its position behind those first bytes.
+    """
     file.seek(0)
     return file.read(len(MAGIC)) == MAGIC
 
 
 def decrypting(file: BinaryIO, keys: Keys) -> BinaryIO:
-    """Return a stream with the decrypted content of a seekable file, from its start.
+    """Return a stream with the decrypted content of a seekable file, or without keys the rewound file itself.
 
-    This call and each read raise InvalidRequest for a wrong key or a damaged file. With a key, an unencrypted file is
-    refused too: otherwise, write access to the storage would suffice to forge a backup.
+    This call and each read raise InvalidRequest for a missing or wrong key, or a damaged file. With a key, an
+    unencrypted file is refused too: otherwise, write access to the storage would suffice to forge a backup.
     """
     has_magic = is_encrypted(file)
     if has_magic and not keys:

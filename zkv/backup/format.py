@@ -49,7 +49,7 @@ class ArchivedTable(Message, frozen=True, gc=False):
 
 
 class ArchivedAccess(Message, frozen=True, gc=False):
-    """The users, with the verifiers of their passwords, and the roles."""
+    """The users and roles that a backup's header saves. Each user comes with the verifiers of its password."""
 
     users: tuple[User, ...] = ()
     roles: tuple[Role, ...] = ()
@@ -146,13 +146,16 @@ class ArchiveWriter:
         self.rows += len(rows)
 
     def write_part(self, part: LargePart) -> None:
-        """Add the next part of a large value."""
+        """Write the next part of a large value as one piece. The value counts in `rows` at its last part."""
         self._write(part)
         self.rows += part.is_last
         self._has_parts = True
 
     def close(self) -> None:
-        """Complete the backup by writing its End. The stream stays open."""
+        """Complete the backup by writing its End, and flush the stream, which stays open.
+
+        If large values were written and the stream can be rewound, this also raises the file's format version to 2.
+        """
         self._write(End(self.rows))
         if self._has_parts and self._can_rewind:
             self._file.seek(0)

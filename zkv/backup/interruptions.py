@@ -23,7 +23,7 @@ def interrupted_when(condition: Callable[[], bool]) -> Iterator[None]:
 
 
 def check_interruption() -> None:
-    """Raises KeyboardInterrupt if a condition of `interrupted_when` holds."""
+    """Raise KeyboardInterrupt if the condition of a running `interrupted_when` block, in any thread, is true."""
     if any(condition() for condition in _conditions):
         raise KeyboardInterrupt
 

@@ -11,9 +11,10 @@ _TIMEOUT_S: Final = 5.0  # rows can be saved without a coordinator
 
 
 def record_success(client: zkv.Client, kind: BackupKind, time_s: float) -> str:
-    """Report the time of a backup. Returns "" on success, or else why the metric is not updated.
+    """Tell the coordinators that a backup succeeded at `time_s`, for their metric of the last backup.
 
-    A failure is no error, because the backup itself is good.
+    Returns "" on success, or else why the metric is not updated. A failure is no error, because the backup itself is
+    good.
     """
     try:
         client.ask(AdminRequest[None](RecordBackup(0, kind, int(time_s))), timeout_s=_TIMEOUT_S).result()

@@ -54,7 +54,10 @@ StoredFiles = list[Stored]
 
 
 def open_location(text: str, keys: Keys = ()) -> Location:
-    """Return the location at a directory's path or at s3://BUCKET/PREFIX. Raises InvalidRequest or StartError."""
+    """Return the Location for a directory's path or for s3://BUCKET/PREFIX, without checking that it exists.
+
+    Raises InvalidRequest for an invalid URL, and StartError if the library or the credentials for S3 are missing.
+    """
     if not _is_url(text):
         return Location(Directory(text), keys)
     require_library("obstore", "S3")

@@ -76,7 +76,7 @@ def named(name: str) -> Backup | None:
 
 
 def backups_in(location: Location) -> list[Backup]:
-    """List the backups of a location, the oldest first."""
+    """List the backups of a location, the oldest first, with the sizes of their files and logs. No file is read."""
     files, prefixes = location.store.children("")
     found = []
     for file in sorted(files):

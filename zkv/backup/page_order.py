@@ -31,7 +31,10 @@ class PageOrder:
         self._named: OrderedDict[tuple[str, bytes], None] = OrderedDict()
 
     def split(self, table: str, piece: Content) -> tuple[Content, Content]:
-        """Divide the next piece of the backup, and return its early rows and its late pages."""
+        """Divide the next piece of the backup, and return its early rows and its late pages.
+
+        Late owner rows are in neither result: they are added to `owners`. Outside Redis databases, all rows are early.
+        """
         nothing = Rows(piece.table, ())
         if not is_redis_database(table):
             return piece, nothing

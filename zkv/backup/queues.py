@@ -38,7 +38,11 @@ class RestoredQueues:
         self._early_keys: dict[str, set[bytes]] = {}  # by table: of ready jobs with versions from before the raise
 
     def start_clocks(self, table: str, clocks: Sequence[ArchivedRow]) -> None:
-        """Write the saved clocks of a table's queues, except where a queue already has a clock. Raises ZkvError."""
+        """Write the saved clock rows of a table's queues, except where a queue already has a clock. Raises ZkvError.
+
+        For such a queue, the difference between the two clocks is remembered, and `adjusted` shifts its saved jobs by
+        it.
+        """
         for start in range(0, len(clocks), _CLOCKS_AT_A_TIME):
             rows = clocks[start : start + _CLOCKS_AT_A_TIME]
             puts = [ops.put(row.key, row.value, table=table, if_version=0, ttl_s=row.ttl_ms / 1_000) for row in rows]
@@ -58,7 +62,10 @@ class RestoredQueues:
             self._early_keys[table.name] = set(filter(queues.is_appended_job, keys))
 
     def adjusted(self, table: str, rows: list[ArchivedRow]) -> list[ArchivedRow]:
-        """Return the saved rows as they must be written, with other keys where new jobs or clocks require them."""
+        """Return the saved rows as they must be written, with other keys where new jobs or clocks require them.
+
+        If a queue keeps the clock that a producer has created, its saved clock row is left out.
+        """
         if taken := self._early_keys.get(table):
             rows = [
                 replace(row, key=queues.key_with_id(row.key, row.value)) if row.key in taken else row for row in rows

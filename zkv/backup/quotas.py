@@ -12,12 +12,15 @@ _TIMEOUT_S = 5.0  # rows can be saved without a coordinator
 
 
 def present_quotas(client: zkv.Client, timeout_s: float) -> list[Quota]:
-    """All quotas of the cluster. Raises ZkvError."""
+    """Ask the coordinators for the quotas that the cluster has now, and return all of them. Raises ZkvError."""
     return [quota for quota, _ in client.ask(admin.quotas(), timeout_s=timeout_s).result().tables]
 
 
 def archived_quotas(client: zkv.Client, tables: Container[str]) -> tuple[Quota, ...] | None:
-    """Return the quotas to save: those of these tables and of all Redis databases. None: no coordinator has replied."""
+    """Return the quotas to save: those of these tables and of all Redis databases.
+
+    Returns None if no coordinator replies in time.
+    """
     try:
         found = present_quotas(client, _TIMEOUT_S)
     except (Timeout, Unavailable):
@@ -36,6 +39,9 @@ def restorable_quotas(client: zkv.Client, quotas: Iterable[Quota], restored: Con
 
 
 def restore_quotas(client: zkv.Client, quotas: Iterable[Quota], *, with_limits: bool) -> None:
-    """Set the saved quotas. Without `with_limits`, only lift the present limits of their tables, as before the rows."""
+    """Set the saved quotas in the cluster, or without `with_limits` set them with no limit on the bytes.
+
+    A restore first lifts the limits in this way, so that no present quota refuses or evicts the rows that it writes.
+    """
     for quota in quotas:
         client.ask(admin.set_quota([quota.name], quota.max_bytes * with_limits, quota.when_full, quota.label)).result()

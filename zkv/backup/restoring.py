@@ -55,9 +55,10 @@ class Checked(NamedTuple):
 
 
 def check(archive: Archive, selection: Selection, report: Report, *, users: bool) -> Checked:
-    """Read the whole backup, and collect what a restore needs to know before it writes.
+    """Read the whole backup to verify it, and collect what a restore needs to know before it writes.
 
-    Raises InvalidRequest if the backup is damaged, or lacks a selected table or collection.
+    `report` gets the number of rows read so far. Without `users`, the result has no users and roles. Raises
+    InvalidRequest if the backup is damaged, or lacks a selected table or collection.
     """
     selection.check()
     names = {namespace_of(selection.new_name or name): namespace_of(name) for name in selection.collections}
@@ -136,9 +137,11 @@ class Restore:
         restore_access(self._client, self._checked.access, replace=self._replace)
 
     def prepare_tables(self) -> None:
-        """Drop the replaced tables, and create all tables.
+        """Make the empty tables for the restored rows: create the missing ones, and drop and recreate the replaced
+        ones.
 
-        Their new versions are above all versions of the saved cluster.
+        This also lifts the limits of the quotas to be restored, writes the clocks of queues, and raises each table's
+        versions above all versions of the saved cluster.
         """
         floor = restored_version_floor(self._checked.header, int(time.time()))
         replaced = [table for table in self._checked.tables.values() if table.name in self._dropped]
@@ -160,7 +163,11 @@ class Restore:
                 self._queues.note_early_jobs(table)
 
     def write(self, archive: Archive, writer: RowWriter, report: Report) -> int:
-        """Write the rows, and return their number. Unless the writer has stopped early, this completes the restore."""
+        """Write the selected rows of the backup, and return their number. `report` gets the number so far.
+
+        Unless the writer has stopped early, this then completes the restore: it writes the catalogue of documents,
+        gives the collections their final names, and sets the quotas.
+        """
         rows, order = 0, PageOrder()
         last: list[SavedRow] = []
         self._has_written = True

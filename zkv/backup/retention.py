@@ -70,9 +70,10 @@ def prune(
     spared: Container[str] = (),
     dry_run: bool = False,
 ) -> Pruned:
-    """Delete the expired backups of a location, with their logs. Raises OSError.
+    """Delete the backups that the policy does not keep, with their logs and with abandoned files. Raises OSError.
 
-    If `series` is given, only that series is pruned. The backups named in `spared` stay in any case.
+    If `series` is given, only that series is pruned. The backups named in `spared` stay in any case. With `dry_run`,
+    nothing is deleted, and the result names what would be.
     """
     backups = backups_in(location)
     result = Pruned([], {})

@@ -35,11 +35,15 @@ class RowWriter:
 
     @property
     def stops(self) -> bool:
-        """Whether no more rows should be written."""
+        """Whether the caller must pass no more rows, because a request has failed or the user has interrupted."""
         return self.failure is not None or self._is_interrupted()
 
     def write(self, table: str, rows: Iterable[ArchivedRow]) -> None:
-        """Write the rows of one piece. Returns before they are acknowledged."""
+        """Send the rows of one piece with their TTLs, and return before they are acknowledged.
+
+        This waits while too many requests are in flight, and before Redis pages until all earlier metadata rows are
+        stored. The error of a request is kept in `failure`.
+        """
         if not is_redis_database(table):
             self._write(table, rows)
             return
@@ -95,7 +99,7 @@ class RowWriter:
             self._driver.turn(most_ms=0)
 
     def finish(self) -> None:
-        """Wait for all acknowledgements. Raises the first error."""
+        """Wait for the replies to all rows that were sent, and raise the first error if a request has failed."""
         self._driver.drain()
         if self.failure is not None:
             raise self.failure

@@ -50,9 +50,10 @@ class Requests:
         self._clients: dict[tuple[float, float], S3Store] = {}
 
     def send(self, address: str, size: int, request: Callable[[S3Store], T]) -> T:
-        """Run a request that transfers `size` bytes, with up to ATTEMPTS attempts, and return its result.
+        """Run a request that transfers `size` bytes, and return its result.
 
-        The request must be safe to repeat, because an attempt that has missed its deadline may have succeeded.
+        Only a request that misses its deadline is run again, up to ATTEMPTS times in all. It must be safe to repeat,
+        because such an attempt may have succeeded.
         """
         limit_s, attempt = deadline_s(size), 1
         while True:

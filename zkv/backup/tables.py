@@ -26,7 +26,10 @@ _SHARDS_MAX = 4_096  # of a table in a backup: older releases read no more
 
 
 def archived_table(info: TableInfo, pins: Sequence[ShardPin]) -> ArchivedTable:
-    """Describe a table with its present shards, or with fewer if a new table could not be created with so many."""
+    """Return the description of a table for a backup's header: its options, and its shards as in `pins`.
+
+    It describes fewer shards if a new table could not be created with so many.
+    """
     is_range = info.partitioner == Partitioner.RANGE
     splits = tuple([pin.info.start for pin in pins[1:]]) if is_range else ()
     while sum(map(len, splits)) > limits.SPLIT_POINTS_BYTES_MAX or len(splits) >= _SHARDS_MAX:
@@ -96,7 +99,7 @@ def restored_version_floor(header: Header, now_s: int) -> int:
 
 
 def raise_versions(client: zkv.Client, name: str, newest: int, timeout_s: float) -> None:
-    """Let all later versions in the table be above `newest`.
+    """Make every shard of the table `name` give only versions above `newest` from now on.
 
     Otherwise `if_version` with a version from before the restore could match a row that was written after the restore.
     """

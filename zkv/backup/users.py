@@ -33,10 +33,10 @@ def archived_access(client: zkv.Client) -> ArchivedAccess | None:
 
 
 def restore_access(client: zkv.Client, access: ArchivedAccess, *, replace: bool) -> None:
-    """Create the saved roles and users, and keep all others.
+    """Create the saved roles and users. Those of the cluster that the backup does not name stay as they are.
 
-    Without `replace`, this raises InvalidRequest and changes nothing if an existing user or role differs from the saved
-    one.
+    If an existing user or role differs from the saved one, `replace` overwrites it. Without `replace`, this raises
+    InvalidRequest and changes nothing.
     """
     if not access.users and not access.roles:
         return

@@ -110,7 +110,10 @@ class Column:
         self._mark: Mark | None = None  # None: the column has text
 
     def add(self, line: int, text: str) -> None:
-        """Look at the next cell."""
+        """Record which kinds of number the next cell of the column can be. Empty cells are ignored.
+
+        `line` is the number of the cell's line in the file, for messages.
+        """
         text, possible = text.strip(), self._possible()
         if not text or (self._has_numbers and not possible):
             return
@@ -124,7 +127,7 @@ class Column:
 
     @property
     def has_decimal_commas(self) -> bool:
-        """Whether the cells are numbers only with a decimal comma."""
+        """Whether the cells so far have decimals, and parse as numbers with a decimal comma but not with a point."""
         return self._possible() == [Mark.comma] and self._readings[Mark.comma].has_decimals
 
     def decide(self, *, expects_points: bool) -> str:
@@ -160,7 +163,7 @@ class Column:
         return f"column {self.name!r} has {kind}{remark}"
 
     def convert(self, text: str) -> str | int | float | None:
-        """The value of a cell. In a column of numbers, an empty cell is None."""
+        """Convert a cell to the type that `decide` has chosen. In a column of numbers, an empty cell becomes None."""
         if self._mark is None:
             return text
         number = _number(text.strip(), self._mark) if text.strip() else None

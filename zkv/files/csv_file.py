@@ -87,20 +87,27 @@ def _line(name: str, text: str) -> bytes:
 
 
 def write_long_csv(key: bytes, parts: Iterable[bytes]) -> Iterator[bytes]:
-    """As `write_csv`, for a value in parts."""
+    """Yield, in chunks, the csv line of a row whose large value comes in parts. An import restores its exact bytes."""
     yield b'"%b%b","' % (EXACT, key.replace(b'"', b'""'))
     yield from (part.replace(b'"', b'""') for part in parts)
     yield b'"\r\n'
 
 
 def csv_layout(source: io.BufferedReader, reading: Reading) -> Layout:
-    """Infer the layout from the beginning of the file. Raises InvalidRequest if it is ambiguous."""
+    """Infer the delimiter and the header from the beginning of the file, without consuming it.
+
+    Raises InvalidRequest if the file is ambiguous and no option of `reading` settles it.
+    """
     head = source.peek()
     return layout_of(_text(head), reading, is_whole=len(head) < HEAD_BYTES)
 
 
 def read_csv(source: io.BufferedReader, reading: Reading) -> Iterator[Line]:
-    """Yield the rows. Raises InvalidRequest if the file as a whole is ambiguous."""
+    """Yield a Line for each row of a csv file that is not empty. An invalid row gives a Line with a `fault`.
+
+    A row has a key and a value. With `reading.key`, that column is the key, and the others become a JSON object. Raises
+    InvalidRequest if the file as a whole is ambiguous.
+    """
     csv.field_size_limit(_FIELD_CHARACTERS_MAX)
     head, layout = source.peek(), csv_layout(source, reading)
     if reading.key is None and reading.header is None:
@@ -138,7 +145,10 @@ def _without_guards(record: _Record) -> _Record:
 
 
 def _pair(record: _Record) -> Line:
-    """Return a row of two columns: key and value."""
+    """Convert a record of two columns into a Line with key and value, or any other record into one with a `fault`.
+
+    Empty columns after the second are ignored.
+    """
     number, fields = record.number, record.fields
     if len(fields) < 2 or any(fields[2:]):
         return Line(number, b"", b"", f"{len(fields)} columns; expected 2")
@@ -146,7 +156,11 @@ def _pair(record: _Record) -> Line:
 
 
 def _row_reader(records: Iterator[_Record], reading: Reading) -> Callable[[_Record], Line]:
-    """Read the header and return the function that makes a row. Raises InvalidRequest if the header does not fit."""
+    """Consume the header from `records`, and return the function that converts each later record into a Line.
+
+    With `reading.key`, that column becomes the key and the others a JSON object. Raises InvalidRequest if the header
+    lacks that column, or has a name twice.
+    """
     first = next((record for record in records if has_content(record.fields) or record.fault), _Record(1, []))
     header = first.fields
     if reading.key is None or not header:
@@ -212,7 +226,7 @@ class _Lines:
         self._is_first = True
 
     def begin_row(self) -> None:
-        """The next line is the first of a row."""
+        """Reset the count of quotes and the kept lines, because the next line is the first of a new row."""
         self.quotes, self._kept, self._kept_size, self._is_first = 0, None, 0, True
 
     def __iter__(self) -> "_Lines":
@@ -242,7 +256,10 @@ class _Lines:
             raise _LongRow(start[1].replace('""', '"'), row[start.end() :])
 
     def value_parts(self, begun: str) -> Iterator[bytes]:
-        """Yield the rest of a quoted value, and read the end of its line. Raises ValueError."""
+        """Yield a large quoted value in parts, beginning with the text `begun`, and consume the end of its line.
+
+        Raises ValueError if the value does not end with a quote at the end of a line.
+        """
         part, text = bytearray(), begun
         while True:
             end = cast(re.Match[str], _IN_QUOTES.match(text)).end()
@@ -267,7 +284,10 @@ class _Lines:
 
 
 def _records(text: io.TextIOWrapper, layout: Layout, *, has_long_rows: bool) -> Iterator[_Record]:
-    """Yield the rows."""
+    """Parse the text, and yield a _Record for each row. A row that is not valid csv gives one with a `fault`.
+
+    With `has_long_rows`, a row of `write_long_csv` comes with its value in parts.
+    """
     source = _Lines(text, layout.skipped, has_long_rows=has_long_rows)
     rows = csv.reader(source, strict=True, delimiter=layout.delimiter, skipinitialspace=layout.skips_spaces)
     while True:

@@ -33,9 +33,10 @@ class Layout(NamedTuple):
 
 
 def layout_of(head: str, reading: Reading, *, is_whole: bool) -> Layout:
-    """Return the layout. Raises InvalidRequest if the file is ambiguous and no option settles it.
+    """Determine the delimiter and the header of a csv file from the options in `reading`, or else from its text.
 
-    `head` is the beginning of the file, and `is_whole` says that it is the whole file.
+    `head` is the beginning of the file, and `is_whole` says that it is the whole file. Raises InvalidRequest if the
+    file is ambiguous and no option settles it.
     """
     if reading.key is not None and reading.header is False:
         raise InvalidRequest("--key names a column of the header", advice="use --key without --no-header")
@@ -59,7 +60,10 @@ def layout_of(head: str, reading: Reading, *, is_whole: bool) -> Layout:
 
 
 def _delimiter_named(given: str) -> str:
-    """Return the delimiter for its name, or for a character, perhaps with a space. Raises InvalidRequest."""
+    """Convert the value of `--delimiter` into the delimiter. Raises InvalidRequest if it is none.
+
+    The value is a name such as "tab", or one character. A space after that character stays in the result.
+    """
     delimiter = _NAMES.get(given.lower(), "\t" if given == "\\t" else given)
     if len(delimiter.removesuffix(" ") or delimiter) != 1 or delimiter[0] in '"\r\n':
         names = ", ".join(_NAMES)
@@ -73,7 +77,7 @@ def has_content(row: list[str]) -> bool:
 
 
 def has_titles(key: str, value: str) -> bool:
-    """Whether the two fields are common titles of columns."""
+    """Whether the two fields are different common titles of columns, such as "id" and "name", in any letter case."""
     key, value = key.strip().lower(), value.strip().lower()
     return key in _TITLES and value in _TITLES and key != value
 
@@ -90,7 +94,10 @@ def _check_spaces(head: str, delimiter: str, *, is_whole: bool) -> None:
 
 
 def _check_pairs(rows: Rows, head: str, reading: Reading) -> None:
-    """Raises InvalidRequest if the rows are not pairs, or if the first one can be a header."""
+    """Raise InvalidRequest if the file has more columns than key and value, or seems to have a header.
+
+    The header is not checked if `reading.header` says whether there is one.
+    """
     if _is_regular(rows) and any(any(row[2:]) for row in rows):
         raise InvalidRequest(
             f"the file has {len(rows[0])} columns",
@@ -104,7 +111,7 @@ def _check_pairs(rows: Rows, head: str, reading: Reading) -> None:
 
 
 def _check_header(rows: Rows) -> None:
-    """Raises InvalidRequest if the first row has one field, and most rows have more."""
+    """Raise InvalidRequest if the first row looks like a title above the header: it has one field, most have more."""
     if rows and not any(rows[0][1:]) and sum(any(row[1:]) for row in rows) * 2 > len(rows):
         raise InvalidRequest(
             f"the first row looks like a title: {rows[0][0]}", advice="delete the rows above the header"
@@ -123,7 +130,10 @@ def _is_header(rows: Rows, head: str) -> bool:
 
 
 def _rows(head: str, delimiter: str, *, is_whole: bool, skips_spaces: bool = False) -> Rows:
-    """Return the rows with content. The last one can be cut, unless the head is the whole file."""
+    """Parse the beginning of a file with this delimiter, and return the rows that are not empty.
+
+    Unless `is_whole`, the last of several rows is left out, because it may be cut. A csv error ends the list early.
+    """
     rows: Rows = []
     try:
         rows.extend(csv.reader(io.StringIO(head, newline=""), delimiter=delimiter, skipinitialspace=skips_spaces))

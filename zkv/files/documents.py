@@ -43,10 +43,10 @@ class Typing(NamedTuple):
 def read_documents(
     source: BinaryIO, form: Format, reading: Reading, typing: Typing, tell: Callable[[str], None]
 ) -> Iterator[Iterator[DocumentLine]]:
-    """Give the documents. The column or field `reading.key` becomes the `_id`.
+    """Provide an iterator over the documents of a jsonl or csv file. An invalid line comes with a `fault`.
 
-    A csv file is first read to its end, and `tell` gets the decision on each column that has numbers.
-    Raises InvalidRequest if the file as a whole cannot be read.
+    The column or field `reading.key` becomes the `_id`. A csv file is first read to its end, and `tell` gets the
+    decision on each column that has numbers. Raises InvalidRequest if the file as a whole cannot be read.
     """
     _require_names(form)
     if reading.header is False:
@@ -66,7 +66,10 @@ def read_documents(
 
 
 def write_documents(documents: Iterable[Document], form: Format) -> Iterator[bytes]:
-    """Yield the lines of a file. A csv file has a column for each field of any document. Raises InvalidRequest."""
+    """Encode the documents as jsonl or csv, and yield the lines. Raises InvalidRequest for tsv.
+
+    A csv file has a column for each field of any document, so all documents are read before its header is yielded.
+    """
     _require_names(form)
     if form is Format.jsonl:
         yield from (extended_json(document).encode() + b"\n" for document in documents)
@@ -82,7 +85,7 @@ def write_documents(documents: Iterable[Document], form: Format) -> Iterator[byt
 
 
 def extended_json(value: object) -> str:
-    """Relaxed Extended JSON, in which 64-bit integers keep their type."""
+    """Encode a value as relaxed Extended JSON, except that an Int64 is written as `$numberLong` to keep its type."""
     from bson import json_util
 
     return json_util.dumps(_with_long_numbers(value), ensure_ascii=False)
@@ -99,7 +102,10 @@ def _spooled(spool: IO[bytes]) -> Iterator[Any]:
 
 
 def _columns_of(lines: Iterable[Line], typing: Typing, spool: IO[bytes]) -> list[Column]:
-    """Look at all cells, and keep the lines in `spool`. Returns the columns that need not stay text."""
+    """Read all lines into `spool` for a second pass, and return a Column that has seen the cells of each column.
+
+    The columns in `typing.texts` get no Column. Raises InvalidRequest if the file lacks one of them.
+    """
     columns: list[Column] | None = None
     for line in lines:
         cells = {} if line.fault else json.loads(line.value)

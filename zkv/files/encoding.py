@@ -31,7 +31,10 @@ def utf8_source(source: BinaryIO, encoding: str | None) -> io.BufferedReader:
 
 
 def _head(source: BinaryIO) -> bytes:
-    """Return the first bytes, with at least one line. Does not wait for more, because the source can be a slow pipe."""
+    """Read and return the first bytes of the source, until they contain a line end, reach HEAD_BYTES or end.
+
+    It does not wait for more, because the source can be a slow pipe.
+    """
     head = b""
     while len(head) < HEAD_BYTES and b"\n" not in head:
         chunk = source.read1(HEAD_BYTES - len(head))  # type: ignore[attr-defined]  # every buffered stream has it

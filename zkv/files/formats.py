@@ -61,12 +61,12 @@ _BY_CONTENT = Reading()  # no option is given
 
 
 def format_of(path: str, other: Format = Format.tsv) -> Format:
-    """Return the format that the name of the file shows, or `other`."""
+    """Return the format that the suffix of the path stands for, such as ".csv", or `other` for an unknown suffix."""
     return _SUFFIXES.get(PurePath(path).suffix.lower(), other)
 
 
 def read_lines(source: BinaryIO, form: Format, reading: Reading = _BY_CONTENT) -> Iterator[Line]:
-    """Yield the rows of a file. `number` is the first line of the row, from 1. The size limits are checked.
+    """Yield a Line for each row of a file. An invalid row, or one beyond the size limits, has a `fault`.
 
     Raises InvalidRequest if the file as a whole is ambiguous. The advice has the option that settles it.
     """
@@ -82,7 +82,10 @@ def write_row(form: Format) -> Callable[[bytes, bytes], bytes]:
 
 
 def write_long_row(form: Format, key: bytes, parts: Iterable[bytes]) -> Iterator[bytes]:
-    """Yield the line of a row whose value comes in parts."""
+    """Yield, in chunks, the line of a row whose large value comes in parts.
+
+    Raises InvalidRequest for the format `spreadsheet`, which has no large values.
+    """
     return _LONG_WRITERS[form](key, parts)
 
 

@@ -17,15 +17,18 @@ _NEGATIVE_NUMBER: Final = re.compile(r"-[0-9]+(?:[.,][0-9]+)?(?:[eE][-+]?[0-9]+)
 
 
 def guarded(text: str) -> str:
-    """The text of a cell, with a guard where a formula could begin."""
+    """Return the text of a cell with a guard wherever a formula could begin. A negative number gets none."""
     return text if _NEGATIVE_NUMBER.fullmatch(text) else _UNSAFE.sub(GUARD, text)
 
 
 def escaped(text: str) -> str:
-    """The text of a cell, changed only where an import would take it for a guard."""
+    """Return the text of a cell with each guard doubled that an import would remove, so that the text survives.
+
+    Unlike `guarded`, this does not protect against formulas.
+    """
     return _GUARDS.sub(2 * GUARD, text) if GUARD in text else text
 
 
 def unguarded(text: str) -> str:
-    """The inverse of `guarded` and `escaped`."""
+    """Remove the guards that `guarded` or `escaped` has added to a cell, and return the original text."""
     return _GUARDS.sub("", text) if GUARD in text else text

@@ -49,12 +49,12 @@ def json_field(name: str, data: bytes) -> dict[str, str]:
 
 
 def write_jsonl(key: bytes, value: bytes) -> bytes:
-    """Return the row as an object on one line."""
+    """Encode the row as a line with a JSON object of `key` and `value`. Invalid UTF-8 is written in base64."""
     return json.dumps(json_field("key", key) | json_field("value", value), ensure_ascii=False).encode() + b"\n"
 
 
 def write_long_jsonl(key: bytes, parts: Iterable[bytes]) -> Iterator[bytes]:
-    """As `write_jsonl`, for a value in parts. It is always in base64."""
+    """Yield, in chunks, the JSON line of a row whose large value comes in parts. The value is always in base64."""
     yield json.dumps(json_field("key", key), ensure_ascii=False).encode()[:-1] + _BEFORE_LONG_VALUE
     waiting = b""
     for part in parts:
@@ -66,7 +66,11 @@ def write_long_jsonl(key: bytes, parts: Iterable[bytes]) -> Iterator[bytes]:
 
 
 def read_json(source: io.BufferedReader, reading: Reading) -> Iterator[Line]:
-    """Yield the rows of an array, or of one object on each line. Raises InvalidRequest if --key is needed."""
+    """Yield a Line for each object of a JSON array, or of a file with one object on each line.
+
+    An invalid object gives a Line with a `fault`. Raises InvalidRequest if the objects have other fields than key and
+    value and `reading.key` is not set, or if the file is an invalid array or has another encoding.
+    """
     is_array = source.peek().lstrip().startswith(b"[")
     objects = (
         ((at, (text, None)) for at, text in _elements(source)) if is_array else enumerate(long_lines_of(source), 1)
@@ -98,7 +102,10 @@ def _own_row(number: int, text: bytes) -> Line:
 
 
 def _long_row(number: int, text: bytes, rest: Iterator[bytes]) -> Line:
-    """Decode an object as `write_long_jsonl` writes it. Raises ValueError."""
+    """Decode a line of `write_long_jsonl` into a Line whose value comes in parts. Raises ValueError.
+
+    `text` is the beginning of the line, and `rest` yields its further chunks.
+    """
     before, found, value = text.partition(_BEFORE_LONG_VALUE)
     if not found:
         raise ValueError("the line is too long; a large value must be the last field, as `value_base64`")
@@ -134,7 +141,10 @@ def _text_or_base64(name: str, text: str | None, encoded: str | None) -> bytes:
 
 
 def _row_of_fields(number: int, text: bytes, key_field: str) -> Line:
-    """Return the value of `key_field` as the key, and the other fields as they are written. Raises ValueError."""
+    """Convert a JSON object into a Line whose key is the field `key_field`, and whose value has the other fields.
+
+    With ALL_FIELDS, the value is the whole object. Raises ValueError.
+    """
     fields = _decode_fields(text)
     if key_field == ALL_FIELDS:
         return Line(number, b"-", text.strip())
@@ -146,7 +156,10 @@ def _row_of_fields(number: int, text: bytes, key_field: str) -> Line:
 
 
 def _key_text(field: str, value: Any) -> str:  # any JSON value
-    """Return a text or an integer, also in the form of MongoDB: {"$oid": "..."}."""
+    """Return the JSON value of the key field as text. Raises ValueError unless it is a string or an integer.
+
+    A wrapper of MongoDB, such as {"$oid": "..."}, is removed first.
+    """
     if isinstance(value, dict) and len(value) == 1 and next(iter(value)).startswith("$"):
         (value,) = value.values()
     if isinstance(value, str) or type(value) is int:
@@ -155,7 +168,7 @@ def _key_text(field: str, value: Any) -> str:  # any JSON value
 
 
 def _check_fields(text: bytes) -> None:
-    """Raises InvalidRequest if the object has other fields than a row that `zkv export` writes."""
+    """Raise InvalidRequest, which advises `--key`, if `text` is an object with no field that `zkv export` writes."""
     try:
         fields = _decode_fields(text)
     except (ValueError, RecursionError):
@@ -168,7 +181,7 @@ def _check_fields(text: bytes) -> None:
 
 
 def _elements(source: io.BufferedReader) -> Iterator[tuple[int, bytes]]:
-    """Yield the elements of an array with their line numbers."""
+    """Yield the line number and the JSON text of each element of an array. Raises InvalidRequest at invalid JSON."""
     array = _Array(io.TextIOWrapper(source, encoding="utf-8", errors="surrogateescape", newline=""))
     element = array.next_element(_BEFORE_FIRST)
     while element is not None:
@@ -178,7 +191,7 @@ def _elements(source: io.BufferedReader) -> Iterator[tuple[int, bytes]]:
 
 
 class _Array:
-    """The text of an array. Only one element and a chunk are in memory at a time.
+    """Reads a JSON array from a stream, element by element. Only one element and a chunk are in memory at a time.
 
     Its methods raise InvalidRequest at invalid JSON, because it is unknown where the next element begins.
     """
@@ -190,7 +203,10 @@ class _Array:
         self._line = 1
 
     def next_element(self, before: re.Pattern[str]) -> tuple[int, bytes] | None:
-        """Return the line number and the text of the next element, or None at the end of the array."""
+        """Consume the next element, and return its line number and its text, or None at the end of the array.
+
+        `before` matches what must precede the element: the opening bracket, or a comma.
+        """
         while True:
             try:
                 start, end = _find_element(self._text, self._position, before)
@@ -203,7 +219,7 @@ class _Array:
         return (line, self._text[start:end].encode("utf-8", "surrogateescape")) if start < end else None
 
     def check_end(self) -> None:
-        """Check that nothing follows the array."""
+        """Raise InvalidRequest if anything but white space follows the closing bracket of the array."""
         rest = self._text[self._position + 1 :] + self._stream.read(_CHUNK_CHARACTERS)
         if rest.strip():
             raise InvalidRequest(f"there is more text after the array, which ends in line {self._line}", advice=_FIX)

@@ -30,7 +30,7 @@ class _Batch:
         self.bytes = 0
 
     def add(self, line: Line) -> None:
-        """Add a row, or replace the value of its key."""
+        """Add the row of a line, or replace the value if the batch has its key. Keep the line's number for errors."""
         key, old = line.key, self.rows.get(line.key)
         self.bytes += len(line.value) - len(old) if old is not None else _size(line)
         self.rows[key] = line.value
@@ -61,7 +61,10 @@ class Loader:
         self._in_flight: set[bytes] = set()
 
     def load(self, lines: Iterable[Line]) -> None:
-        """Write the rows until the cluster stops answering. Call `finish` afterwards."""
+        """Write the lines in batches, and count the invalid ones as rejected. Call `finish` afterwards.
+
+        This returns early if the cluster stops answering, if the file is refused as a whole, or after Ctrl-C.
+        """
         try:
             for line in lines:
                 self._add(line)
@@ -79,7 +82,7 @@ class Loader:
         self._driver.drain()
 
     def stops(self) -> bool:
-        """Whether to read no more rows: after Ctrl-C, and if the cluster does not answer."""
+        """Whether to read no more rows, because the user has pressed Ctrl-C or the cluster does not answer."""
         return self._is_interrupted() or self.failure is not None
 
     def _add(self, line: Line) -> None:
@@ -97,7 +100,7 @@ class Loader:
         self._batch.add(line)
 
     def _add_large(self, line: Line) -> None:
-        """Write a large value by itself, after all earlier rows."""
+        """Upload the large value of a line after all earlier rows are answered, and count it as stored or rejected."""
         self.finish()
         upload = Upload(line.key, table=self._table)
         try:
@@ -117,13 +120,19 @@ class Loader:
             self.stored += 1
 
     def _send_if_free(self) -> None:
-        """Send the batch, unless an earlier write of one of its keys is in flight: the last line must win."""
+        """Send the batch, unless an earlier write of one of its keys is in flight: the last line must win.
+
+        A batch that has reached _WAITING_LINES_MAX lines waits for those writes, and is then sent.
+        """
         self._driver.turn(most_ms=0)
         if self._in_flight.isdisjoint(self._batch.rows) or self._batch.lines >= _WAITING_LINES_MAX:
             self.send()
 
     def send(self) -> None:
-        """Submit a batch with the rows so far. Raises InputStopped if Ctrl-C ends its wait; `finish` then sends it."""
+        """Send the rows collected so far as one batch, once no earlier write of their keys is in flight.
+
+        Raises InputStopped if Ctrl-C ends that wait; `finish` then sends the batch.
+        """
         self._send(may_stop=True)
 
     def _send(self, *, may_stop: bool) -> None:

@@ -9,7 +9,7 @@ from zkv.client.callback_client import CallbackClient
 
 
 class InputStopped(Exception):
-    """The command stops before the end of its input."""
+    """Raised to stop reading an input before its end, as after Ctrl-C or a failure of the cluster."""
 
 
 class PolledInput(io.RawIOBase):
@@ -31,7 +31,7 @@ class PolledInput(io.RawIOBase):
         return True
 
     def readinto(self, buffer: bytearray | memoryview) -> int:  # type: ignore[override]  # wider in typeshed
-        """Wait for data and read what is there."""
+        """Run the client until the source is readable, then fill `buffer` with what is there and return its length."""
         if not self._client.turn_until_readable(self._source, most_ms=0):
             self._on_pause()
             while not self._client.turn_until_readable(self._source):
@@ -43,7 +43,10 @@ class PolledInput(io.RawIOBase):
 def polled(
     source: BinaryIO, client: CallbackClient, on_pause: Callable[[], None], stops: Callable[[], bool]
 ) -> BinaryIO:
-    """The source as a PolledInput; a source that never waits, such as a regular file, is returned unchanged."""
+    """Wrap the source in a buffered PolledInput, so that the client keeps running while a read waits.
+
+    A source that cannot be polled, such as a regular file, is returned unchanged.
+    """
     try:
         client.turn_until_readable(source, most_ms=0)
     except OSError:  # it has no descriptor, or none that can be polled

@@ -42,7 +42,10 @@ class Reading(NamedTuple):
 
 
 def first_chunk(source: IO[str]) -> str:
-    """The next line. Above _LINE_MAX it is cut, because a single line can be larger than memory."""
+    """Read the next line, or only its first _LINE_MAX characters, because a line can be larger than memory.
+
+    Returns "" at the end of the file. `further_chunks` reads the rest of a cut line.
+    """
     return source.readline(_LINE_MAX)
 
 
@@ -54,7 +57,10 @@ def further_chunks(source: IO[str], chunk: str) -> Iterator[str]:
 
 
 def long_lines_of(source: IO[bytes]) -> Iterator[tuple[bytes, Iterator[bytes] | None]]:
-    """Yield the lines. A line above _LINE_MAX is cut there, and comes with its rest in chunks."""
+    """Yield each line with None, or for a very long line its first _LINE_MAX bytes with an iterator over the rest.
+
+    What the caller has not read of that rest is skipped before the next line.
+    """
 
     def rest() -> Iterator[bytes]:
         while chunk := source.readline(limits.PIECE_BYTES):
@@ -70,7 +76,7 @@ def long_lines_of(source: IO[bytes]) -> Iterator[tuple[bytes, Iterator[bytes] | 
 
 
 def long_line(number: int, key: bytes, parts: Iterator[bytes]) -> Line:
-    """A row whose value is read in parts."""
+    """Return the Line for a row with a large value, which `parts` yields. Its `value` is only a placeholder."""
     return Line(number, key, b"(a large value)", parts=parts)
 
 

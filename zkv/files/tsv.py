@@ -34,12 +34,15 @@ _QUOTED = re.compile(rb'"(?:[^"]++|"")*+"')
 
 
 def write_tsv(key: bytes, value: bytes) -> bytes:
-    """Return the row as a line for a reader that expects plain tsv."""
+    """Encode the row as a tsv line, with newlines, DLE and the key's TABs escaped, but never with the mark `DLE b`."""
     return b"%b\t%b\n" % (_escape(key).replace(_TAB, b"\x10t"), _escape(value))
 
 
 def write_exact_tsv(key: bytes, value: bytes) -> bytes:
-    """Return the row as a line from which an import restores exactly these bytes."""
+    """Encode the row as a tsv line from which an import restores exactly these bytes.
+
+    The line begins with `DLE b` if an import could mistake it for spreadsheet output or for another encoding.
+    """
     line = write_tsv(key, value)
     is_like_utf16 = {key[:1], key[-1:], value[:1], value[-1:]} == {b"\0"}
     is_like_windows = value.endswith(b"\r") or has_other_encoding(key, value)
@@ -47,14 +50,17 @@ def write_exact_tsv(key: bytes, value: bytes) -> bytes:
 
 
 def write_long_tsv(key: bytes, parts: Iterable[bytes]) -> Iterator[bytes]:
-    """As `write_exact_tsv`, for a value in parts."""
+    """Yield, in chunks, the tsv line of a row whose large value comes in parts. An import restores its exact bytes."""
     yield EXACT + write_tsv(key, b"").removesuffix(_NEWLINE)
     yield from map(_escape, parts)
     yield _NEWLINE
 
 
 def read_tsv(source: BufferedReader, reading: Reading) -> Iterator[Line]:
-    """Yield the rows. Raises InvalidRequest if the file as a whole is ambiguous."""
+    """Yield a Line for each line of a tsv file that is not empty. An invalid line comes with a `fault`.
+
+    Raises InvalidRequest if the file as a whole is ambiguous.
+    """
     head, is_exact = source.peek(), reading.encoding == BINARY
     is_windows = not is_exact and _DLE not in head and 0 < head.count(_NEWLINE) == head.count(b"\r\n")
     is_checked = not is_exact and not has_control_characters(head)
@@ -73,7 +79,11 @@ def read_tsv(source: BufferedReader, reading: Reading) -> Iterator[Line]:
 
 
 def _row(number: int, text: bytes, *, is_windows: bool, is_exact: bool) -> Line | None:
-    """Decode one line. Returns None for an empty line. Raises InvalidRequest if its quotes are ambiguous."""
+    """Decode one line into key and value, or into a `fault`. Returns None for an empty line.
+
+    With `is_windows`, a final carriage return is removed. Raises InvalidRequest if a field looks quoted by a
+    spreadsheet, unless `is_exact` or the line's mark says to keep the bytes.
+    """
     is_marked = text.startswith(EXACT)
     text = text.removeprefix(EXACT) if is_marked else text.removesuffix(b"\r") if is_windows else text
     key, tab, value = text.partition(_TAB)
@@ -162,5 +172,5 @@ def _escape(text: bytes) -> bytes:
 
 
 def _unescape(text: bytes) -> bytes:
-    """Raises KeyError if DLE is not followed by `n`, `t` or DLE."""
+    """Replace each DLE escape by the byte that it stands for. Raises KeyError for an invalid escape."""
     return _ESCAPED.sub(lambda match: _UNESCAPED[match[1]], text) if _DLE in text else text

@@ -79,7 +79,7 @@ class ClusterState:
         return [gateway.row() for gateway in self.gateways or ()]
 
     def node_rows(self) -> list[Row]:
-        """Return a row for each node in the shard map."""
+        """Return the output row of each node in the shard map, by name: its state, replicas, load and latencies."""
         shards = self.map.shards.values()
         leaders = Counter(map(self.live.leader, shards))
         replicas = Counter(
@@ -88,12 +88,12 @@ class ClusterState:
         return [self._node_row(node, leaders[name], replicas[name]) for name, node in sorted(self.map.nodes.items())]
 
     def shard_rows(self, table: str | None = None) -> list[Row]:
-        """Return a row for each shard, in the order of tables and ranges."""
+        """Return an output row for each shard of `table`, or of all tables, in the order of tables and ranges."""
         tables = [info for _, info in sorted(self.map.tables.items()) if table is None or info.name == table]
         return [self._shard_row(info, shard) for info in tables for shard in self.map.shards_of(info.table)]
 
     def table_rows(self) -> list[Row]:
-        """Return a row for each table."""
+        """Return the output row of each table, by name: its options, its counts of shards and keys, and its quota."""
         return [self._table_row(info) for _, info in sorted(self.map.tables_by_name.items())]
 
     def key_count(self, shard: ShardDescriptor) -> int | None:
@@ -104,7 +104,7 @@ class ClusterState:
         return replica.rows if replica is not None and replica.rows >= 0 else None
 
     def shard_bytes(self, shard: ShardId) -> int | None:
-        """Return the size of one replica of the shard, or None before the first count."""
+        """Return the largest size in bytes that a replica of the shard reports, or None if none has reported one."""
         sizes = [status.shards[str(shard)].bytes for status in self.statuses.values() if str(shard) in status.shards]
         return max(sizes) if sizes and max(sizes) >= 0 else None
 
@@ -161,7 +161,10 @@ class ClusterState:
         }
 
     def totals(self) -> Row:
-        """Return the totals of the cluster."""
+        """Return the cluster's summary: counts of nodes, tables, shards and keys, and sums of space and requests.
+
+        It also lists the shards that lack a leader or copies, the nodes with full disks, and the silent processes.
+        """
         shards, statuses = self.map.shards.values(), self.statuses.values()
         states = Counter(map(self.live.state, self.map.nodes))
         counts = [self.key_count(shard) for shard in shards]
@@ -326,7 +329,7 @@ def range_text(partitioner: Partitioner, shard: ShardDescriptor) -> str:
 
 
 def short_range(text: str, characters: int) -> str:
-    """Shorten a result of `range_text`, so that each bound has at most this number of characters and an ellipsis."""
+    """Shorten a result of `range_text`: a bound longer than `characters` is cut there, and gets an ellipsis."""
     return " .. ".join(bound if len(bound) <= characters else f"{bound[:characters]}…" for bound in text.split(" .. "))
 
 

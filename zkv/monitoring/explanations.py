@@ -24,7 +24,10 @@ class Explanations:
         self._map = state.map
 
     def key(self, key: bytes, table: str) -> list[str]:
-        """Return the reasons for the location of a key."""
+        """Return lines that say which shard owns a key and why, followed by the explanation of that shard.
+
+        Raises NoSuchTable for an unknown table.
+        """
         info = self._map.table(table)
         if info is None:
             raise NoSuchTable(f"there is no table {table!r}")
@@ -39,7 +42,10 @@ class Explanations:
         return [first, *self.shard(shard.shard)]
 
     def shard(self, number: int) -> list[str]:
-        """Return the reasons for the location of the replicas of a shard."""
+        """Return lines that explain a shard: its replicas and leader, when it splits or merges, and its operators.
+
+        Raises NotPossible for an unknown shard.
+        """
         info = self._map.shards.get(ShardId(number))
         if info is None:
             raise NotPossible(f"there is no shard {number}")
@@ -60,7 +66,10 @@ class Explanations:
         return lines + self._operators(rows, "no operator is running for this shard")
 
     def node(self, name: str) -> list[str]:
-        """Return lines that say which replicas a node has, what its fair share is, and which operators concern it."""
+        """Return lines with a node's state, its number of replicas, its fair share, and the operators that concern it.
+
+        Raises NotPossible for an unknown node.
+        """
         node = self._map.nodes.get(NodeId(name))
         if node is None:
             raise NotPossible(f"there is no node {name}")

@@ -90,7 +90,7 @@ class Gateway(NamedTuple):
 
 
 def key_of(cluster: int, name: str) -> bytes:
-    """The key of a gateway's report."""
+    """Return the key of the row in TABLE that holds the report of the gateway `name` in this cluster."""
     return _PREFIX + f"{cluster:x}/{name}".encode()
 
 

@@ -42,7 +42,7 @@ class LiveNodes:
         return "up" if node in self.statuses else "silent"
 
     def leader(self, shard: ShardDescriptor) -> NodeId | None:
-        """Return the node of the shard's leader. None: there is none, or a majority of the voters is not up."""
+        """Return the node that leads the shard, or None if none does or if no majority of the voters is up."""
         if shard.shard not in self._leaders:
             self._leaders[shard.shard] = self._find_leader(shard)
         return self._leaders[shard.shard]

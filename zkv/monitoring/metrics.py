@@ -9,7 +9,10 @@ from zkv.monitoring.gateways import Gateway
 
 
 def add_cluster(metrics: Metrics, statuses: Mapping[str, Status | None], state: ClusterState) -> None:
-    """Add the metrics of all processes, and of the cluster. They need no leading coordinator."""
+    """Add the metrics of each process, of the cluster's availability, of replica lag and of each table to `metrics`.
+
+    This works without a leading coordinator, except for the metrics of quotas.
+    """
     gateways = {f"gateway/{one.report.name}": _status_of(one) for one in state.gateways or ()}
     nodes_up = sum(state.live.state(node) == "up" for node in state.map.nodes)
     availability = prometheus.Availability(

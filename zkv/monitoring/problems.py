@@ -22,7 +22,11 @@ _SLOW: Final = {
 
 
 def all_missing(state: ClusterState) -> list[str]:
-    """Return why the cluster is not healthy: full disks, and missing leaders, copies, coordinators and gateways."""
+    """Return a line for each reason why the cluster is not healthy, or an empty list if it is healthy.
+
+    The reasons are full disks, missing leaders, missing or lagging copies, silent nodes, and missing coordinators and
+    gateways.
+    """
     parts = [*missing_parts(state), *_silent_nodes(state), *_missing_coordinators(state), *_missing_gateways(state)]
     return [_full_disk(name) for name, status in sorted(state.statuses.items()) if status.disk_full] + parts
 
@@ -106,7 +110,10 @@ def _missing_coordinators(state: ClusterState) -> Iterator[str]:
 
 
 def _silent_nodes(state: ClusterState) -> Iterator[str]:
-    """A node that has just stopped is still up in the map. The next one must not be restarted yet."""
+    """Yield a line for each node with a voter that is up in the map but has not answered.
+
+    A node that has just stopped is still up in the map, and the next one must not be restarted yet.
+    """
     voters = {voter.node for shard in state.map.shards.values() for voter in shard.membership.voters}
     for name in sorted(voters):
         if state.live.state(name) == "up" and name not in state.statuses:

@@ -32,7 +32,10 @@ class SnapshotTransfer(msgspec.Struct, frozen=True):
 
 
 class Operator(msgspec.Struct, frozen=True):
-    """A running operator in the status of the leading coordinator."""
+    """A running change of a shard, such as a move or split, as the leading coordinator's status lists it.
+
+    `source` and `on` are the nodes from and to which it moves, if any. `why` is its reason.
+    """
 
     kind: str
     shard: ShardId

@@ -8,7 +8,7 @@ from zkv.monitoring.gateways import TABLE
 
 
 def is_outstanding(state: ClusterState) -> bool:
-    """Whether the leading coordinator reports that `is_upgraded` is not set.
+    """Whether `zkv upgrade finish` is still needed: the leading coordinator reports that `is_upgraded` is not set.
 
     A new cluster sets the switch together with its first table, so before that table nothing is outstanding.
     """
@@ -55,7 +55,7 @@ def _releases(state: ClusterState) -> dict[str, str]:
 
 
 def _older(releases: dict[str, str], newest: str) -> str:
-    """Return a list of the processes that are older than `newest`, each with its release."""
+    """Return a text that lists the processes older than `newest`, each with its release, or "" if there are none."""
     return ", ".join(f"{name} ({release})" for name, release in releases.items() if _number(release) < _number(newest))
 
 

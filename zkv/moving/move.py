@@ -14,7 +14,7 @@ _LAST_ROUNDS: Final = 3  # at the end, `Move.settle` is tried this often before 
 
 
 class Options(NamedTuple):
-    """The flags of the command."""
+    """The flags `--follow`, `--verify`, `--replace`, `--skip-unsupported` and `--dry-run` of an import."""
 
     follows: bool = False
     verifies: bool = False
@@ -29,7 +29,7 @@ class Options(NamedTuple):
 
     @property
     def writes(self) -> bool:
-        """Whether data is imported."""
+        """Whether the run writes data to zkv, because it is neither a dry run nor only a comparison."""
         return not self.only_verifies and not self.is_dry_run
 
 
@@ -57,7 +57,7 @@ class Report:
     differences: list[str] = field(default_factory=list)
 
     def add_difference(self, text: str) -> None:
-        """Count a difference between the source and zkv."""
+        """Count a difference between the source and zkv, and list its text if it is among the first LISTED_MAX."""
         self.different += 1
         if len(self.differences) < LISTED_MAX:
             self.differences.append(text)
@@ -83,7 +83,10 @@ class Run(NamedTuple):
     clock: Callable[[], float]
 
     def add_unsupported(self, findings: list[str]) -> None:
-        """List what zkv does not support. Raises NotPossible unless the user has agreed to leave it out."""
+        """Add each new finding of something that zkv does not support to the report, and show it to the user.
+
+        If there is a finding, this raises NotPossible unless the user has given `--skip-unsupported`.
+        """
         for finding in findings:
             if finding not in self.report.unsupported:
                 self.report.unsupported.append(finding)
@@ -93,7 +96,10 @@ class Run(NamedTuple):
             raise NotPossible("the source has something that zkv does not support", advice=advice)
 
     def add_existing(self, names: list[str]) -> None:
-        """List what the import would overwrite. Raises NotPossible unless the user has agreed to that."""
+        """Add the names of data in zkv that the import would overwrite to the report, and show them to the user.
+
+        If there is a name, this raises NotPossible unless the user has given `--replace`.
+        """
         self.report.existing += names
         for name in names:
             self.display.say(f"exists in zkv{' and is replaced' if self.options.replaces else ''}: {name}")
@@ -108,10 +114,14 @@ class Move(Protocol):
     """
 
     def check(self) -> None:
-        """Report notes, and call `add_unsupported` and `add_existing`. This changes no data."""
+        """Examine the source and zkv before the import, without changing data.
+
+        It passes unsupported data to `Run.add_unsupported`, and data that would be overwritten to `Run.add_existing`.
+        Both raise NotPossible unless the options allow it.
+        """
 
     def begin(self) -> None:
-        """Begin, or continue the stored import."""
+        """Prepare zkv for the first `advance`, as a new import or as the continuation of the stored one."""
 
     def set_goal(self) -> None:
         """Record the source's current position as the goal that `advance` must reach."""
@@ -130,7 +140,11 @@ class Move(Protocol):
 
 
 def run_move(move: Move, run: Run) -> None:
-    """Do what the options ask for. The report has the result, also after a ZkvError."""
+    """Run the steps of an import that the options ask for: check, copy, follow the changes, and verify.
+
+    A dry run only checks, and `--verify` without `--follow` only compares. `run.report` has the result, also after a
+    ZkvError.
+    """
     if not run.options.only_verifies:
         move.check()
         if run.options.is_dry_run:
@@ -153,7 +167,10 @@ def _import(move: Move, run: Run) -> None:
 
 
 def _catch_up(move: Move, run: Run, is_stopped: Callable[[], bool]) -> bool:
-    """Reach the present state of the source. Returns False if it was stopped before."""
+    """Advance the import until zkv has the state that the source had at this call, and update the report's lag.
+
+    Returns False if `is_stopped` has ended it before that.
+    """
     began_s = run.clock()
     move.set_goal()
     while not is_stopped():

@@ -33,7 +33,7 @@ class SavedState(Protocol):
         """Return all stored rows of this import, by their names."""
 
     def save(self, name: bytes, value: bytes | None) -> None:
-        """Store a row. None: delete it."""
+        """Store `value` as this import's row `name`, or delete that row if `value` is None."""
 
 
 class StateRows:
@@ -51,7 +51,11 @@ class StateRows:
 
     @contextmanager
     def locked(self) -> Iterator[None]:
-        """Exclude other imports from this source. The lock of a killed process expires. Raises NotPossible."""
+        """Hold the lock that excludes other imports from this source while the block runs.
+
+        This creates the table `imports` if needed, and waits long enough for the lock of a killed process to expire.
+        Raises NotPossible if another import keeps the lock.
+        """
         self._client.create_table(TABLE, "range", if_not_exists=True)
         lock = self._client.lock(self.name, ttl_s=_LOCK_TTL_S, wait_s=2 * _LOCK_TTL_S, table=TABLE)
         try:

@@ -16,9 +16,10 @@ PASSWORD_VARIABLE: Final = "ZKV_SOURCE_PASSWORD"
 def opened(
     source: str, password: str | None, client: Client, address: str, run: Run, timeout_s: float
 ) -> AbstractContextManager[Move]:
-    """Connect to the server at the URI `source`. `password` is used if the URI has none.
+    """Return a context manager that provides the Move for the Redis or MongoDB server at the URI `source`.
 
-    Raises ZkvError, whose text contains no password.
+    If the run writes, it holds the import's lock. `password` is used if the URI has none. `client` and `address` are
+    those of the zkv cluster. Raises ZkvError, whose text contains no password.
     """
     if source.startswith(("redis://", "rediss://", "valkey://", "valkeys://")):
         return _redis(source, password, client, address, run, timeout_s)
@@ -30,7 +31,10 @@ def opened(
 
 @contextmanager
 def opened_rdb(path: str, client: Client, address: str, run: Run, timeout_s: float) -> Iterator[Move]:
-    """Open an RDB file. Raises ZkvError and OSError."""
+    """Provide the Move that imports an RDB file, and hold the import's lock if the run writes.
+
+    `client` and `address` are those of the zkv cluster. Raises ZkvError and OSError.
+    """
     from zkv.moving.redis.file_move import FileMove, RdbFile
     from zkv.moving.redis.target import Target
 

@@ -149,7 +149,11 @@ class Follower:
             self._note(f"zkv: {name} does not count as a backup: {why}")
 
     def _check(self) -> None:
-        """From time to time, check that no file of the log is missing, and only then report success to the metric."""
+        """At most once in _CHECK_S, check that all files exist that a restore of the last point needs.
+
+        If they do, report that point to the metric of the last backup. Otherwise tell the user, and continue after the
+        last restorable point or with a new full backup.
+        """
         assert self._last is not None
         if time.monotonic() < self._check_at_s:
             return

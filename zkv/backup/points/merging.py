@@ -31,12 +31,15 @@ class KeySet(Protocol):
     def __contains__(self, key: bytes, /) -> bool: ...
 
     def add(self, key: bytes, /) -> None:
-        """Add a key."""
+        """Remember that a segment has decided this key, so that the key's rows in older files are skipped."""
 
 
 @contextmanager
 def _opened(reading: Reading, name: str) -> Iterator[BinaryIO]:
-    """Open a file of a continuous backup, and add the file's name to each InvalidRequest that the block raises."""
+    """Open a file of a continuous backup, and add the file's name to each InvalidRequest that the block raises.
+
+    A missing file raises InvalidRequest too.
+    """
     advice = "restore to a time before it, or after the next full backup"
     try:
         with reading(name) as file:
@@ -58,7 +61,7 @@ def checked_segment(reading: Reading, name: PointName) -> tuple[Point, Header]:
 
 
 def check_base(header: Header, first: Header) -> None:
-    """Raises InvalidRequest unless a full backup and the first segment of a log have the same header."""
+    """Raise InvalidRequest unless a full backup's `header` equals `first`, that of its log's first segment."""
     if header != first:
         raise InvalidRequest("it is not the full backup with which its log begins")
 
@@ -94,10 +97,11 @@ class _Table:
         self._large: ArchivedRow | None = None  # the first part of the present large value, if it counts
 
     def take(self, content: Content, *, is_last: bool) -> Content | None:
-        """Return the rows of a piece that are valid at the restored point, with their remaining TTLs, or None.
+        """Return the rows of a piece that are valid at the restored point, with their remaining TTLs, or None if none
+        is.
 
-        The piece must be of the point that `ages` has visited last. `is_last` says that no older file follows, so the
-        keys need not be remembered.
+        The keys of the piece are remembered, so that their rows in older files are skipped, unless `is_last` says that
+        no older file follows. The piece must be of the point that `ages` has visited last.
         """
         if isinstance(content, Rows):
             rows = tuple(filter(None, [self._row(row, is_last=is_last) for row in content.rows]))
@@ -109,7 +113,10 @@ class _Table:
         return LargePart(self._place, replace(content.row, ttl_ms=self._large.ttl_ms), content.start, content.size)
 
     def hide(self, shards: Sequence[ShardPosition]) -> None:
-        """After a segment is read, ignore older rows in the ranges of the shards that this segment had completely."""
+        """Make `take` skip the rows of older files in the range of each shard that a segment has saved completely.
+
+        `shards` are this table's shards in the segment that has just been read.
+        """
         ends = [*[one.start for one in shards[1:]], b""]
         whole = [Participant(self._id, one.start, end) for one, end in zip(shards, ends, strict=True) if one.is_whole]
         if whole:

@@ -48,10 +48,10 @@ class Recorder(NamedTuple):
 
 
 def record_point(recorder: Recorder, previous: Point | None) -> Steps[Point]:
-    """Take and write the point after `previous`. Raises ZkvError or OSError.
+    """Take a snapshot, save its changes since `previous` as a segment, and return the new point.
 
-    The point begins a new full backup if `previous` is None, is of another cluster, or is so old that the shards no
-    longer keep the changes since then.
+    The point begins a new full backup instead if `previous` is None, is of another cluster, or is so old that the
+    shards no longer keep the changes since then. Raises ZkvError or OSError.
     """
     cluster = (yield from result_of(admin.shard_map())).cluster
     if previous and (previous.cluster != cluster or recorder.now_ms() - previous.name.time_ms > previous.keep_ms):

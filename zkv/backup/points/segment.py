@@ -42,7 +42,7 @@ _decoder = msgspec.msgpack.Decoder(Point)
 
 
 def deleted_row(key: bytes) -> ArchivedRow:
-    """The row of a segment that deletes this key."""
+    """Return the row by which a segment records that this key was deleted. It has the version 0 and no value."""
     return ArchivedRow(key, b"", 0, 0)
 
 

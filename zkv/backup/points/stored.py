@@ -20,7 +20,10 @@ _KEYS_IN_MEMORY: Final = 500_000  # about 50 MB
 
 
 def timeline_of(location: Location, base: str = "") -> Timeline:
-    """Return the points in the log of the full backup `base`, or in all logs if `base` is "". Raises OSError."""
+    """List the points in the log of the full backup `base`, or in all logs if `base` is "". Raises OSError.
+
+    Only file names are read. The Timeline also has the points that cannot be restored because a file is missing.
+    """
     return Timeline(_sizes(location, base))
 
 
@@ -31,7 +34,11 @@ def _sizes(location: Location, base: str) -> dict[str, int]:
 
 
 def verify_log(location: Location, base: str) -> Timeline:
-    """Read each segment after this full backup. Raises InvalidRequest if one is missing or damaged."""
+    """Verify each segment in the log of the full backup `base` by reading it, and return the log's Timeline.
+
+    Raises InvalidRequest if a segment is missing or damaged, or if the log belongs to another full backup. Of the full
+    backup, only the header is read.
+    """
     timeline = timeline_of(location, base)
     if missing := timeline.missing():
         raise InvalidRequest(missing, advice="`zkv backups list` shows which times can be restored")

@@ -49,7 +49,7 @@ class CoveredRange(NamedTuple):
 
 
 def shown_time(time_ms: int) -> str:
-    """Format a time in the local zone, in a form that `zkv restore --to` accepts."""
+    """Format a time in milliseconds since 1970 as ISO 8601 in the local zone, which `zkv restore --to` accepts."""
     moment = datetime.fromtimestamp(0, UTC) + timedelta(milliseconds=time_ms)
     return moment.astimezone().isoformat(timespec="milliseconds")
 

@@ -70,7 +70,7 @@ class Copies:
         self._lost: list[bytes] = []
 
     def save(self, copy: Copy) -> None:
-        """Store the progress."""
+        """Store the definition and the progress of one copy in the cluster, so that a later run can continue it."""
         self._state.save(_ROW + copy.applied.key, _encoded(copy))
 
     def locate(self) -> None:
@@ -104,7 +104,10 @@ class Copies:
                 self._target.void_earlier_writes(copy.namespace)
 
     def drop(self, copy: Copy) -> None:
-        """Drop a copy. If its original exists, `follow` creates it again."""
+        """Drop a copy's collection in zkv, and delete its stored progress.
+
+        If its original exists in the source, `follow` creates it again.
+        """
         copy.own_key = b""
         self.save(copy)
         self._target.drop(copy.namespace)
@@ -112,7 +115,11 @@ class Copies:
         del self.by_key[copy.applied.key]
 
     def follow(self, wanted: Sequence[Definition]) -> None:
-        """Drop, rename, create and change the copies. Raises NotPossible if that would overwrite other data."""
+        """Drop, rename, create and change collections and indexes in zkv, so that they match the definitions `wanted`.
+
+        If a collection that this import does not own has a wanted name, `--replace` drops it. Otherwise this raises
+        NotPossible.
+        """
         foreign = self.foreign(wanted)
         self._run.add_existing([str(name) for name in foreign if str(name) not in self._run.report.existing])
         by_key = {one.key: one for one in wanted}

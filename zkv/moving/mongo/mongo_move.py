@@ -58,7 +58,10 @@ class MongoMove:
         run.report.unit = "documents"
 
     def check(self) -> None:
-        """Decide whether a stored import continues, and report what is unsupported or would be replaced."""
+        """Decide whether a stored import continues, and report what is unsupported or would be replaced.
+
+        Raises NotPossible if the options do not allow the import, as when `--follow` lacks a change stream.
+        """
         run, present = self._run, self._source.present_position()
         if self._continues:
             self._continues = self._can_continue()
@@ -115,7 +118,10 @@ class MongoMove:
             self._run.report.copied = sum(copy.copied for copy in self._copies.by_key.values())
 
     def settle(self) -> bool:
-        """Try the refused documents and blocked indexes again. Return whether the import is now complete."""
+        """Try the refused documents and blocked indexes again, and list those that still fail in the report.
+
+        Returns whether the import is now complete.
+        """
         self._is_outdated = True
         with suppress(CollectionGone):
             for copy in self._copies.by_key.values():
@@ -130,7 +136,7 @@ class MongoMove:
         return not refused and not self._is_outdated and self._uncopied() is None
 
     def finish(self) -> None:
-        """Record that the import has finished."""
+        """Store that the import has finished, with the position from which a later `--follow` continues."""
         self._save(is_finished=True)
 
     def verify(self) -> None:
@@ -140,7 +146,11 @@ class MongoMove:
         compare(self._source, self._target, wanted, self._run)
 
     def _can_continue(self) -> bool:
-        """Whether the stored import continues. If not, it starts again, which needs `--replace`."""
+        """Whether the stored import continues. False means that `--replace` starts it again from the beginning.
+
+        Without `--replace`, this raises HistoryGone if the source has dropped the changes since the stored position,
+        and NotPossible if the import has finished and this run cannot follow it.
+        """
         options = self._run.options
         if self._was_finished and not options.replaces and not (options.follows and self._position is not None):
             advice = "--verify compares, --follow applies the changes since then, --replace imports everything again"
@@ -172,7 +182,7 @@ class MongoMove:
         return next((copy for copy in self._copies.by_key.values() if not copy.is_copied), None)
 
     def _copy_some(self, copy: Copy) -> None:
-        """Copy one page.
+        """Copy the next page of a collection's documents to zkv, and store the progress.
 
         A capped collection is copied whole, because only a single cursor gives its insertion order.
         """
@@ -196,7 +206,10 @@ class MongoMove:
         copy.copied += len(page)
 
     def _apply_changes(self) -> bool:
-        """Apply one part of the stream. Returns whether that has reached the goal."""
+        """Apply the next batch of the change stream to zkv, and store the position after it.
+
+        Returns whether the goal is reached, which is always true for a source without a stream.
+        """
         if self._position is None:
             return True
         changes = self._source.changes(self._position)
@@ -268,7 +281,10 @@ class MongoMove:
             self._refresh(copy, ids, self._source.pages(copy.applied, ids))
 
     def _limit_refused(self, copy: Copy) -> None:
-        """Suspend the unique indexes if too many documents are refused. Raise NotPossible if that does not help."""
+        """If more than REFUSED_MAX documents of a copy are refused, drop its unique indexes for now and retry them.
+
+        Raises NotPossible if so many are still refused.
+        """
         if len(copy.refused) > REFUSED_MAX:
             self._copies.suspend_unique_indexes(copy)
             self._retry(copy)

@@ -90,9 +90,9 @@ class Server:
         return 0
 
     def page(self, collection: Definition, after: Id | None) -> list[bytes]:
-        """Return the documents that follow the id `after`.
+        """Read the next page of documents in the order of `_id`, after the id `after` or from the start if it is None.
 
-        It uses `min`, because `$gt` stays within one type of `_id`.
+        The page is empty at the end. The query uses `min`, because `$gt` stays within one type of `_id`.
         """
         command: Document = {"sort": {"_id": 1}, "hint": {"_id": 1}, "limit": _PAGE_DOCUMENTS, "singleBatch": True}
         if after is not None:
@@ -119,12 +119,15 @@ class Server:
             yield page
 
     def present_position(self) -> Document | None:
-        """Return a stream position at the present cluster time, or None if the source has no change stream."""
+        """Make the present cluster time the goal, and return a stream position at that time.
+
+        Returns None if the source has no change stream.
+        """
         self.set_goal()
         return {"start_at_operation_time": self._goal} if self._has_stream else None
 
     def set_goal(self) -> None:
-        """Take the source's present cluster time as the goal.
+        """Take the source's present cluster time as the goal. Raises NotPossible if the source is not a primary.
 
         The time comes from `listDatabases`, because a `mongos` asks all shards for it, and so learns their times.
         """
@@ -209,7 +212,11 @@ class Server:
 
 
 def _connect(uri: str, password: str | None, timeout_s: float) -> tuple[pymongo.MongoClient[RawBSONDocument], str, str]:
-    """The client, its hosts and its database. The errors of the parser can quote a password, so they are not shown."""
+    """Create a pymongo client for the URI, and return it with the sorted hosts and the database, or "" for all.
+
+    `password` is used if the URI has a user without one. An invalid URI raises InvalidRequest without the parser's
+    message, which can quote a password.
+    """
     advice = "see MongoDB's format of connection strings; percent-encode : / ? # @ % in names and passwords"
     refusal = InvalidRequest("the URI of the source is not valid, or its host is unknown", advice=advice)
     authority, _, rest = uri.partition("://")[2].replace("?", "/?", 1).partition("/")

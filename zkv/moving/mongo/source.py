@@ -25,7 +25,7 @@ class Definition(NamedTuple):
 
     @property
     def is_capped(self) -> bool:
-        """Whether the order of insertion matters."""
+        """Whether this is a capped collection, whose copy must keep the documents in the order of insertion."""
         return bool(self.options.get("capped"))
 
 
@@ -64,32 +64,41 @@ class Source(Protocol):
         """Return notes for the user about things that the import never copies, such as users."""
 
     def databases(self) -> list[str]:
-        """The databases to import."""
+        """Return the names of the source's databases that the import covers."""
 
     def definitions(self) -> list[Definition]:
-        """All collections and views of these databases."""
+        """Return the present definition of each collection and view in the databases that the import covers."""
 
     def count(self, collection: Definition) -> int:
-        """An estimate of the number of documents."""
+        """Return an estimate of the number of documents in the collection, or 0 if it is gone."""
 
     def page(self, collection: Definition, after: Id | None) -> list[bytes]:
-        """The next documents in the order of `_id`; none at the end. Raises CollectionGone."""
+        """Read the next page of BSON documents in the order of `_id`, after the id `after` or from the start.
+
+        The page is empty at the end. Raises CollectionGone.
+        """
 
     def pages(self, collection: Definition, ids: Sequence[Id] | None = None) -> Iterator[list[bytes]]:
         """The documents with these ids, or all in their natural order. Raises CollectionGone."""
 
     def present_position(self) -> Document | None:
-        """The position before all future changes. None: there is no change stream."""
+        """Return the position in the change stream before all future changes, or None if the source has no stream."""
 
     def set_goal(self) -> None:
-        """Let the present moment be the goal of `changes`."""
+        """Make the source's present moment the goal. `changes` reports when it has returned all events up to it."""
 
     def changes(self, position: Document) -> Changes:
-        """The next changes; it waits briefly for one. Raises HistoryGone if the source has dropped them."""
+        """Read the next batch of the change stream after `position`. If there is no event, wait briefly for one.
+
+        Raises HistoryGone if the source no longer has the changes since that position.
+        """
 
 
 def definition_of(database: str, listed: Mapping[str, Any], indexes: Sequence[Document]) -> Definition:
-    """The definition from the replies to `listCollections` and `listIndexes`."""
+    """Build a Definition from one entry of `listCollections` and the entries of `listIndexes`.
+
+    The index on `_id`, a clustered index and fields such as format versions are left out.
+    """
     namespace, options = Namespace(database, listed["name"]), _in_any_version(listed.get("options", {}))
     kind, uuid = listed.get("type", "collection"), listed.get("info", {}).get("uuid")
     # Without a collation, a new index would get that of the collection.

@@ -23,7 +23,7 @@ _PAGE_DOCUMENTS: Final = 1_000
 
 
 class RunSteps(Protocol):
-    """Runs an operation of the store."""
+    """A function that runs the steps of a DocumentStore operation against the cluster, and returns their result."""
 
     def __call__(self, steps: Steps[T], /) -> T: ...
 
@@ -39,7 +39,10 @@ class Target:
         self.run = run
 
     def listed(self, database: str) -> dict[Namespace, Document]:
-        """The reply to `listCollections`. A database with a name that zkv refuses is empty."""
+        """Return the `listCollections` entry of each collection and view of a database in zkv, by namespace.
+
+        The result is empty if zkv refuses the database's name.
+        """
         try:
             found = self.run(self.store.list_collections(database))
         except DocumentError as error:
@@ -49,7 +52,7 @@ class Target:
         return {Namespace(database, one["name"]): one for one in found if one["name"] != "system.views"}
 
     def keys(self, databases: Iterable[str]) -> dict[Namespace, bytes]:
-        """The `key` of each collection and view."""
+        """Return the `Definition.key` of each collection and view that zkv has in these databases, by namespace."""
         listed = [one for database in dict.fromkeys(databases) for one in self.listed(database).items()]
         return {name: definition_of(name.database, one, ()).key for name, one in listed}
 
@@ -79,7 +82,7 @@ class Target:
                 raise
 
     def pages(self, namespace: Namespace, ids: Iterable[Id] | None = None) -> Iterator[list[bytes]]:
-        """The documents with these ids, or all in their natural order."""
+        """Yield pages of the BSON documents in zkv with these ids, or of all in their natural order."""
         filter = {} if ids is None else {"_id": {"$in": _storable(ids)}}
         cursor = self.run(self.store.find(namespace, filter=filter))
         while not cursor.is_exhausted:
@@ -117,7 +120,7 @@ class Target:
         return self.insert(namespace, missing) | shared
 
     def delete(self, namespace: Namespace, ids: Sequence[Id]) -> None:
-        """Delete stored documents. Raises DocumentError."""
+        """Delete the documents with these ids in zkv. Raises DocumentError if a deletion is refused."""
         if ids:
             answer = self.run(self.store.delete(namespace, [{"q": decode(one), "limit": 1} for one in ids]))
             for error in answer.get("writeErrors", ()):
@@ -140,7 +143,7 @@ def described(namespace: Namespace, identity: Id) -> str:
 
 
 def _storable(ids: Iterable[Id]) -> list[Any]:
-    """The values of those ids that a document of zkv can have."""
+    """Decode the `_id` values of these ids, and leave out those that no document in zkv can have."""
     values = []
     for identity in ids:
         with suppress(DocumentError):

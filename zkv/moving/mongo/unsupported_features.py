@@ -27,9 +27,10 @@ class _Verdict(NamedTuple):
 
 
 class Support:
-    """Tries definitions in a scratch collection, so the answers are right for this release and this cluster.
+    """Finds out which options and indexes zkv accepts, by creating each definition in a scratch collection.
 
-    `name` is the name of that collection. Every run uses the same name, so it drops what a killed run has left.
+    So the answers are right for this release and this cluster. `name` is the name of that collection. Every run uses
+    the same name, so it drops what a killed run has left.
     """
 
     def __init__(self, target: Target, name: str) -> None:

@@ -12,7 +12,7 @@ _KEYS_MAX: Final = 2_000_000  # with more, all keys count as changed
 
 
 class Changes:
-    """The changes of one server since the last `take`."""
+    """Collects the names of the keys that one Redis server has changed since the last `take`."""
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
@@ -20,12 +20,15 @@ class Changes:
         self._is_listening = False
 
     def close(self) -> None:
-        """Stop listening. Any key can change meanwhile."""
+        """Close the connection. The next `take` listens again and returns None, because reports were missed."""
         self._connection.close()
         self._keys, self._is_listening = None, False
 
     def collect(self) -> None:
-        """Read what has arrived, so that the server need not keep it."""
+        """Read the reports of changed keys that have arrived, without waiting, and keep them for `take`.
+
+        This spares the server from buffering them. If the connection is lost, all keys count as changed.
+        """
         try:
             while self._is_listening and (reply := self._connection.receive(waits=False)) is not False:
                 self._add(reply)
@@ -33,7 +36,11 @@ class Changes:
             self.close()
 
     def take(self) -> set[bytes] | None:
-        """Return the keys that have changed since the last call, or None if any key can have. Raises ZkvError."""
+        """Return the keys that have changed since the last call, or None if any key can have. Raises ZkvError.
+
+        The first call begins to listen, and returns None. So does a call after a lost connection. A flush or too many
+        changed keys also give None.
+        """
         try:
             # Twice, since a server sends reports after the replies of the same pass.
             for _ in range(2 * self._is_listening):

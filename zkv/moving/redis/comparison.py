@@ -12,7 +12,7 @@ _SHOWN_BYTES = 100
 
 
 def library_name(source: bytes) -> bytes:
-    """The name in the first line of a library."""
+    """Return the `name=` in the first line of a Redis function library's source, or b"" if it has none."""
     found = _NAME.match(source)
     return found[1].strip(b"\"'") if found else b""
 

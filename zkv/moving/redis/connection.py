@@ -18,7 +18,10 @@ _ADVICE: Final = "check the source, and run the command again"
 
 
 class Login(NamedTuple):
-    """How to connect. TLS trusts the authorities of the system, or those in SSL_CERT_FILE."""
+    """The credentials, TLS setting and socket timeout for connections to a source server.
+
+    TLS trusts the authorities of the system, or those in SSL_CERT_FILE.
+    """
 
     user: str | None
     password: str | None
@@ -47,7 +50,11 @@ class Connection:
         return self.checked(words, self.ask_all([words], database)[0])
 
     def ask_all(self, commands: Sequence[Words], database: int | None = None) -> list[Any]:
-        """Send commands that only read, and return their replies, including errors. It retries once on a new socket."""
+        """Send commands that only read, after selecting `database` if given, and return their replies.
+
+        Error replies are returned, not raised. If an open socket turns out to be broken, the commands are sent once
+        more on a new one.
+        """
         if self._socket is not None:
             try:
                 return self._ask_all(commands, database)
@@ -73,7 +80,7 @@ class Connection:
         raise NotPossible(what, advice=_ADVICE)
 
     def send(self, commands: Sequence[Words]) -> None:
-        """Send commands without waiting for replies."""
+        """Send commands without waiting for replies. If there is no open socket, connect and log in first."""
         try:
             (self._socket or self._connect()).sendall(b"".join(map(_pack, commands)))
         except OSError as error:

@@ -18,7 +18,10 @@ def has_place(database: int, key: bytes) -> bool:
 
 
 def checked(record: Record) -> Record:
-    """Return the record without expired fields. If it exceeds a basic limit, the reason replaces its content."""
+    """Return the record without expired fields, and without content if the whole key has expired.
+
+    If its database, its name or its string exceeds a limit of zkv, the reason replaces its content.
+    """
     record = record.at(r.now_ms())
     if record.content is None:
         return record
@@ -56,16 +59,21 @@ class Copier:
                     self._findings.append(f"{shown(database, key)}: {content}")
 
     def report_unsupported(self, others: Sequence[str] = ()) -> None:
-        """Name the first keys of each reason, and count the further ones."""
+        """Report the unsupported keys that were noted since the last call, and the further findings in `others`.
+
+        The first keys of each reason are named, and the rest are counted. If there is a finding, this raises
+        NotPossible unless the user has given `--skip-unsupported`.
+        """
         further = self._counts - self._reported
         findings = [f"{keys:,} further keys, {self._counts[one]:,} in all: {one}" for one, keys in further.items()]
         findings, self._findings, self._reported = [*self._findings, *findings, *others], [], self._counts.copy()
         self._run.add_unsupported(findings)
 
     def write(self, records: Sequence[Record], *, deletes_unsupported: bool) -> int:
-        """Write keys, and return how many zkv has stored.
+        """Write keys to zkv, report the unsupported ones, and return how many are stored.
 
-        With `deletes_unsupported`, an older copy of a key that is now unsupported is deleted.
+        A record without content deletes its key, and is not counted. With `deletes_unsupported`, an older copy of a key
+        that is now unsupported is deleted too.
         """
         records = [*map(self._target.checked, records)]
         refused = [one for one in records if isinstance(one.content, str)]
@@ -78,7 +86,7 @@ class Copier:
         return sum([one.content is not None for one in records]) - len(refused)
 
     def write_libraries(self, libraries: Mapping[bytes, bytes]) -> None:
-        """Copy libraries of functions."""
+        """Load each function library that zkv lacks or has with another text. Report refused ones as unsupported."""
         for name in different_libraries(libraries, self._target.libraries()):
             if libraries[name] not in self._refused_libraries and (
                 reason := self._target.set_library(name, libraries[name])
@@ -92,7 +100,11 @@ class Copier:
         return [shown_library(one) for one in different_libraries(libraries, stored) if one in stored.keys() - own]
 
     def compare(self, database: int, records: Sequence[Record], inexact_ms: int = 0) -> None:
-        """Report the differences of some keys of the source."""
+        """Compare these keys of the source with their copies in zkv, and add each difference to the report.
+
+        Expiry times may differ by `inexact_ms`. An unsupported key is a difference, unless the user has chosen to skip
+        it.
+        """
         report, skips = self._run.report, self._run.options.skips_unsupported
         copies = self._target.read(database, [one.key for one in records if has_place(database, one.key)])
         by_key, now_ms = {one.key: one for one in copies}, r.now_ms()
@@ -110,7 +122,7 @@ class Copier:
         self._run.display.progress()
 
     def compare_libraries(self, libraries: Mapping[bytes, bytes]) -> None:
-        """Report the libraries that differ, and the keys that were not compared."""
+        """Report each library that zkv lacks or has with another text, and then the skipped unsupported keys."""
         for name in different_libraries(libraries, self._target.libraries()):
             self._run.report.add_difference(f"{shown_library(name)}: it is missing in zkv, or has another text")
         self.report_unsupported()

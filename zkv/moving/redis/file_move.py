@@ -83,7 +83,10 @@ class FileMove:
         run.report.unit = "keys"
 
     def check(self) -> None:
-        """See Move. It reads the whole file, so a damaged one writes nothing."""
+        """Read the whole file, and report the unsupported data and the keys and libraries that would be overwritten.
+
+        A damaged file raises InvalidRequest here, before anything is written.
+        """
         report, existing, count = self._run.report, list[str](), 0
         for batch in self._file.batches():
             live = [one for one in batch[max(self._begun - report.total, 0) :] if _is_live(one)]
@@ -98,15 +101,18 @@ class FileMove:
         self._run.add_existing(existing + self._copier.existing_libraries(self._file.libraries))
 
     def begin(self) -> None:
-        """See Move."""
+        """Enter the stage of copying, and write the file's function libraries to zkv."""
         self._run.report.stage = "copying"
         self._copier.write_libraries(self._file.libraries)
 
     def set_goal(self) -> None:
-        """See Move. A file does not change."""
+        """Do nothing: a file does not change, so the goal is always its end."""
 
     def advance(self) -> bool:
-        """See Move."""
+        """Store the progress, and write the next batch of keys. Returns True once the file has no further batch.
+
+        Of a batch that an earlier run has written, only the keys that zkv now lacks are written again.
+        """
         if (batch := next(self._batches, None)) is None:
             return True
         self._read += len(batch)
@@ -127,15 +133,18 @@ class FileMove:
         self._run.report.copied += len(found) + self._copier.write(missing, deletes_unsupported=False)
 
     def settle(self) -> bool:
-        """See Move."""
+        """Return True, because the import of a file has nothing to try again."""
         return True
 
     def finish(self) -> None:
-        """See Move."""
+        """Delete the stored progress, so that another import of this file starts from its beginning."""
         self._state.save(_PROGRESS, None)
 
     def verify(self) -> None:
-        """See Move. Further keys of zkv are no difference."""
+        """Compare the file's keys and libraries with zkv, and report the differences.
+
+        Keys that have expired, and keys that only zkv has, are ignored.
+        """
         for batch in self._file.batches():
             self._run.report.total += len(batch)
             self._copier.compare(batch[0].database, [*filter(_is_live, batch)])

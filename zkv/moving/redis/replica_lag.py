@@ -14,7 +14,7 @@ ADVICE = "run it again when that has changed, or name the primary; if the primar
 
 
 def is_replica(server: Replication) -> bool:
-    """Whether the server follows another one."""
+    """Whether these fields of INFO replication are those of a Redis replica, which follows another server."""
     return server.get("role") == "slave"
 
 
@@ -37,7 +37,10 @@ class Catching:
         self.progress = 0
 
     def obstacle(self, servers: Iterable[Address]) -> str | None:
-        """Describe what the wait still lacks, or return None if all replicas have caught up. Raises ZkvError."""
+        """Ask the servers once, and describe the first replica that has not caught up with its primary.
+
+        Returns None if all replicas have caught up, or if no server is a replica. Raises ZkvError.
+        """
         found = [(address, self._obstacle_of(address)) for address in servers]
         return next((f"the source {_shown(address)} is a replica, and {why}" for address, why in found if why), None)
 
@@ -58,9 +61,10 @@ class Catching:
         return "it lacks writes of its primary"
 
     def _primary_of(self, server: Replication) -> Replication | str:
-        """Follow a chain of replicas to the server that takes the writes.
+        """Follow a chain of replicas to the server that takes the writes, and return its INFO replication.
 
-        Returns the reason as a text if that fails.
+        Returns the reason as a text if a link is down or a server does not reply. Raises NotPossible if a server
+        refuses the user.
         """
         passed: set[Address] = set()
         while is_replica(server):

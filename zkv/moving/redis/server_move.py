@@ -61,7 +61,10 @@ class ServerMove:
         run.report.unit = "keys"
 
     def check(self) -> None:
-        """See Move."""
+        """Scan the source, and report its unsupported keys and the data in zkv that the import would overwrite.
+
+        Raises NotPossible unless the options allow what is found.
+        """
         sizes = self._source.sizes()
         self._run.report.total = sum(sizes.values())
         refuses_hashes = not self._target.allows_field_ttls and self._source.has_field_ttls()
@@ -83,9 +86,10 @@ class ServerMove:
         )
 
     def _wait_for_replicas(self, *, is_following: bool = False) -> None:
-        """Wait until replicas have caught up.
+        """Wait until each source server that is a replica has the writes that its primary has now.
 
-        An import that follows waits out a broken link until the user stops it.
+        With `is_following`, a broken link is waited out until the user stops the import. Otherwise it raises
+        NotPossible after the timeout.
         """
         self._source.wait_for_replicas(self._run.display.say, lambda: is_following and not self._run.is_stopped())
 
@@ -113,19 +117,22 @@ class ServerMove:
         self._own.libraries.update(libraries)
 
     def _save(self) -> None:
-        """Store the progress.
+        """Store the progress. Raises NotPossible if the import has lost its lock, or if the source has restarted.
 
-        Call it between a read and its write: it checks the lock, and that the source is the same.
+        Call it between reading keys and writing them, so that in these cases nothing overwrites the data in zkv.
         """
         self._own.lives = self._source.require_same_data()
         self._state.save(_PROGRESS, msgspec.msgpack.encode(self._own))
 
     def begin(self) -> None:
-        """See Move."""
+        """Set the report's stage to copying. Nothing is written yet."""
         self._run.report.stage = "copying"
 
     def set_goal(self) -> None:
-        """See Move."""
+        """Plan the work for `advance`: a pass over each database that had none, and the keys reported as changed.
+
+        It first waits for replicas to catch up. If reports can be missing, every database gets a new pass.
+        """
         self._wait_for_replicas(is_following=self._run.options.follows)
         changed = self._source.changed_keys() if self._run.options.follows else set()
         if self._has_read_detached():
@@ -143,7 +150,7 @@ class ServerMove:
             self._run.report.copied = 0
 
     def advance(self) -> bool:
-        """See Move."""
+        """Copy one batch of a pass, or else one batch of changed keys. Returns whether all planned work is done."""
         report = self._run.report
         self._source.collect()
         if self._passes:
@@ -198,7 +205,10 @@ class ServerMove:
         return copied
 
     def settle(self) -> bool:
-        """See Move. It copies what the source does not report: consumer groups and functions."""
+        """Copy the changes that the source does not report: function libraries, and with `--follow` consumer groups.
+
+        Returns False if the passes must be repeated, because they can have read a replica whose link was down.
+        """
         for database, streams in self._streams.items() if self._run.options.follows else ():
             dumps = (one for some in self._dumps(database, [*streams]) for one in some)
             changed = [one.key for one in dumps if hash(one.payload) != streams[one.key]]
@@ -213,12 +223,12 @@ class ServerMove:
         return not self._has_read_detached()
 
     def finish(self) -> None:
-        """See Move."""
+        """Store that the import is complete, so that a later run begins a new import instead of resuming."""
         self._own.is_complete = True
         self._save()
 
     def verify(self) -> None:
-        """See Move."""
+        """Compare the source's keys and libraries with zkv, and report the differences and keys that only zkv has."""
         self._wait_for_replicas()
         self._run.report.total = sum(self._source.sizes().values())
         named = self._source.only_database  # also if it is empty

@@ -26,7 +26,10 @@ _FIELD: Final = re.compile(r"^(\w+):(\S*)", re.MULTILINE)
 
 
 class Dump(NamedTuple):
-    """A key as it was read. `payload` None: it does not exist. `expires_ms` 0: it has no TTL."""
+    """A key of the source with its DUMP `payload`, which is None if the key does not exist.
+
+    `expires_ms` is its expiry time in milliseconds since 1970, or 0 if it has no TTL.
+    """
 
     key: bytes
     payload: bytes | None
@@ -73,7 +76,10 @@ class Source:
         self.require_same_data()
 
     def require_same_data(self) -> dict[str, tuple[str, str]]:
-        """Raise NotPossible if a server can have lost writes since the last call. Returns a value for `continues`."""
+        """Raise NotPossible if a server or its primary has restarted since the last call, and can have lost writes.
+
+        Returns the run id and the replication id of each server, which a later import passes to `continues`.
+        """
         lives = {}
         for address in self._primaries:
             fields = {**dict(_FIELD.findall(self._info(address, "server"))), **self._replication(address)}
@@ -113,7 +119,7 @@ class Source:
         return fields
 
     def continues(self, earlier: Mapping[str, tuple[str, str]]) -> bool:
-        """Whether no server can have lost writes since an earlier import."""
+        """Whether no server or its primary has restarted since `require_same_data` gave `earlier` to a former run."""
         return all(self._lives.get(name, life) == life for name, life in earlier.items())
 
     def has_database(self, database: int) -> bool:
@@ -126,7 +132,7 @@ class Source:
 
     @property
     def inexact_ms(self) -> int:
-        """How far an expiry time can be wrong. Redis 6 and earlier tell only the remaining TTL."""
+        """By how much an expiry time can be wrong: 0, or a second for Redis 6 and earlier, which tell only the TTL."""
         return 1_000 if self._is_old else 0
 
     def close(self) -> None:
@@ -163,7 +169,7 @@ class Source:
         return host or self._seed[0], int(port)
 
     def sizes(self) -> dict[int, int]:
-        """The numbers of keys in the databases that have some."""
+        """Return the number of keys in each imported database that has any, summed over all primaries."""
         sizes = Counter[int]()
         for address in self._primaries:
             sizes += {int(one): int(keys) for one, keys in _DATABASE.findall(self._info(address, "keyspace"))}
@@ -174,7 +180,7 @@ class Source:
         return any(_FIELD_TTLS.search(self._info(address, "keyspace")) for address in self._primaries)
 
     def functions(self) -> list[bytes]:
-        """The result of FUNCTION DUMP of each primary."""
+        """Return the FUNCTION DUMP payload of each primary, or an empty list for Redis 6 and earlier."""
         return [] if self._is_old else [self._at(address).ask("FUNCTION", "DUMP") for address in self._primaries]
 
     def keys(self, database: int) -> Iterator[list[bytes]]:
@@ -186,7 +192,7 @@ class Source:
                 yield keys
 
     def types(self, database: int, keys: Sequence[bytes]) -> list[bytes]:
-        """The names of the types; `none` for a key that does not exist."""
+        """Ask the source for the TYPE of each key, in the order of `keys`. A key that does not exist gives `none`."""
         return [replies[0] for replies in self._ask_each(database, keys, ("TYPE",))]
 
     def dumps(self, database: int, keys: Sequence[bytes]) -> list[Dump]:
@@ -199,7 +205,7 @@ class Source:
         return dumps
 
     def _ask_each(self, database: int, keys: Sequence[bytes], names: Sequence[str]) -> list[list[Any]]:
-        """For each key, the replies to these commands."""
+        """Run the commands `names` for each key on the server that has it, and return each key's list of replies."""
         by_server: dict[Address, list[bytes]] = {}
         for key in keys:
             owner = self._owners.get(slot_of(key), self._seed) if self._is_cluster else self._seed
@@ -214,7 +220,10 @@ class Source:
         return [found[key] for key in keys]
 
     def _redirected(self, address: Address, database: int, words: Words) -> Any:
-        """The reply of the server that has the key now."""
+        """Send a command to `address`, follow MOVED and ASK redirections, and return the final reply.
+
+        A MOVED also updates the known owner of the slot. An error reply is raised as a ZkvError.
+        """
         before: list[Words] = []
         for _ in range(_REDIRECTIONS_MAX):
             reply = self._at(address).ask_all([*before, words], database)[-1]
@@ -232,7 +241,11 @@ class Source:
             changes.collect()
 
     def changed_keys(self) -> set[bytes] | None:
-        """The keys of any database that were changed since the last call. None: any key can have changed."""
+        """Return the keys of any database that have changed since the last call, or None if any key can have.
+
+        The result is None at the first call, and after a lost connection, a flush, SWAPDB or a change of primaries. The
+        call sleeps if the last one was less than _ROUND_S ago.
+        """
         time.sleep(max(self._round_s + _ROUND_S - time.monotonic(), 0))
         self._round_s = time.monotonic()
         self._find_primaries()

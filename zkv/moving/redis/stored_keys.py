@@ -26,12 +26,12 @@ class _Pages:
         self._rows: Mapping[bytes, bytes] | None = None
 
     def is_known(self, address: RowAddress) -> bool:
-        """See PageRows."""
+        """Return True for every page, because `page` loads rows when it needs them."""
         del address
         return True
 
     def page(self, address: RowAddress, decode: Callable[[bytes], Sequence[Any]]) -> Sequence[Any] | None:
-        """See PageRows."""
+        """Return the decoded page at this address, or None if it does not exist. The first call loads all pages."""
         if self._rows is None:
             self._rows = self._load(r.prefix_of_page(address.key))
         return decode(self._rows[address.key]) if address.key in self._rows else None
@@ -51,7 +51,10 @@ def _record(database: int, key: bytes, row: bytes, load: Callable[[bytes], Mappi
 
 
 def read_records(client: Client, database: int, keys: Sequence[bytes]) -> list[Record]:
-    """Read whole keys. They are not of one moment, and a key that changes meanwhile can appear damaged."""
+    """Read whole Redis keys from zkv, and return a Record for each. That of an absent or expired key has no content.
+
+    The reads are not of one moment, so a key that changes meanwhile can appear damaged.
+    """
     table, row_keys, now_ms = table_name(database), [r.metadata_key(key) for key in keys], r.now_ms()
     rows: dict[bytes, bytes | None] = {}
     with suppress(NoSuchTable):
@@ -69,7 +72,10 @@ def read_records(client: Client, database: int, keys: Sequence[bytes]) -> list[R
 
 
 def all_records(client: Client) -> Generator[Record]:
-    """The keys of all databases at one moment. Raises ZkvError."""
+    """Yield the unexpired keys of all Redis databases in zkv, with their values, from one snapshot.
+
+    Raises NotPossible at a damaged key, or another ZkvError.
+    """
     names, now_ms = {table.name for table in client.shard_map().tables}, r.now_ms()
     tables = {database: table_name(database) for database in range(DATABASES) if table_name(database) in names}
     if not tables:
@@ -88,7 +94,10 @@ def _undamaged(record: Record) -> Record:
 
 
 def _records_of(database: int, rows: Iterable[tuple[bytes, bytes]], now_ms: int) -> Iterator[Record]:
-    """The keys in the ordered rows of a table. Only the pages of a renamed key can come before its metadata row."""
+    """Assemble and yield the unexpired Redis keys from all rows of a table, which must be in the order of keys.
+
+    Only the pages of a renamed key can come before its metadata row.
+    """
     waiting: dict[bytes, tuple[bytes, bytes]] = {}  # metadata rows, by the prefix of their pages
     pages: dict[bytes, dict[bytes, bytes]] = {}  # by prefix
     current = b""

@@ -97,7 +97,11 @@ class Target:
         gc.set_threshold(_YOUNG_OBJECTS)
 
     def close(self) -> None:
-        """Close the connections."""
+        """Close the target's own connections, Lua workers and event loop, and restore the garbage collector's
+        thresholds.
+
+        The client that was passed in stays open.
+        """
         gc.set_threshold(*self._thresholds)
         self._server.lua.pool.close()
         self._wait(self._async.close())
@@ -133,7 +137,7 @@ class Target:
         return record._replace(content=NO_FIELD_TTLS) if is_refused else record
 
     def read(self, database: int, keys: Sequence[bytes]) -> list[Record]:
-        """See `read_records`."""
+        """Read whole keys from zkv, and return a Record for each. That of an absent key has no content."""
         return read_records(self._client, database, keys)
 
     def existing(self, database: int, keys: Sequence[bytes]) -> list[bytes]:
@@ -161,11 +165,14 @@ class Target:
         return [], None
 
     def libraries(self) -> dict[bytes, bytes]:
-        """The sources of the libraries of functions, by name."""
+        """Return the source text of each function library that zkv has, by the library's name."""
         return {library_name(source): source for source in load_functions(self._command(b"FUNCTION", b"DUMP"))}
 
     def set_library(self, name: bytes, source: bytes | None) -> str | None:
-        """Store or delete a library. Returns the reason if zkv refuses it."""
+        """Load or replace a function library in zkv, or delete it if `source` is None.
+
+        Returns None on success, or else the reason why zkv refuses it.
+        """
         words = (b"DELETE", name) if source is None else (b"LOAD", b"REPLACE", source)
         reply = self._command(b"FUNCTION", *words, may_fail=True)
         return str(reply) if isinstance(reply, hiredis.ReplyError) else None
@@ -182,7 +189,10 @@ class Target:
         return self._wait(self._repeated(ask))
 
     def write(self, records: Sequence[Record]) -> list[Record]:
-        """Replace or delete keys, each in one step. Returns those that zkv refuses, with the reason as content."""
+        """Replace each key atomically with its record's content, or delete it if that is None.
+
+        Returns the records that exceed a limit of zkv, with the reason as their content.
+        """
         return self._wait(self._write_all(records))
 
     async def _write_all(self, records: Sequence[Record]) -> list[Record]:
@@ -241,7 +251,10 @@ class Target:
             await commit(partial(_replace_all, [unfinished]))
 
     async def _commit(self, names: Sequence[tuple[int, bytes]], change: Callable[[WorkingSet], None]) -> None:
-        """Apply a change to a working set and commit it. Raises RedisError if the change exceeds a limit."""
+        """Load the keys `names` into a working set, apply `change` to it, and commit it, again after a conflict.
+
+        Raises RedisError if the change exceeds a limit.
+        """
 
         # As a coroutine, it runs without time slices. No other client waits here.
         async def run(working_set: WorkingSet) -> None:
@@ -295,7 +308,10 @@ def _replace_all(records: Sequence[Record], working_set: WorkingSet) -> None:
 
 
 def _replace(working_set: WorkingSet, record: Record, value: Value | None) -> None:
-    """Replace or delete a key. It reads the old value, so that its pages are deleted and a delayed commit fails."""
+    """Set the record's key in the working set to `value` with the record's expiry time, or delete it for None.
+
+    This reads the old value, so that its pages are deleted and a delayed commit fails.
+    """
     entry = working_set.entry(record.database, record.key)
     if value is not None:
         working_set.set(entry, value, record.expires_ms)

@@ -160,7 +160,10 @@ class Coordinator:
     # A turn ---------------------------------------------------------------------------------------------------------
 
     def tick(self, now_ms: int) -> None:
-        """Begin a turn; `now_ms` was read after the last message of the turn was received."""
+        """Begin a turn: advance the clock, follow changes of leadership, and do the periodic work that is due.
+
+        `now_ms` must have been read after the last message of the turn was received.
+        """
         self.host.tick(now_ms)
         now_ms = self.host.now_ms
         self.snapshot_streams.begin(now_ms)
@@ -195,7 +198,10 @@ class Coordinator:
                 self.driver.receive(source, message)
 
     def turn(self) -> CoordinatorTurn:
-        """End the turn."""
+        """End the turn: propose the driver's next map command, and return what the process must write and send.
+
+        A leader without a lease returns no replies or broadcasts. The driver keeps them until the lease holds.
+        """
         hosted = self.hosted
         if hosted is not None and hosted.replica.role is Role.LEADER:
             for payload in self.driver.propose():
@@ -211,7 +217,10 @@ class Coordinator:
         return CoordinatorTurn(effects, self.driver.outbox(), self.driver.broadcasts(), group_messages)
 
     def drain_leaders(self) -> bool:
-        """Transfer leadership before a clean stop. Returns True when that is done, or no other voter replies."""
+        """Start or continue the transfer of leadership before a clean stop.
+
+        Return True if there is nothing to wait for: this coordinator does not lead, or no other voter replies.
+        """
         hosted = self.hosted
         if hosted is None or hosted.replica.role is not Role.LEADER:
             return True
@@ -266,7 +275,10 @@ class Coordinator:
     # The coordinator group ------------------------------------------------------------------------------------------
 
     def _peer_frame_received(self, frame: PeerFrame) -> None:
-        """Handle a frame of another coordinator. Drop it if its incarnation (rule 1) or protocol version differs."""
+        """Handle the Raft and snapshot messages in a frame of another coordinator.
+
+        Drop the frame if it is for another data directory (rule 1), or if `links` refuses its protocol version.
+        """
         if frame.incarnation != self._incarnation or not self.links.received(frame, self.host.now_ms):
             return
         for message in frame.messages:
@@ -300,7 +312,10 @@ class Coordinator:
             self._group_messages.append((hello.name, RemovedFromGroup(removed, membership.version)))
 
     def _all_have_membership(self, hosted: LocalReplica[MapStateMachine]) -> bool:
-        """Whether this is the leader and all members have the last membership. Then no removed replica is needed."""
+        """Whether this coordinator leads with a lease, and all members have the last membership entry.
+
+        Only then is a removed replica no longer needed.
+        """
         machine = hosted.machine
         matches = [match for _, match in hosted.replica.progress()]
         return self.leadership.has_lease and machine is not None and min(matches) >= machine.changed_at
@@ -324,7 +339,7 @@ class Coordinator:
             self._events.append(f"the coordinator group is created: {names}")
 
     def _removal_received(self, removal: RemovedFromGroup) -> None:
-        """Delete the replica, since the leading coordinator has removed it (rule 22)."""
+        """Delete the own replica, which the leader has removed (rule 22), unless the notice is outdated."""
         hosted = self.hosted
         if hosted is None or hosted.installing or removal.member.incarnation != self._incarnation:
             return
@@ -335,7 +350,10 @@ class Coordinator:
         self._events.append(f"coordinator {self._me} was removed from the group")
 
     def _change_group(self, now_ms: int) -> None:
-        """As the leader, start the next step from the present members to the wanted ones."""
+        """As the leader, propose the next membership change toward the wanted coordinators.
+
+        If that change concerns this coordinator's own replica, transfer the leadership instead.
+        """
         hosted = self.hosted
         if hosted is None or not self.leadership.has_lease or not self.state.coordinators:
             return
@@ -365,7 +383,10 @@ class Coordinator:
             self._transfer(hosted)
 
     def _transfer(self, hosted: LocalReplica[MapStateMachine]) -> bool:
-        """Start or continue a transfer to the voter with the longest log. Returns False if no voter replies."""
+        """Start or continue a transfer of leadership to the replying voter with the longest log.
+
+        Return False if no voter replies.
+        """
         replica = self.host.activate(hosted)
         voters = {voter.replica for voter in replica.membership.voters} - {replica.id}
         candidates = sorted((match, peer) for peer, match in replica.progress() if peer in voters)

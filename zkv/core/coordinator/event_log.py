@@ -23,7 +23,7 @@ class EventLog:
         self.reset(state)
 
     def reset(self, state: CoordinatorState) -> None:
-        """Start from a replaced state, without log lines."""
+        """Take the nodes and plans of a replaced state as the basis for later lines, without logging them."""
         self._nodes = dict(state.map.nodes)
         self._plans = {number: describe_plan(plan) for number, plan in state.operators.items()}
 

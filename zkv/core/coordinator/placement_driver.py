@@ -143,7 +143,7 @@ class PlacementDriver:
         self._event_log = EventLog(state, self.reachability.describe)
 
     def state_replaced(self) -> None:
-        """A snapshot has replaced the state."""
+        """Reset the event log's copy of the nodes and plans, because the state was loaded or replaced."""
         self._event_log.reset(self.state)
 
     @property
@@ -164,7 +164,7 @@ class PlacementDriver:
         return self._leading or self.is_single_coordinator
 
     def start_leading(self) -> None:
-        """This coordinator leads the coordinator group and has applied the first entry of its own term.
+        """Begin to act as the leader. The caller has applied the first entry of its own term.
 
         Every node must register again, and none counts as silent before NODE_DOWN_MS have passed. The last delta is
         published again: the previous leader may have failed before it did so.
@@ -204,7 +204,7 @@ class PlacementDriver:
         self._plans.clear()
 
     def receive(self, source: bytes, message: IncomingMessage) -> None:
-        """Handle one message. `source` is the routing id for replies."""
+        """Handle a message of a node or client, and queue the replies for `outbox`. `source` is its routing id."""
         name = type(message).__name__
         self.received[name] = self.received.get(name, 0) + 1
         user = ""
@@ -259,7 +259,10 @@ class PlacementDriver:
         self._outbox += [(connections[node].source, command) for node, command in orders if node in connections]
 
     def propose(self) -> list[bytes]:
-        """Return the map command for the coordinator group's log. Empty: nothing changes, or one is in progress."""
+        """Decide the next map command, and return it encoded for the coordinator group's log.
+
+        The list is empty if this coordinator does not lead, nothing changes, or the last command is not applied yet.
+        """
         if not self._leading or self._proposed is not None or not self._has_changes:
             return []
         self._send_due()
@@ -269,7 +272,10 @@ class PlacementDriver:
         return [encode_command(self._proposed)] if self._proposed is not None else []
 
     def applied(self, command: MapCommand, took_effect: bool) -> None:
-        """The command was committed and applied to `state`: publish it and send the replies that it allows."""
+        """Publish a command that was applied to `state`, and queue the replies and node commands that it allows.
+
+        If `took_effect` is False, nothing is published, and the driver decides again.
+        """
         if command == self._proposed:
             self._proposed = None
         self._has_changes = True
@@ -445,7 +451,10 @@ class PlacementDriver:
         return m.StatusAnswer(request.id, msgspec.msgpack.encode(statistics))
 
     def _next_command(self) -> MapCommand | None:
-        """Collect the changes of all parts. Later parts see the changes of earlier ones, so the order matters."""
+        """Collect the changes of all schedulers and pending requests in one map command. None: there are none.
+
+        Later parts see the changes of earlier ones, so the order matters.
+        """
         self._has_changes = False
         changeset = Changeset(self.state)
         self.node_registry.apply_to(changeset)
@@ -490,7 +499,10 @@ class PlacementDriver:
         return {name: self.known_addresses.get(name, info) for name, info in wanted.items()}
 
     def _has_pending_work(self) -> bool:
-        """Whether any work depends on time, such as a retry, a deadline or a wait for more nodes."""
+        """Whether time calls for a new decision, as for a retry, a deadline or a wait for more nodes.
+
+        It checks every CHECK_MS, and is False in between. A check also updates the merge and replica schedulers.
+        """
         now_ms, state = self.liveness.now_ms, self.state
         if now_ms < self._check_at_ms:
             return False

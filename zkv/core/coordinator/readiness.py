@@ -5,7 +5,7 @@ from zkv.core.multiraft.readiness import Problems, is_caught_up, is_sole_voter
 
 
 def coordinator_problems(coordinator: Coordinator, since_ms: int | None) -> Problems:
-    """Return why the coordinator group cannot count on this coordinator for its quorum. See `Readiness`."""
+    """Return why the coordinator group cannot count on this coordinator. Empty: it is ready. See `Readiness`."""
     hosted, me = coordinator.hosted, coordinator.peers.info.name
     if hosted is None or not is_sole_voter(hosted, me):
         return {GROUP: "this coordinator is not a voter of its group, or replaces one with a lost data directory"}

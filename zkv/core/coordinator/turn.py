@@ -54,7 +54,11 @@ class CoordinatorIo(Protocol):
 
 
 def run_turn(coordinator: Coordinator, io: CoordinatorIo, *, stopping: bool = False) -> bool:
-    """Run one turn. `stopping`: transfer leadership away; returns whether that is done."""
+    """Run one turn of the coordinator: receive messages, decide, and then write and send.
+
+    With `stopping`, it also transfers leadership away, and returns True once the process may stop. Otherwise it returns
+    False.
+    """
     received, is_subscribed = io.receive()
     now_ms = io.now_ms()  # after the last message was received (rule 8)
     coordinator.tick(now_ms)

@@ -50,12 +50,12 @@ class CoordinatorAccess:
         users.is_published = self.publisher.is_confirmed
 
     def receive(self, source: bytes, message: AccessMessage, leader: str | None) -> Admission:
-        """Handle a login, a request of a user, or a request for the policy.
+        """Handle a login or a request for the policy, or check the rights for a user's request.
+
+        The result has the replies to send, or else the admitted request, which the caller must handle.
 
         `leader` is None if this coordinator answers requests itself. Otherwise it is the leader's address, or "" if
-        that is unknown.
-
-        Only the leader knows that its policy is the newest one.
+        that is unknown. A follower names the leader, because only the leader knows that its policy is the newest one.
         """
         policy = self._state.access
         self.clients.adopt(policy)
@@ -86,7 +86,10 @@ class CoordinatorAccess:
         return replies
 
     def handled(self, source: bytes, message: AdmittedMessage, user: str) -> None:
-        """Record an administrative command in the audit log. `user` is "" if the sender has an administrator's key."""
+        """Record the message in the audit log if it is an administrative command that does more than read.
+
+        `user` is "" if the sender has an administrator's key.
+        """
         only_reads = isinstance(message, m.PlanRequest) or (
             isinstance(message, m.DropTableById) and not message.table_id
         )
@@ -109,7 +112,10 @@ class CoordinatorAccess:
         return [NotLeader(request_id(message.request), leader)]
 
     def _handle_policy_request(self, source: bytes, request: PolicyRequest) -> Admission:
-        """Reply to a client with an administrator's key. From a node, the request is a confirmation."""
+        """Reply with the policy to a client with an administrator's key, or record a node's confirmation (id 0).
+
+        The reply has no policy if the client knows the present version, and no secrets if the cluster has no keys.
+        """
         policy = self._state.access
         if not request.id:
             self.publisher.confirmed(source, request.known)

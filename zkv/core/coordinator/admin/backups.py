@@ -13,9 +13,10 @@ from zkv.core.shard.commands import EFFECT_NONE
 
 
 class BackupRequests(PendingRequests[RecordBackup]):
-    """Pending records. `protocols`: the protocol version of each process, see `stated_protocols`.
+    """Pending requests to record the time of a successful backup in the replicated state.
 
-    Only a state with a version floor can have the times: then all coordinators can read them.
+    Only a state with a version floor can have the times: then all coordinators can read them. `protocols` returns the
+    protocol version of each process, see `stated_protocols`.
     """
 
     limit = 100

@@ -16,7 +16,10 @@ from zkv.ids import NodeId
 
 
 class ClusterProtocol:
-    """Keeps `CoordinatorState.protocol`. `stated`: the protocol of each process, see `stated_protocols`."""
+    """Records in `CoordinatorState.protocol` that all nodes and coordinators speak protocol 5 or a later one.
+
+    `stated` returns the protocol of each process, see `stated_protocols`.
+    """
 
     def __init__(self, state: CoordinatorState, liveness: Liveness) -> None:
         self.stated: Callable[[], Mapping[str, int]] = dict
@@ -33,7 +36,7 @@ class ClusterProtocol:
         changeset.put_protocol(self._wanted([info.node for info in changeset.nodes()]))
 
     def of_coordinators(self) -> dict[str, int]:
-        """The protocol of each other coordinator. 0: it is unknown."""
+        """Return the protocol that each other coordinator has stated, or else the recorded one. 0: unknown."""
         return {name: stated or self._state.protocol for name, stated in of_coordinators(self.stated()).items()}
 
     def _wanted(self, nodes: Collection[NodeId]) -> int:

@@ -76,7 +76,10 @@ class DropRequests(PendingRequests[DropTable | ForceDrop]):
         return {name: reason for name, reason in reasons.items() if reason}
 
     def _begin(self, changeset: Changeset, table: TableId) -> None:
-        """A coordinator of protocol 4 could not read the first step, so then the drop begins with the second."""
+        """Begin to close the table's shards. Do nothing yet while the protocol of a coordinator is unknown.
+
+        A coordinator of protocol 4 could not read that step, so beside one the drop begins with the deletion.
+        """
         protocols = self._protocol.of_coordinators().values()
         if any(0 < protocol < features.CLOSED_SHARDS.since for protocol in protocols):
             self._begin_deletion(changeset, table)

@@ -24,7 +24,10 @@ _VERSIONS_PER_ID_BLOCK: Final = 16 * UNKNOWN_VERSIONS  # each recovery of the ma
 
 
 class FirstVersions:
-    """Keeps the version floor. `protocols`: the protocol version of each process, see `stated_protocols`."""
+    """Keeps the version floor above the row versions of dropped tables, and starts new tables above it.
+
+    `protocols` returns the protocol version of each process, see `stated_protocols`.
+    """
 
     def __init__(self, state: CoordinatorState, liveness: Liveness) -> None:
         self.protocols: Callable[[], Mapping[str, int]] = dict
@@ -61,13 +64,20 @@ class FirstVersions:
             changeset.put_version_floor(max(self._reported, lost_floor) + UNKNOWN_VERSIONS if had_drops else 0)
 
     def table_dropped(self, changeset: Changeset, shards: Sequence[ShardDescriptor], *, is_known: bool) -> None:
-        """Raise the floor above the versions of these shards. `is_known`: nodes have reported all of them."""
+        """Raise the version floor above the row versions of a dropped table, which had these shards.
+
+        Without `is_known`, nodes have not reported all of those versions, so the floor skips UNKNOWN_VERSIONS more.
+        """
         if changeset.version_floor is not None:
             highest = max([self._reported, *(info.range_version for info in shards)])
             changeset.put_version_floor(max(changeset.version_floor, highest + (0 if is_known else UNKNOWN_VERSIONS)))
 
     def of_new_table(self, changeset: Changeset, name: str, nodes: Sequence[NodeInfo]) -> int | None:
-        """The first version of a table on these nodes. None: wait for a message of each."""
+        """Return the first row version of a new table: 1, or above the floor if the name may have been used.
+
+        None: the caller must wait, because one of `nodes` has not registered, or has sent no heartbeat with its highest
+        version to the leader of a recovered map.
+        """
         if changeset.version_floor is None or not self._may_have_existed(name):
             return 1
         are_connected = all(node.node in self._liveness.connections for node in nodes)

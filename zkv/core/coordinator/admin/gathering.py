@@ -13,9 +13,10 @@ from zkv.core.shard.commands import EFFECT_NONE
 
 
 class GatheringRequests(PendingRequests[SetGathering]):
-    """Pending changes of the setting. `protocols`: the protocol version of each process, see `stated_protocols`.
+    """Pending requests to turn the gathering of leaders on or off.
 
-    Only a state with a version floor can have the setting: then all coordinators can read it.
+    Only a state with a version floor can have the setting: then all coordinators can read it. `protocols` returns the
+    protocol version of each process, see `stated_protocols`.
     """
 
     limit = 100

@@ -22,7 +22,7 @@ _Pair = tuple[ShardDescriptor, ShardDescriptor]
 
 
 class MergeRequests(PendingRequests[MergeTable | SetMergeThresholds]):
-    """Pending requests about merges."""
+    """Pending requests to merge two neighbouring shards, or to set the thresholds of automatic merges."""
 
     limit = 100
     kind = "merge requests"
@@ -67,7 +67,10 @@ class MergeRequests(PendingRequests[MergeTable | SetMergeThresholds]):
         return None
 
     def _abort_reason(self, plan: int) -> str:
-        """Return the error for a plan that ended without a merge. Empty: it has not ended."""
+        """Return the error text if the plan with this number has ended. Empty: it has not, or there is none.
+
+        The caller has checked that the shards are not merged, so a plan that has ended was aborted.
+        """
         if not plan or plan in self._state.merges or plan >= self._state.counters.operator:
             return ""
         bytes_max = self._state.thresholds.merge_bytes or limits.MERGE_BYTES
@@ -91,7 +94,7 @@ def neighbours(shards: list[ShardDescriptor], table: TableId, at: bytes) -> _Pai
 
 
 def _reject_reason(state: CoordinatorState, table: TableInfo, pair: _Pair | None) -> str:
-    """Return why no merge of the table is possible, or no merge of these two shards. Empty: it is."""
+    """Return why the table allows no merge, or none of the shards in `pair`. Empty: a merge is allowed."""
     if is_being_dropped(state, table.table):
         return f"table {table.name} is being dropped"
     if table.partitioner != Partitioner.HASH or pair is None:

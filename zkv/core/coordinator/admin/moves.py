@@ -28,9 +28,9 @@ LEADERSHIP_WAIT_MS: Final = 3_000
 
 
 class MoveRequests(PendingRequests[MoveReplica | MoveLeadership]):
-    """Pending requests about moves.
+    """Pending requests to move one replica of a shard, or its leadership, to a named node.
 
-    A move is refused while `protocols` lacks the version of a coordinator, see `features.MOVES`.
+    A replica move is refused while `protocols` lacks the version of a coordinator, see `features.MOVES`.
     """
 
     limit = 100
@@ -50,7 +50,7 @@ class MoveRequests(PendingRequests[MoveReplica | MoveLeadership]):
         self.protocols: Callable[[], Mapping[str, int]] = dict  # by process, see `stated_protocols`
 
     def apply_to(self, changeset: Changeset) -> None:
-        """Plan the requested replica moves that are possible."""
+        """Plan the requested replica moves that are possible, and pin their shards against balancing."""
         for pending in self._pending.values():
             request = pending.request
             if not isinstance(request, MoveReplica) or not self._is_supported():
@@ -99,7 +99,7 @@ class MoveRequests(PendingRequests[MoveReplica | MoveLeadership]):
             self._replica_scheduler.range_balance.leader_moved(request.shard, now_ms)
 
     def _is_done(self, request: MoveReplica | MoveLeadership) -> bool:
-        """Whether the committed state has the move, or its result."""
+        """Whether the committed state shows the replica move as planned or done, or the target as the leader."""
         info = self._state.map.shards.get(request.shard)
         if isinstance(request, MoveReplica):
             return has_moved(info, request) or is_planned(Changeset(self._state), request)

@@ -61,7 +61,10 @@ def fingerprint(state: CoordinatorState) -> int:
 
 
 class NodeRequests(PendingRequests[Change]):
-    """Pending requests of administrators. Their `plan` is the map version that first contains the change."""
+    """Pending requests to change a node, cancel a plan or change the cluster settings.
+
+    The `plan` of a request is the map version that first contains the change.
+    """
 
     limit = 100
     kind = "cluster changes"
@@ -109,7 +112,10 @@ class NodeRequests(PendingRequests[Change]):
         )
 
     def _cancel(self, changeset: Changeset, number: int) -> None:
-        """Cancel a plan. A replica move is rolled back; a split or merge can only be aborted by its shard."""
+        """Cancel the plan with this number, and exclude its shards from new plans for a while.
+
+        A replica move is rolled back. A split or merge is marked as abandoned, because only its shard can abort it.
+        """
         merge = next((plan for plan in changeset.merges() if plan.id == number), None)
         split = next((plan for plan in changeset.splits() if plan.id == number), None)
         move = next((plan for plan in changeset.operators() if plan.id == number), None)
@@ -125,7 +131,10 @@ class NodeRequests(PendingRequests[Change]):
     def plan(
         self, request: PlanRequest, new_eligibility: Callable[[], NodeEligibility]
     ) -> Steps[PlanAnswer | AdminError]:
-        """Return the moves that the change would cause. Each `new_eligibility()` has an empty changeset."""
+        """Return the additional replica moves that the change of a node would cause, without making the change.
+
+        An impossible change gives an AdminError. Each call of `new_eligibility` must return an empty changeset.
+        """
         change = request.change
         reason = self._node_reject_reason(change)
         if reason is not None:
@@ -223,7 +232,10 @@ class NodeRequests(PendingRequests[Change]):
                 return f"the snapshot rate is at least {least} bytes a second, or 0 for no limit" if is_slow else None
 
     def _overtaken_reason(self, change: Change) -> str | None:
-        """Return why a change in progress can no longer succeed: another change or the shard itself was faster."""
+        """Return why a change in progress can no longer succeed: its split is done, or its node was removed.
+
+        None: it can still succeed.
+        """
         if isinstance(change, CancelOperator) and change.operator in self._state.splits:
             return _split_reject_reason(self._state.splits[change.operator])
         if not isinstance(change, ChangeNode) or change.node in self._state.map.nodes:
@@ -299,7 +311,7 @@ class NodeRequests(PendingRequests[Change]):
 
 
 def changed_in(changeset: Changeset, change: ChangeNode) -> NodeInfo:
-    """Return a node of the changeset with the change applied. The node must exist."""
+    """Return the changeset's node with the change applied, without writing it. The node must exist."""
     node = changeset.node(change.node)
     assert node is not None, "a change is checked before it is applied"
     return changed_node(node, change)

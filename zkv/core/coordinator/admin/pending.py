@@ -53,7 +53,10 @@ class PendingRequests(Generic[R]):
         return None
 
     def fail_all(self, what: str) -> list[tuple[bytes, AdminReply]]:
-        """Return an error for every pending request. The next leader may or may not complete them."""
+        """Drop all pending requests, and return an Unavailable error with the text `what` for each sender.
+
+        Their effect is unknown, because the next leader may or may not complete them.
+        """
         errors: list[tuple[bytes, AdminReply]] = [
             (source, AdminError(number, "Unavailable", what, EFFECT_UNKNOWN)) for source, number in self._pending
         ]
@@ -61,7 +64,7 @@ class PendingRequests(Generic[R]):
         return errors
 
     def replies(self, now_ms: int) -> list[tuple[bytes, AdminReply]]:
-        """Return the replies that are due in the committed state."""
+        """Remove the requests that are done, refused or timed out, and return their replies with the senders."""
         due: list[tuple[bytes, AdminReply]] = []
         for (source, number), pending in list(self._pending.items()):
             reply = self._result(pending, now_ms)

@@ -52,7 +52,10 @@ class QuotaRequests(PendingRequests[SetQuota]):
         return quotas
 
     def _is_supported(self) -> bool:
-        """Before the first quota, each process must have stated its version. Then one that is down does not matter."""
+        """Whether quotas can be stored: the cluster has had one, or all processes are known to support them.
+
+        After the first quota, a process that is down therefore does not matter.
+        """
         if self._state.quotas.version:
             return True
         return self._state.version_floor is not None and all_support(self.protocols(), features.QUOTAS)

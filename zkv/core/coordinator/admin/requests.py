@@ -85,7 +85,7 @@ class AdminRequests:
         return sum(len(requests) for requests in self._all)
 
     def set_protocols(self, protocols: Callable[[], Mapping[str, int]]) -> None:
-        """`protocols` returns the protocol version of each process, see `stated_protocols`."""
+        """Give each kind of request the function that returns the protocol of each process (`stated_protocols`)."""
         self.tables.first_versions.protocols = self.moves.protocols = protocols
         self.quotas.protocols = self.gathering.protocols = self.upgrade.protocols = self.backups.protocols = protocols
         self.users.protocols = self.cluster_protocol.stated = protocols
@@ -119,9 +119,9 @@ class AdminRequests:
                 return self.nodes.submit(source, message, now_ms)
 
     def fail_all(self, what: str) -> list[tuple[bytes, AdminReply]]:
-        """Return an error for every pending request."""
+        """Drop all pending requests, and return an Unavailable error with the text `what` for each sender."""
         return [error for requests in self._all for error in requests.fail_all(what)]
 
     def replies(self, now_ms: int) -> list[tuple[bytes, AdminReply]]:
-        """Return the replies that are due in the committed state."""
+        """Remove the requests that are done, refused or timed out, and return their replies with the senders."""
         return [reply for requests in self._all for reply in requests.replies(now_ms)]

@@ -32,14 +32,18 @@ class SlowReplies:
         self._work.steps = None
 
     def submit(self, source: bytes, number: int, compute: Callable[[], Steps[Message]]) -> Replies:
-        """Begin a reply, or let it wait for the earlier ones. Return it if it is complete."""
+        """Queue the computation of a reply, and begin it at once if no other one waits.
+
+        Return the reply if it is complete already, an Overloaded error for request `number` if the queue is full, and
+        otherwise nothing: `advance` returns the reply later.
+        """
         if len(self._waiting) >= WAITING_MAX:
             return [(source, AdminError(number, "Overloaded", "too many status or plan requests wait", EFFECT_NONE))]
         self._waiting.append((source, compute))
         return self.advance() if len(self._waiting) == 1 else []
 
     def advance(self) -> Replies:
-        """Do the work of one turn. Return the reply if it is complete."""
+        """Compute one turn's share of the oldest reply. Return that reply if it is complete, or else nothing."""
         if not self._waiting:
             return []
         source, compute = self._waiting[0]

@@ -22,7 +22,7 @@ SPLIT_WAIT_MS: Final = 10_000  # then the reply is Timeout; a planned split cont
 
 
 class SplitRequests(PendingRequests[SplitTable | SetSplitThresholds]):
-    """Pending requests about splits."""
+    """Pending requests to split a shard at a key, or to set the thresholds of automatic splits."""
 
     limit = 100
     kind = "split requests"
@@ -109,7 +109,7 @@ def _reject_reason(state: CoordinatorState, request: SplitTable, table: TableInf
 
 
 def _group_reject_reason(shard_map: ShardMap, table: TableInfo, at: bytes) -> str:
-    """Return why the key is not the beginning of a key group, and the nearest one that is."""
+    """Return the refusal of a split inside a key group, with a key to use instead. Empty: it is allowed."""
     delimiter, info = table.delimiter, shard_map.locate(table.table, at)
     if not delimiter or info is None or group_start(at, delimiter) == at:
         return ""

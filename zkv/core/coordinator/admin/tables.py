@@ -86,7 +86,10 @@ def count_replicas(changeset: Changeset) -> dict[NodeId, ReplicaCounts]:
 
 
 def map_bytes(request: CreateTable, nodes: int) -> int:
-    """Return the room that the table needs in the map. Each split point ends one shard and starts another."""
+    """Return the bytes that the new table's shards need in the map, in a cluster of `nodes` nodes.
+
+    Each split point counts twice, because it ends one shard and starts another.
+    """
     return sum(len(start) + len(end) + SHARD_MAP_BYTES for start, end in requested_ranges(request, nodes))
 
 
@@ -151,7 +154,10 @@ class TableRequests(PendingRequests[CreateTable]):
         self.first_versions = first_versions
 
     def apply_to(self, changeset: Changeset, up: Sequence[NodeInfo]) -> None:
-        """Add the requested tables that do not exist."""
+        """Add each requested table that is new, if the map has room and `up` has enough nodes for its replicas.
+
+        A table also waits until its first row version is known, see `FirstVersions.of_new_table`.
+        """
         for pending in self._pending.values():
             request = pending.request
             if self._can_create(changeset, request) and len(up) >= replicas_needed(request):
@@ -220,7 +226,7 @@ def update_tables(
 ) -> None:
     """Create the first table of a new cluster, or else the requested tables.
 
-    `is_stable`: no node has changed lately.
+    With `is_stable`, no node has changed lately, and tables with growing replicas may get more replicas.
     """
     up = [node for node in changeset.nodes() if node.accepts_replicas]
     if changeset.never_had_tables:

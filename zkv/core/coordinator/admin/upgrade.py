@@ -19,7 +19,10 @@ from zkv.core.shard.commands import EFFECT_NONE
 
 
 class UpgradeRequests(PendingRequests[AllowSpreading]):
-    """Pending requests to set the switch. `protocols`: the protocol version of each process, see `stated_protocols`."""
+    """Pending requests of `zkv upgrade finish`, which set `CoordinatorState.is_upgraded`.
+
+    `protocols` returns the protocol version of each process, see `stated_protocols`.
+    """
 
     limit = 100
     kind = "changes of settings"
@@ -29,7 +32,7 @@ class UpgradeRequests(PendingRequests[AllowSpreading]):
         self.protocols: Callable[[], Mapping[str, int]] = dict
 
     def apply_to(self, changeset: Changeset) -> None:
-        """Set the switch on request, or together with the first table of a new cluster."""
+        """Mark the cluster as upgraded on request or with its first table, if all processes support that."""
         is_wanted = bool(self._pending) or (changeset.never_had_tables and bool(changeset.tables()))
         if is_wanted and changeset.version_floor is not None and self._is_supported():
             changeset.mark_upgraded()

@@ -51,7 +51,10 @@ class UserRequests(PendingRequests[PolicyChange]):
         self._rng = rng
 
     def apply_to(self, changeset: Changeset) -> None:
-        """Write the requested changes that are possible."""
+        """Write the valid pending changes of users, passwords and grants into the changeset's access policy.
+
+        The first change also gives the policy its random secret.
+        """
         for pending in self._pending.values():
             policy = changeset.access
             if self._reject_reason(policy, pending.request) or not self._is_supported(pending.request):
@@ -81,7 +84,10 @@ class UserRequests(PendingRequests[PolicyChange]):
         return None
 
     def _is_supported(self, request: PolicyChange) -> bool:
-        """A second password waits until each process has stated its version, and the state has a version floor."""
+        """Whether the cluster can store the change. Only a second password may have to wait.
+
+        It needs a version floor in the state, and each process must have stated a protocol with that feature.
+        """
         if not isinstance(request, AddPassword):
             return True
         are_new = all_support(self.protocols(), features.TWO_PASSWORDS)

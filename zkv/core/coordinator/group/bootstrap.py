@@ -24,7 +24,7 @@ class GroupBootstrap:
         self._given = tuple(sorted(given, key=lambda info: info.name))
 
     def decided(self, hellos: dict[NodeId, CoordinatorHello]) -> Membership | None:
-        """Return the first membership if this coordinator decides it and all others agree."""
+        """Return the first membership if this coordinator has the smallest name and all others agree, else None."""
         if self._me.name != self._given[0].name:
             return None
         others = [hellos.get(info.name) for info in self._given[1:]]
@@ -58,7 +58,10 @@ class GroupBootstrap:
 
 
 def bootstrap_reply(hello: CoordinatorHello, membership: Membership) -> BootstrapGroup | None:
-    """Return the BootstrapGroup message for a member that has no replica yet."""
+    """Return the invitation for a member of the first membership that has no replica yet.
+
+    None: the sender of `hello` has a replica or is no such member, or the membership has changed since.
+    """
     if hello.replica or membership.version != FIRST_VERSION:
         return None
     named = any((voter.node, voter.incarnation) == (hello.name, hello.incarnation) for voter in membership.voters)

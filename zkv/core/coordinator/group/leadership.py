@@ -24,7 +24,7 @@ class LeadershipChange(Enum):
 
 
 class LeadershipTracker:
-    """Leadership of this coordinator, updated each turn."""
+    """Tracks whether this coordinator leads, and whether it holds the lease. Each turn calls `update`."""
 
     def __init__(self) -> None:
         self.has_lease = False  # it leads, and no other coordinator can lead
@@ -36,7 +36,7 @@ class LeadershipTracker:
         return self._term != 0
 
     def update(self, hosted: LocalReplica[M] | None) -> LeadershipChange:
-        """Update from the state of the local replica in this turn."""
+        """Update `leading` and `has_lease` from the local replica, and return how leadership has changed."""
         replica = hosted.replica if hosted is not None and not hosted.destroyed else None
         before, term = self._term, 0
         self.has_lease = False
@@ -52,7 +52,7 @@ class LeadershipTracker:
 
 
 def known_leader(hosted: LocalReplica[M] | None) -> NodeId:
-    """Return the leader that has sent a message within an election timeout, or an empty string."""
+    """Return the name of the leader: this coordinator, or one heard within an election timeout. "": none."""
     replica = hosted.replica if hosted is not None and not hosted.destroyed else None
     member = replica.leader_member if replica is not None else None
     if replica is None or member is None or not (replica.has_leader_contact or replica.role is Role.LEADER):

@@ -35,7 +35,7 @@ class _SpaceRows:
         return self._rows.get(self._prefix + key)
 
     def scan(self, start: bytes, end: bytes, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
-        """Like `KvReader.scan`."""
+        """Yield the rows of the space from `start` to before `end`, with keys that lack the space's prefix."""
         skip = len(self._prefix)
         for key, value in self._rows.scan(self._prefix + start, self._prefix + end, reverse=reverse):
             yield key[skip:], value
@@ -65,7 +65,10 @@ class MapStateMachine:
         state.replace_with(CoordinatorState.load(rows if old is not None else _SpaceRows(rows, descriptor.space)))
 
     def apply(self, entry: Entry, changes: WriteBatch, on_applied: OnCommandApplied) -> None:
-        """Apply the entry after `applied`. `on_applied` receives each command, and whether it took effect."""
+        """Apply the next log entry to the state, and add the rows that it changes to `changes`.
+
+        `on_applied` receives the entry's map command, if it has one, and whether that took effect.
+        """
         self.applied = EntryId(entry.index, entry.term)
         if entry.kind == EntryKind.MEMBERSHIP:
             self.descriptor = msgspec.structs.replace(self.descriptor, membership=decode_membership(entry.payload))
@@ -106,7 +109,7 @@ class MapStateMachine:
         return iter(())
 
     def row_slices(self) -> list[tuple[bytes, bytes]]:
-        """Return the key ranges of the state."""
+        """Return the one range of engine keys that holds the rows of the coordinator's state."""
         return [numbered_range(b"r", self.space)]
 
     def owned_ranges(self) -> list[tuple[bytes, bytes]]:
@@ -115,7 +118,10 @@ class MapStateMachine:
 
 
 def migrate_rows(rows: KvReader, space: int, changes: WriteBatch) -> None:
-    """Move the rows of an old data directory into the space. That key range never held anything else."""
+    """Add to `changes` the move of the state's rows from their key range in old data directories to `space`.
+
+    That key range never held anything else.
+    """
     for key, value in rows.scan(_OLD_START, _OLD_END):
         changes[row_key(space, key)] = value
         changes[key] = None

@@ -38,7 +38,11 @@ class CoordinatorPeers:
         self._logged_lines: dict[NodeId, str] = {}
 
     def hello_received(self, hello: CoordinatorHello, membership: Membership, now_ms: int) -> bool:
-        """Handle a hello. False: another coordinator of that name is active, so this one is ignored."""
+        """Record the hello of another coordinator, and return True.
+
+        Return False and ignore it if the sender has this coordinator's name, or if it is no voter and another
+        coordinator of its name is active.
+        """
         previous = self.known.get(hello.name)
         if hello.name == self.info.name:
             return False
@@ -77,7 +81,10 @@ class CoordinatorPeers:
     def hellos(
         self, now_ms: int, replica: ReplicaId, wanted: Mapping[NodeId, CoordinatorInfo]
     ) -> list[tuple[NodeId, GroupMessage]]:
-        """Return the hellos to send now: every HELLO_MS, and at once after a change."""
+        """Return a hello for each other coordinator every HELLO_MS, and otherwise nothing.
+
+        Hellos are also due at once when the own `replica` has changed, or a new coordinator was heard.
+        """
         self._now_ms = now_ms
         state = (int(replica), len(self.known))
         if now_ms < self._hello_at_ms and state == self._last_state:
@@ -103,12 +110,10 @@ class CoordinatorPeers:
     def _address(
         self, name: NodeId, configured: Mapping[NodeId, CoordinatorInfo], wanted: Mapping[NodeId, CoordinatorInfo]
     ) -> str:
-        """Return the address from the last hello.
+        """Return the address at which to reach a coordinator: normally the one in its last hello.
 
-        While a coordinator is silent, its known addresses are tried one after the other.
-
-        No single source is reliable: the replicated address is outdated after a move, and the configured address may be
-        older still.
+        While a coordinator is silent, its known addresses are tried one after the other. No single source is reliable:
+        the replicated address is outdated after a move, and the configured address may be older still.
         """
         hello = self.known.get(name)
         if hello is not None and self._now_ms - self._heard_ms[name] <= limits.NODE_DOWN_MS:

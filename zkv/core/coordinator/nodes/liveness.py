@@ -20,7 +20,7 @@ CONFLICT_MS: Final = 2 * limits.REGISTER_MS  # earlier heartbeats of the current
 
 @dataclass(slots=True)
 class NodeConnection:
-    """Address of a node and time of its last message."""
+    """A registered node: its routing id, incarnation, address and protocol, and when it was last heard."""
 
     source: bytes
     incarnation: int
@@ -96,7 +96,10 @@ class Liveness:
         return connection.protocol if connection is not None else recorded
 
     def outdated(self) -> set[NodeId]:
-        """The nodes with a lower protocol than another node. They get no replicas that exist already (rule 28)."""
+        """Return the connected nodes with a lower protocol than another connected node.
+
+        They get no new replicas of existing shards (rule 28).
+        """
         newest = max((connection.protocol for connection in self.connections.values()), default=0)
         return {node for node, connection in self.connections.items() if connection.protocol < newest}
 
@@ -108,14 +111,17 @@ class Liveness:
         return self.now_ms - max(last_heard_ms, self.listening_since_ms)
 
     def state_of(self, info: NodeInfo) -> NodeState:
-        """Return the state of a node. It changes to DOWN only after a silence that this coordinator could observe."""
+        """Return the state that the map should show for the node: UP if it is heard and its peers can reach it.
+
+        A silent node keeps its state until this coordinator has listened for NODE_DOWN_MS.
+        """
         if self.is_up(info.node):
             return NodeState.DOWN if info.node in self.unreachable_since_ms else NodeState.UP
         in_grace = self.now_ms - self.listening_since_ms <= limits.NODE_DOWN_MS
         return info.state if in_grace else NodeState.DOWN
 
     def differs(self, nodes: Iterable[NodeInfo]) -> bool:
-        """Whether the state of any node must change."""
+        """Whether `state_of` differs from the map's state for any of these nodes."""
         for info in nodes:
             is_normal = info.state is NodeState.UP and self.is_up(info.node) and not self.unreachable_since_ms
             if not is_normal and self.state_of(info) != info.state:
@@ -123,9 +129,9 @@ class Liveness:
         return False
 
     def is_id_in_use(self, register: Register, current: NodeInfo | None) -> bool:
-        """Whether another data directory or address may be using the id.
+        """Whether the id of the registering node may be in use by another data directory or address.
 
-        After a change of leader, the current node gets NODE_DOWN_MS to reconnect.
+        `current` is the map's node with that id. After a change of leader, it gets NODE_DOWN_MS to reconnect.
         """
         claim = (register.incarnation, register.address)
         connection = self.connections.get(register.node)

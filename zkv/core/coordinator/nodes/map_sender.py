@@ -31,13 +31,16 @@ class MapSender:
         self._waiting.clear()
 
     def send(self, source: bytes, make: MakeReply) -> list[tuple[bytes, Message]]:
-        """Return the replies that this turn still has room for, the oldest first."""
+        """Queue a reply to `source`, which `make` builds from the map, and return the replies that fit this turn.
+
+        The oldest replies come first, so the new one may have to wait. It is dropped if the queue is full.
+        """
         if len(self._waiting) < limits.CONNECTIONS_MAX:
             self._waiting[source] = make
         return self._due()
 
     def begin_turn(self) -> list[tuple[bytes, Message]]:
-        """Return the waiting replies that a new turn has room for."""
+        """Reset the count of sent bytes, and remove and return the waiting replies that fit the new turn."""
         self._sent_bytes = 0
         return self._due()
 

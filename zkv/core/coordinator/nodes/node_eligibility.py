@@ -80,7 +80,7 @@ class NodeEligibility:
         return info.node in self._dead and info.state == NodeState.DOWN
 
     def receives(self, node: NodeId) -> bool:
-        """Whether the node accepts new replicas now."""
+        """Whether the node can get a new replica now: it is up and serving, and its protocol is not outdated."""
         info = self.changeset.node(node)
         return info is not None and info.accepts_replicas and node not in self._outdated
 
@@ -105,9 +105,9 @@ class NodeEligibility:
         return None
 
     def pick_target(self, info: ShardDescriptor, taken: Collection[NodeId]) -> NodeInfo | None:
-        """Return a node for one more replica of the shard, outside `taken`.
+        """Return a node for one more replica of the shard, outside its members and `taken`. None: there is none.
 
-        Other zones and less loaded nodes come first.
+        Nodes in unused zones come first, then those with the fewest replicas for their weight.
         """
         members = (*info.membership.voters, *info.membership.learners)
         used = {member.node for member in members} | set(taken)

@@ -11,7 +11,7 @@ RESEND_MS: Final = 500
 
 
 class PolicyPublisher:
-    """The version that each connected node has confirmed, by the routing id of its connection."""
+    """Tracks which version of the access policy each connected node has confirmed, and resends to the rest."""
 
     def __init__(self, liveness: Liveness) -> None:
         self._liveness = liveness
@@ -20,11 +20,11 @@ class PolicyPublisher:
         self._send_at_ms = 0
 
     def confirmed(self, source: bytes, version: int) -> None:
-        """The node at this connection has adopted this version."""
+        """Record that the node at the connection `source` has adopted this version of the policy."""
         self._confirmed[source] = version
 
     def due(self, policy: AccessPolicy) -> list[tuple[bytes, Message]]:
-        """Return what to send now: each new version at once, and repetitions after RESEND_MS."""
+        """Return the policy for each node that has not confirmed it: a new version at once, then every RESEND_MS."""
         now_ms = self._liveness.now_ms
         if policy.version == self._sent_version and now_ms < self._send_at_ms:
             return []

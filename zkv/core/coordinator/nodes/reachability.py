@@ -34,11 +34,11 @@ class Reachability:
         self._check_at_ms = 0
 
     def record(self, report: UnreachablePeers) -> None:
-        """Store the report of a node."""
+        """Store a node's report of the peers that it cannot reach, in place of its previous one."""
         self._reports[report.node] = (self._liveness.now_ms, report)
 
     def clear(self) -> None:
-        """Start or end leadership: forget all reports."""
+        """Forget all reports and which nodes are unreachable, because leadership has begun or ended."""
         self._reports.clear()
         self._liveness.unreachable_since_ms.clear()
 
@@ -61,7 +61,7 @@ class Reachability:
         return describe_unreachable(info.node, info.address, self.reporters_by_node().get(info.node, []))
 
     def update(self, shards_on: Callable[[NodeId], Iterable[ShardDescriptor]]) -> None:
-        """Determine the unreachable nodes.
+        """Drop expired reports and update `Liveness.unreachable_since_ms`, at most every _CHECK_MS.
 
         A node becomes unreachable when all peers that must send to it report it, and stays so until no peer does.
         """

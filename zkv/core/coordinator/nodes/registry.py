@@ -79,7 +79,11 @@ def reject_reason(register: Register, cluster: int) -> str | None:
 
 
 def registered(register: Register, current: NodeInfo | None) -> NodeInfo:
-    """Return the node as it registered, with the settings that an administrator has fixed."""
+    """Return the map's entry for a registering node.
+
+    It keeps what administrators have set in `current`: the administrative state, the replacement, and a fixed weight or
+    zone.
+    """
     reported = NodeInfo(
         register.node, register.address, register.incarnation, NodeState.UP, register.zone, register.weight
     )
@@ -161,7 +165,11 @@ class NodeRegistry:
         return []
 
     def heartbeat(self, source: bytes, alive: NodeHeartbeat) -> Replies:
-        """Handle a heartbeat with reports. A node without a connection must register again."""
+        """Record a heartbeat and its replica reports, and return the acknowledgement.
+
+        A node without a connection is told to register again. The result also refuses a waiting registration for the
+        same id, since this node is alive.
+        """
         was_silent = not self._liveness.is_up(alive.node)
         if not self._liveness.heartbeat_received(source, alive.node, alive.incarnation):
             return [(source, HeartbeatAck(alive.number, known=False))]
@@ -179,7 +187,7 @@ class NodeRegistry:
         return replies
 
     def apply_to(self, changeset: Changeset) -> None:
-        """Write the registered nodes and the current state of each node."""
+        """Write the pending registrations into the changeset, and mark each node as up or down."""
         for _, register in self._pending.values():
             changeset.put_node(registered(register, changeset.node(register.node)))
         for info in changeset.nodes():
@@ -187,7 +195,7 @@ class NodeRegistry:
                 changeset.put_node(structs.replace(info, state=state))
 
     def replies(self) -> Replies:
-        """Return the replies to registered nodes that the map shows by now."""
+        """Accept the pending registrations that the committed map shows by now, and return their replies."""
         replies: Replies = []
         for node, (source, register) in list(self._pending.items()):
             current = self._state.map.nodes.get(node)
@@ -216,7 +224,7 @@ class NodeRegistry:
         return [(source, RegisterRefused(what))]
 
     def _detect_lost_replicas(self, register: Register) -> None:
-        """Record the voters that the node should hold but did not report.
+        """Add to `lost_replicas` the voters that the node should hold but did not report; remove reported ones.
 
         Learners, and replicas of a shard that is being created by a split, may not exist yet.
         """

@@ -81,7 +81,10 @@ class ReplicaReports:
         return has_changes
 
     def _update_one(self, report: ShardReport, shard_map: ShardMap) -> bool:
-        """Store one report. Return whether it is newer than the map."""
+        """Merge a report into the newest known descriptor of its shard. Return whether that is newer than the map.
+
+        A leader's report also goes into `leading`. A shard that the map lacks or is dropping is ignored.
+        """
         shard = report.info.shard
         shown = shard_map.shards.get(shard)
         if shown is None or shown.state == ShardState.DROPPING:
@@ -107,7 +110,10 @@ class ReplicaReports:
         return member.replica in self.by_node.get(member.node, {})
 
     def newer_descriptors(self, shard_map: IndexedMap) -> list[ShardDescriptor]:
-        """Return the descriptors that are newer than in the map."""
+        """Return the map's descriptors that reports have overtaken, with the reported range, members and leader.
+
+        Descriptors that the map has caught up with are forgotten.
+        """
         self._follow(shard_map)
         for shard, replicas in list(self._unknown_shards.items()):
             reports = [report for _, report in self._stored(replicas)]
@@ -142,7 +148,7 @@ class ReplicaReports:
         being_created: Collection[ShardId],
         dropped: Collection[TableId] = (),
     ) -> bool:
-        """Whether there are `orphans` or `removed_members`."""
+        """Whether nodes report replicas that must be deleted: `orphans` or `removed_members`."""
         return any(self.orphans(shard_map, next_shard, being_created, dropped)) or any(self.removed_members(shard_map))
 
     def orphans(
@@ -230,7 +236,7 @@ def _is_superseded(info: ShardDescriptor, shard_map: ShardMap, dropped: Collecti
 
 
 def has_unfinished_changes(state: CoordinatorState, reports: ReplicaReports) -> bool:
-    """Whether the committed state has plans, drops, shards that are not active, or replicas to delete."""
+    """Whether the cluster has plans, drops, inactive shards or replicas to delete, or lacks its first table."""
     if state.closed_tables:
         return True
     if state.operators or state.splits or state.merges or state.map.inactive or state.counters.table == 1:

@@ -47,7 +47,10 @@ class TableSizes:
             known.clear()
 
     def record(self, source: bytes, report: UseReport) -> UseReply:
-        """Count a node's shards. Returns the sums of their tables."""
+        """Store the shard sizes in a node's report, and return the reply with the sums of their tables.
+
+        If the node has another version of the quotas, the sizes are ignored and the reply has the quotas instead.
+        """
         quotas, tables = self._state.quotas, dict[TableId, None]()
         self._confirmed[source] = report.version
         if report.version != quotas.version:
@@ -66,7 +69,10 @@ class TableSizes:
         return reply_type(report.number, None, tuple(map(self._use, tables)))
 
     def map_changed(self, delta: MapDelta) -> None:
-        """Forget the sizes of ranges that the map has no more."""
+        """Forget the sizes of the shards that the delta drops, splits or merges.
+
+        The table's former sum stays as a lower bound until its changed shards have reported.
+        """
         changed = [
             info
             for info in delta.shards
@@ -111,7 +117,7 @@ class TableSizes:
         return tuple([(quota, self._size(table.table) if table is not None else 0) for quota, table in tables])
 
     def statistics(self) -> dict[str, dict[str, dict[str, int | str]]]:
-        """The quotas with a limit, for the status of the coordinator."""
+        """Return the limit, the action when full and the used bytes of each limited table, for the status."""
         rows: dict[str, dict[str, int | str]] = {
             quota.name: {"max_bytes": quota.max_bytes, "when_full": quota.when_full.text, "used_bytes": size}
             for quota, size in self.quotas()
@@ -120,7 +126,10 @@ class TableSizes:
         return {"quotas": rows}
 
     def _has_legacy_nodes(self) -> bool:
-        """Nodes cannot know it: those that share no shard send each other nothing."""
+        """Whether a node may have a protocol from before `features.PAGES_IN_QUOTAS`.
+
+        Nodes cannot know this themselves, because those that share no shard send each other nothing.
+        """
         protocols = [connection.protocol for connection in self._liveness.connections.values()]
         return min([self._state.protocol, *protocols]) < features.PAGES_IN_QUOTAS.since
 

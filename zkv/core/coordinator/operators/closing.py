@@ -54,7 +54,7 @@ class TableClosings:
         self._basis = None
 
     def record(self, message: ClosedShards) -> bool:
-        """Store the reports of a node. Returns whether one of them is new."""
+        """Store a node's reports of closed shards and their commit records. Return whether any of them is new."""
         is_new = not self._without_commits.issuperset(message.without_commits)
         if is_new:
             self._without_commits.update(message.without_commits)
@@ -81,15 +81,18 @@ class TableClosings:
         return [table for table in self._reports if table not in self._state.closed_tables]
 
     def waited_ms(self, table: TableId) -> int:
-        """How long this coordinator has seen one of the `tables` in this step."""
+        """Return how long this coordinator has been waiting for the table's shards to close."""
         return self._liveness.now_ms - self._since_ms[table]
 
     def is_finished(self, table: TableId) -> bool:
-        """Whether the replicas of one of the `tables` may be deleted."""
+        """Whether the drop awaits no more shards of this closing table, so that its replicas may be deleted."""
         return next(self._awaited_of(table), None) is None
 
     def orders(self) -> Iterator[tuple[Member, CloseShard]]:
-        """The orders for the shards that have not reported, each with the replica that must get it."""
+        """Yield a CloseShard command for each shard that has not reported, with the replica that must get it.
+
+        That is the leader. If the shard has lost its majority, it is each remaining voter that may have commit records.
+        """
         shard_map = self._state.map
         for info in filter(self.can_close, chain.from_iterable(map(self._awaited_of, self.tables()))):
             if needs_recovery(shard_map, info):
@@ -103,13 +106,17 @@ class TableClosings:
         return all(protocol >= features.CLOSED_SHARDS.since for protocol in self._protocols(info).values())
 
     def wait_reason(self, table: TableId) -> str:
-        """What one of the `tables` waits for, by shard."""
+        """Return a text that says why the first few awaited shards hold up the table's drop. Empty: none does."""
         awaited = self._awaited_of(table)
         reasons = [self._shard_reason(info) for info in islice(awaited, _NAMED_MAX)]
         return "; ".join(reasons + (["further shards wait too"] if next(awaited, None) else []))
 
     def _awaited_of(self, table: TableId) -> Iterator[ShardDescriptor]:
-        """A shard with a member of protocol 4 cannot be closed. Its replicas are deleted as that release does it."""
+        """Yield the table's shards that the drop still waits for.
+
+        A shard with a member of protocol 4 is left out, because it cannot be closed. Its replicas are deleted as that
+        release does it.
+        """
         for info in self._awaited_by_table()[table].values():
             if not any(0 < protocol < features.CLOSED_SHARDS.since for protocol in self._protocols(info).values()):
                 yield info

@@ -64,7 +64,7 @@ class OrderDispatcher:
         self._sent_ms.clear()
 
     def due(self) -> Iterator[tuple[bytes, NodeCommand]]:
-        """Yield the commands to send now, with the routing id of the node."""
+        """Yield each needed command that was not sent within RETRY_MS, with its node's routing id; note it as sent."""
         now_ms = self._liveness.now_ms
         before, self._sent_ms = self._sent_ms, {}
         for node, order in self._commands():

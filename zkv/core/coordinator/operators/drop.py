@@ -47,7 +47,7 @@ class TableDrops:
         self._basis = None
 
     def record(self, report: ReplicaDeleted) -> None:
-        """A node has deleted a replica."""
+        """Record that a node has deleted a replica of a dropped shard, and whether it reported a row version."""
         info = self.unfinished().get(report.shard)
         if report.replica in self._members:
             self.deleted[report.replica] = isinstance(report, VersionedDeletion) or self.deleted.get(
@@ -57,7 +57,10 @@ class TableDrops:
             del self._unfinished[info.shard]
 
     def unfinished(self) -> Mapping[ShardId, ShardDescriptor]:
-        """The `shards` with a replica that is not reported as deleted. Shards that have left the map are forgotten."""
+        """Return, by id, the shards being dropped that have a replica that is not reported as deleted.
+
+        The reports of shards that have left the map are forgotten.
+        """
         basis = (self._state.map, self._state.map.version)
         if basis != self._basis:
             shards, since = self.shards(), self._minority_since_ms

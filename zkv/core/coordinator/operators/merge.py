@@ -55,7 +55,7 @@ class MergeTimeouts:
         self._since_ms: dict[int, int] = {}
 
     def apply_to(self, changeset: Changeset, now_ms: int) -> None:
-        """Finish the plans with a reported outcome, and abort those older than MERGE_MS_MAX."""
+        """Finish the merge plans that have an outcome or a dropped shard; abandon those older than MERGE_MS_MAX."""
         plans = changeset.merges()
         self._since_ms = {plan.id: self._since_ms.get(plan.id, now_ms) for plan in plans}
         for plan in plans:

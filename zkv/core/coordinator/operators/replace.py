@@ -29,7 +29,7 @@ _replica_of = attrgetter("replica")
 
 
 def update_replace_plans(changeset: Changeset, eligibility: NodeEligibility) -> None:
-    """Advance all plans. Add one for each lost voter and each extra member that no plan covers."""
+    """Advance all replica plans, and add one for each lost voter and each extra member that no plan covers."""
     for plan in changeset.operators():
         _update_plan(changeset, plan, eligibility)
     covered = {member for plan in changeset.operators() for member in plan.old_replicas}
@@ -72,7 +72,7 @@ def _update_plan(changeset: Changeset, plan: ReplacePlan, eligibility: NodeEligi
 
 
 def _is_achieved(plan: ReplacePlan, info: ShardDescriptor, wanted: int) -> bool:
-    """Whether the goal of the plan has been reached without it."""
+    """Whether the plan has nothing left to achieve: no old replica is a voter, or a growing shard has enough."""
     voters = info.membership.voters
     if plan.cause == Cause.GROW:
         return len(voters) >= wanted
@@ -174,7 +174,7 @@ def _is_wanted(plan: ReplacePlan, members: Membership, eligibility: NodeEligibil
 def _other_failed_voter(
     changeset: Changeset, plan: ReplacePlan, members: Membership, eligibility: NodeEligibility
 ) -> tuple[Member, Cause, str] | None:
-    """Return a permanently failed voter that no plan covers, with the cause."""
+    """Return a lost or dead voter of the shard that no plan replaces, with the cause and its text, or None."""
     others = (
         other_plan
         for other_plan in changeset.operators_of(plan.shard)
@@ -191,7 +191,10 @@ def _other_failed_voter(
 
 
 def _cancel_started(plan: ReplacePlan, members: Membership) -> ReplacePlan | None:
-    """Cancel a started plan that is not wanted any more. A promoted replacement of a dead node is kept."""
+    """Return the rollback of a started plan that is not wanted any more, or the plan if it should finish.
+
+    A move for balance finishes, and so does the replacement of a dead node's replica once it is a voter.
+    """
     if plan.cause == Cause.BALANCE or (plan.cause == Cause.DEAD and plan.new_replica in members.voters):
         return plan
     return roll_back(plan, members) or plan
@@ -200,7 +203,10 @@ def _cancel_started(plan: ReplacePlan, members: Membership) -> ReplacePlan | Non
 def _replace_lost_target(
     changeset: Changeset, plan: ReplacePlan, info: ShardDescriptor, eligibility: NodeEligibility
 ) -> ReplacePlan | None:
-    """Replace a lost new replica on the same node or on another one, or roll back."""
+    """Return the plan that follows after its new replica was lost. None: the plan ends.
+
+    A repair gets another new replica, on the same node if that node stays. Other plans are rolled back.
+    """
     if not plan.cause.is_repair:
         return roll_back(plan, info.membership) or plan
     node = changeset.node(plan.new_replica.node)
@@ -212,7 +218,11 @@ def _replace_lost_target(
 def _pick_other_target(
     changeset: Changeset, plan: ReplacePlan, info: ShardDescriptor, eligibility: NodeEligibility, *, started: bool
 ) -> ReplacePlan | None:
-    """Choose another node for the new replica, or roll back."""
+    """Return the plan that follows when its target node is unusable. None: the plan ends.
+
+    A started repair gets another node if there is one, and other started plans are rolled back. A plan that has not
+    started ends, unless it is a repair whose node may still return.
+    """
     if not started:
         # A node that came back empty and failed again gets its replica if it returns within the grace period.
         node = changeset.node(plan.new_replica.node)
@@ -230,7 +240,7 @@ def _pick_other_target(
 
 
 def _replace_voter(changeset: Changeset, info: ShardDescriptor, voter: Member, eligibility: NodeEligibility) -> None:
-    """Replace a voter with a lost disk on its own node, unless the node is leaving.
+    """Add a plan that rebuilds a lost voter on its own node, unless the node is leaving.
 
     For a node that is leaving, `replica_targets` chooses another node.
     """
@@ -256,7 +266,7 @@ def update_creating_shards(
     is_reported: Callable[[Member], bool],
     skipped: int,
 ) -> None:
-    """Update each shard that is being created. See `update_creating_shard`."""
+    """Activate or recreate each CREATING shard that is ready for it. See `update_creating_shard`."""
     for info in shard_map.in_state(ShardState.CREATING):
         current = changeset.shard(info.shard)
         assert current is not None, "a shard that is being created is in the map"

@@ -49,7 +49,10 @@ def update_descriptors(changeset: Changeset, descriptors: Iterable[ShardDescript
 
 
 def update_split_plans(changeset: Changeset, has_reported: Callable[[Member], bool]) -> None:
-    """Renew or finish the split plans. `has_reported`: whether the node of that replica has reported it."""
+    """Finish the split plans whose new replicas all exist or whose shard is gone, and renew outdated ones.
+
+    `has_reported` tells whether the node of a replica has reported it.
+    """
     for plan in changeset.splits():
         parent, child = changeset.shard(plan.shard), changeset.shard(plan.split.shard)
         if parent is None:
@@ -62,7 +65,7 @@ def update_split_plans(changeset: Changeset, has_reported: Callable[[Member], bo
 
 
 def _renew_plan(changeset: Changeset, plan: SplitPlan, parent: ShardDescriptor) -> None:
-    """Replace a split entry that can never apply by a new one, or finish the plan if it is aborted."""
+    """Give an outdated split plan a new entry if the shard can split now, or finish it if it is abandoned."""
     if plan.abandon:
         changeset.finish_split(plan)
     elif can_split(changeset, parent):
@@ -82,6 +85,6 @@ def can_split(changeset: Changeset, info: ShardDescriptor) -> bool:
 
 
 def _entry(changeset: Changeset, info: ShardDescriptor, at: bytes) -> Split:
-    """Return the split entry: a new shard with a new replica beside each voter."""
+    """Return the log entry for a split at `at`, with new ids for a shard and for a replica beside each voter."""
     members = tuple(changeset.new_member_beside(voter) for voter in info.membership.voters)
     return Split(at, info.range_version, info.membership.version, changeset.new_shard(), Membership(1, members))

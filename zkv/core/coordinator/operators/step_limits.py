@@ -77,7 +77,7 @@ def _priority(plan_and_step: tuple[ReplacePlan, ReplaceStep]) -> tuple[bool, boo
 
 
 def _loaded_nodes(plan: ReplacePlan) -> tuple[NodeId, ...]:
-    """Return the nodes that the plan loads. A failed replica causes no load."""
+    """Return the nodes whose limit of plans this plan counts against: target and, except in a repair, source."""
     return (plan.target.node,) if plan.cause.is_repair else (plan.target.node, plan.source.node)
 
 

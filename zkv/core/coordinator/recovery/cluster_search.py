@@ -53,7 +53,7 @@ class _Survivor:
     quotas: Quotas | None = None
 
     def add(self, stored: m.MapAnswer | PolicyAnswer | KnownQuotas) -> None:
-        """The node has sent something that it stores."""
+        """Keep the map, access policy or quotas that the node has sent. A map of another cluster is ignored."""
         if isinstance(stored, PolicyAnswer):
             self.policy = stored.policy
         elif isinstance(stored, KnownQuotas):
@@ -84,11 +84,15 @@ class ClusterSearch:
     _lines: list[str] = field(default_factory=list)
 
     def start(self, now_ms: int) -> None:
-        """This coordinator leads: it waits for registrations from now on."""
+        """Begin the wait for registrations, because this coordinator now leads. An operator's choice is forgotten."""
         self._since_ms, self._look_at_ms, self._chosen = now_ms, 0, 0
 
     def receive(self, source: bytes, message: AdmittedMessage, now_ms: int) -> Replies:
-        """Handle a message to a coordinator without a map."""
+        """Handle a message to a coordinator without a map, and return the replies.
+
+        During the search, it collects what nodes send, and refuses requests that need a map. If `is_over`, it keeps the
+        message for `take_requests`.
+        """
         if self.is_over:
             self._keep(source, message)
             return []
@@ -140,13 +144,16 @@ class ClusterSearch:
         return None
 
     def take_requests(self) -> list[tuple[bytes, AdmittedMessage]]:
-        """There is a map: return the messages that have waited for it."""
+        """Return and forget the messages that have waited for a map, and forget the registered nodes."""
         requests, self._requests = self._requests, []
         self._survivors.clear()
         return requests
 
     def late_replies(self, source: bytes, message: RecoveryMessage, shard_map: ShardMap) -> Replies:
-        """Handle a message about the recovery, now that there is a map."""
+        """Answer a RecoverMap now that there is a map: success if it names this cluster, and otherwise an error.
+
+        The other messages of a recovery get no reply.
+        """
         if not isinstance(message, m.RecoverMap):
             return []
         if message.cluster == shard_map.cluster:
@@ -155,7 +162,7 @@ class ClusterSearch:
         return [(source, m.AdminError(message.id, "NotPossible", what, EFFECT_NONE))]
 
     def problems(self, cluster: int, now_ms: int) -> list[str]:
-        """Return why the map of this cluster cannot be recovered without an operator."""
+        """Return why the map of this cluster cannot be recovered without an operator. Empty: it can."""
         rebuilt = self._rebuild(cluster, now_ms)
         found = [f"nodes of cluster {other:x} have registered, too" for other in self._clusters(now_ms) - {cluster}]
         known, own = rebuilt.map.coordinators, {info.address for info in self.group}

@@ -61,7 +61,7 @@ def rebuild(
 
 
 def is_complete(shards: Sequence[ShardDescriptor]) -> bool:
-    """Whether each key of a table is in exactly one of its shards, given in range order."""
+    """Whether these shards of one table, given in range order, cover all keys without a gap or an overlap."""
     ends = [info.end for info in shards]
     return [info.start for info in shards] == [b"", *ends[:-1]] and ends[-1:] == [b""]
 
@@ -76,7 +76,10 @@ def _newest_descriptors(registers: Iterable[Register]) -> dict[ShardId, ShardDes
 
 
 def _unnamed_tables(reported: Iterable[ShardDescriptor], known: set[TableId]) -> dict[TableId, TableInfo]:
-    """Return a table for each id that no map has: it was created just before the loss, or no map arrived."""
+    """Return a table named `recovered-ID` for each reported table id that is not among the `known` ones.
+
+    Such a table was created just before the loss, or no node's map has arrived.
+    """
     tables: dict[TableId, TableInfo] = {}
     for info in reported:
         if info.table not in known:
@@ -88,7 +91,7 @@ def _unnamed_tables(reported: Iterable[ShardDescriptor], known: set[TableId]) ->
 
 
 def _without_overlaps(shards: Iterable[ShardDescriptor]) -> list[ShardDescriptor]:
-    """Return the shards of the latest range versions: others were split or merged since."""
+    """Return the shards without those that overlap one of a later range version, and so were split or merged."""
     kept: list[ShardDescriptor] = []
     for info in sorted(shards, key=lambda info: -info.range_version):
         if not any(info.table == other.table and have_common_keys(info, other) for other in kept):

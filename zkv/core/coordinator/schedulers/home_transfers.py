@@ -25,7 +25,7 @@ _RETRY_MS_MAX: Final = 600_000
 
 
 class HomeTransfers:
-    """Works in rounds: each round orders the transfers to a home that the previous round has found."""
+    """Orders leader transfers to the homes in rounds: a round orders those that the previous one has found."""
 
     def __init__(self, liveness: Liveness) -> None:
         self._liveness = liveness
@@ -37,13 +37,16 @@ class HomeTransfers:
         self._retries: dict[ShardId, tuple[NodeId, int, int]] = {}  # the last target, the next time, the last pause
 
     def is_due(self, homes: Homes) -> bool:
-        """Whether `orders` has work."""
+        """Whether `orders` must be called: the homes have changed, or there are homes and a round is due."""
         return homes is not self._homes or (bool(homes) and self._liveness.now_ms >= self._next_ms)
 
     def orders(
         self, shard_map: IndexedMap, homes: Homes, staying: Collection[ShardId]
     ) -> list[tuple[NodeId, TransferLeader]]:
-        """Return the next transfer commands, each with the node of the current leader."""
+        """Run one round: return its transfer commands, each with the leader's node, and search for further ones.
+
+        The shards in `staying` keep their leaders.
+        """
         if homes is not self._homes:
             self._homes, self._version, self._found, self._search.steps = homes, -1, [], None
             self._retries = {shard: retry for shard, retry in self._retries.items() if retry[0] in homes}

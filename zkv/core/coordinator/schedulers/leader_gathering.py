@@ -95,7 +95,7 @@ class Gathering:
         self._machines.clear()
 
     def record(self, report: CpuReport, now_ms: int) -> None:
-        """Take the report of a node."""
+        """Store the CPU report of a node. If a home says that it cannot lead, the next `update` decides at once."""
         self._reports.pop(report.node, None)
         if report.node in self._state.map.nodes:
             self._reports[report.node] = (now_ms, report)
@@ -110,7 +110,10 @@ class Gathering:
             machine.home, self._next_ms = None, 0
 
     def update(self, now_ms: int) -> None:
-        """Decide, every EVERY_MS. The work grows with the nodes, not with the shards."""
+        """Decide, every EVERY_MS, on which machines leaders gather, and replace `homes` if that has changed.
+
+        The work grows with the nodes, not with the shards.
+        """
         if now_ms < self._next_ms:
             return
         passed_ms = min(now_ms - self._updated_ms, 2 * EVERY_MS)
@@ -146,7 +149,10 @@ class Gathering:
         return [one for one in reports if one.node in nodes and nodes[one.node].accepts_replicas]
 
     def _home(self, present: NodeId | None, reports: list[CpuReport]) -> NodeId | None:
-        """Keep the home while it can lead. Otherwise choose the node that needs the fewest transfers."""
+        """Return the home of a machine: `present` while it can lead, or else the able node with most leaders.
+
+        None: no node of the machine can lead.
+        """
         led = self._state.map.leader_counts
         able = [(one.node == present, led[one.node], one.requests, one.node) for one in reports if one.can_lead]
         return max(able)[-1] if able else None

@@ -54,11 +54,11 @@ class LeaderScheduler:
         self._basis, self._search.steps = (), None
 
     def pin(self, shard: ShardId, now_ms: int) -> None:
-        """Balance without this shard for PIN_MS, because an administrator has chosen its leader."""
+        """Leave the shard's leader where it is for PIN_MS, because an administrator has chosen it."""
         self._paused_until_ms[shard] = self._pinned_until_ms[shard] = now_ms + PIN_MS
 
     def pinned(self, now_ms: int) -> set[ShardId]:
-        """Return the shards with a leader that an administrator has chosen."""
+        """Return the shards whose leader an administrator has chosen within the last PIN_MS."""
         self._pinned_until_ms = {shard: end for shard, end in self._pinned_until_ms.items() if now_ms < end}
         return set(self._pinned_until_ms)
 
@@ -154,9 +154,10 @@ def _transfers_by_count(shard_map: ShardMap, by_requests: Collection[ShardId], h
 
 
 def excess_leaders(shard_map: ShardMap, by_requests: Collection[ShardId] = ()) -> Steps[dict[NodeId, float] | None]:
-    """Return how many leaders each node has above its fair share. None: an active shard has no leader yet.
+    """Return how many leaders each node has above its fair share, among the shards balanced by count.
 
-    Shards without a live majority cannot have a leader and are ignored.
+    None: an active shard has no leader yet, or one on a node that accepts no replicas. Shards without a live majority
+    cannot have a leader and are ignored.
     """
     weights = {node.node: node.weight for node in shard_map.nodes.values() if node.accepts_replicas}
     holders: set[NodeId] = set()
@@ -185,7 +186,10 @@ def _balanced_by_count(shard_map: ShardMap, by_requests: Collection[ShardId]) ->
 def _next_transfer(
     shard_map: ShardMap, busy: Collection[ShardId], transfers: "deque[ReplicaMove]", homes: Homes
 ) -> tuple[NodeId, TransferLeader] | None:
-    """Return the first transfer that is still valid. It is removed, and so are all before it."""
+    """Return the first valid transfer of the queue as a command, with the leader's node. None: there is none.
+
+    It is removed from `transfers`, and so are all before it.
+    """
     while transfers:
         transfer = transfers.popleft()
         info = shard_map.shards.get(transfer.shard)

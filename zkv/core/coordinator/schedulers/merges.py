@@ -55,7 +55,10 @@ class MergeScheduler:
         self._ready = []
 
     def check(self, state: CoordinatorState, sizes: Mapping[ShardId, ShardStats], now_ms: int) -> bool:
-        """Update the pairs every CHECK_MS. Return whether a merge should start."""
+        """Search for small and idle neighbours every CHECK_MS, over several calls in a large cluster.
+
+        Return True if a search has just ended, a pair has been idle for `cold_ms`, and no merge is running.
+        """
         if self._search.steps is None and now_ms >= self._check_at_ms:
             self._check_at_ms = now_ms + CHECK_MS
             self._search.steps = _cold_pairs(state, sizes)
@@ -68,7 +71,7 @@ class MergeScheduler:
         return bool(self._ready) and not state.merges
 
     def schedule(self, changeset: Changeset, map_version: int, is_excluded: Callable[[ShardId], bool]) -> None:
-        """Plan one merge, unless another one is running."""
+        """Plan the merge of one pair that the last `check` has found ready, unless a merge is running."""
         ready, self._ready = self._ready, []
         for left, right in takewhile(lambda _: not changeset.merges(), ready):
             left_info, right_info = changeset.shard(left), changeset.shard(right)

@@ -31,11 +31,10 @@ class NodeSplits:
         self._wanted = []
 
     def find(self, eligibility: NodeEligibility, is_excluded: Callable[[ShardId], bool]) -> set[int]:
-        """Find the shards to halve.
+        """Find the hash shards with too many slots, and keep them for `schedule`.
 
-        Return all shards of their tables, which are not balanced until these splits are done.
-
-        A shard that cannot split now does not count, so it keeps no other shard from moving.
+        Return all shards of their tables, which are not balanced until these splits are done. A shard that cannot split
+        now does not count, so it keeps no other shard from moving.
         """
         changeset, index, waiting = eligibility.changeset, self._index, set[int]()
         nodes, self._wanted = serving_nodes(changeset.nodes()), []
@@ -54,7 +53,7 @@ class NodeSplits:
         return waiting
 
     def schedule(self, changeset: Changeset, is_excluded: Callable[[ShardId], bool]) -> None:
-        """Plan the next splits, up to CONCURRENT_MAX."""
+        """Plan to halve the shards from the last `find`, with at most CONCURRENT_MAX such splits at a time."""
         plans = changeset.splits() if self._wanted else []
         busy = {shard for plan in plans for shard in (plan.shard, plan.split.shard)}
         room = CONCURRENT_MAX - sum(plan.why == _WHY and not plan.is_applied for plan in plans)
@@ -68,7 +67,7 @@ class NodeSplits:
 
 
 def _is_ready(info: ShardDescriptor, eligibility: NodeEligibility) -> bool:
-    """Whether a split can finish: it waits until each voter has applied it."""
+    """Whether the shard can split and all its voters are up. A split waits until each voter has applied it."""
     voters = info.membership.voters
     return can_split(eligibility.changeset, info) and all(
         eligibility.is_up(one.node) and not eligibility.is_lost(one) for one in voters

@@ -85,7 +85,7 @@ class RangeBalanceScheduler:
         self.leader_transfers = deque(queued for queued in self.leader_transfers if queued.shard != shard)
 
     def is_due(self, now_ms: int) -> bool:
-        """Whether a decision is due. Without any statistics there is none."""
+        """Whether a balancing decision is in progress, or its time has come and statistics have arrived."""
         return self._deciding.steps is not None or (now_ms >= self._next_ms and bool(self._loads.averages))
 
     def schedule(
@@ -97,9 +97,10 @@ class RangeBalanceScheduler:
         *,
         may_plan: bool,
     ) -> None:
-        """Plan the wanted moves if a decision is due.
+        """Advance the balancing decision if one is due. At its end, plan its moves and queue its leader transfers.
 
-        `may_plan`: all nodes that stay are up, and no repair is running.
+        `may_plan` says that all nodes that stay are up, and no repair is running. Otherwise the decision and the queued
+        transfers are dropped.
         """
         self._now_ms = now_ms
         if not self.is_due(now_ms):
@@ -280,5 +281,5 @@ def _add_plan(changeset: Changeset, move: ReplicaMove) -> None:
 
 
 def _voter(info: ShardDescriptor, move: ReplicaMove) -> Member:
-    """Return the replica to move."""
+    """Return the shard's voter on the source node of the move."""
     return next(voter for voter in info.membership.voters if voter.node == move.source)

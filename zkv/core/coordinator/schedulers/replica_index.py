@@ -30,7 +30,10 @@ class ReplicaIndex:
         self._pending: list[ShardId] = []  # taken from a changeset that may never be committed
 
     def update(self, changeset: Changeset) -> bool:
-        """Take the changes of the shards, at most SHARDS_PER_TURN. Return whether the index is complete."""
+        """Update the index to the changeset's shards, with at most SHARDS_PER_TURN committed changes in a call.
+
+        Return False if changes remain for the next call.
+        """
         changes, pending = self._cursor.advance(changeset.committed), changeset.changed_shards()
         if changes is None:
             self._outdated.update(dict.fromkeys([*self.shards, *changeset.committed.shards]))

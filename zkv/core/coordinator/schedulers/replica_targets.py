@@ -78,7 +78,7 @@ class _Planner:
             self._affected.setdefault(index.shards[shard].table, set()).add(shard)
 
     def moves_of(self, table: TableInfo, pinned: Collection[int]) -> list[Move]:
-        """Return the moves of one table."""
+        """Return the replica moves of one table. No replica of a `pinned` shard moves for a fair share."""
         loads, affected = self._index.tables.get(table.table), self._affected.get(table.table, set())
         is_balanced = self._balance and table.partitioner == Partitioner.HASH and self._moves_left > 0
         if loads is None or not (affected or is_balanced):
@@ -173,7 +173,10 @@ def _moves_in(
     wanted: tuple[NodeId, ...],
     eligibility: NodeEligibility,
 ) -> list[Move]:
-    """Return the moves within one shard, most urgent first. They run one by one."""
+    """Return the moves that bring one shard's replicas to the `wanted` nodes, most urgent first.
+
+    `causes` has the replicas that must leave, with the reasons. The moves run one by one.
+    """
     occupied = {member.node for member in planned.members}
     targets = [node for node in wanted if node not in occupied]
     leaving = [member for member in planned.members if member in causes or member.node not in wanted]

@@ -60,7 +60,7 @@ class ReplicaScheduler:
         self.range_balance = RangeBalanceScheduler()  # balances range tables
 
     def clear(self) -> None:
-        """Start or end leadership: forget all state."""
+        """Forget dead nodes, exclusions, pins, computed moves and statistics, because leadership begins."""
         self.dead = frozenset()
         self._nodes.clear()
         self._silent_since_ms.clear()
@@ -72,7 +72,10 @@ class ReplicaScheduler:
         self.range_balance.begin(self._liveness.now_ms)
 
     def update_nodes(self, nodes: dict[NodeId, NodeInfo], grace_ms: int) -> bool:
-        """Update the node states. Return whether time or a node change requires a new decision."""
+        """Update `dead` and `is_stable` from the map's nodes, and end the exclusions and pins that have expired.
+
+        Return whether a new decision is needed: one of these has changed, or a delayed or periodic decision is due.
+        """
         now_ms = self._liveness.now_ms
         if nodes != self._nodes:
             self._nodes = dict(nodes)
@@ -135,7 +138,7 @@ class ReplicaScheduler:
         return self._planned_moves[1]
 
     def preview(self, new_eligibility: Callable[[], NodeEligibility], *, balance: bool) -> Steps[list[Move]]:
-        """Return the moves for a changeset that will not be committed."""
+        """Return the moves that the changeset of `new_eligibility()` would need, without planning them."""
         while not self._index.update((eligibility := new_eligibility()).changeset):
             yield limits.SHARDS_PER_TURN
         moves = wanted_moves(self._index, eligibility, balance=balance)
@@ -182,7 +185,7 @@ class ReplicaScheduler:
         self._excluded_until_ms.update(dict.fromkeys(shards, until_ms))
 
     def pin(self, shard: ShardId) -> None:
-        """Balance without this shard for PIN_MS, because an administrator has moved one of its replicas."""
+        """Move no replica of this shard for balance for PIN_MS, because an administrator has moved one."""
         self._pinned_until_ms[shard] = self._liveness.now_ms + PIN_MS
         self.range_balance.moved(shard, self._liveness.now_ms)
 

@@ -14,7 +14,7 @@ _WHY = "requested by an administrator"
 
 
 def voter_on(info: ShardDescriptor | None, node: NodeId) -> Member | None:
-    """Return the shard's voter on the node."""
+    """Return the shard's voter on the node. None: it has none there, or `info` is None."""
     voters = info.membership.voters if info is not None else ()
     return next((voter for voter in voters if voter.node == node), None)
 
@@ -25,7 +25,7 @@ def has_moved(info: ShardDescriptor | None, request: MoveReplica) -> bool:
 
 
 def is_planned(changeset: Changeset, request: MoveReplica) -> bool:
-    """Whether an operator carries out the move."""
+    """Whether the changeset has a plan for this move that is not being rolled back."""
     return any(
         (plan.source.node, plan.target.node, plan.rolling_back) == (request.source, request.target, False)
         for plan in changeset.operators_of(request.shard)
@@ -70,7 +70,7 @@ def leadership_reject_reason(eligibility: NodeEligibility, request: MoveLeadersh
 
 
 def _source_reason(eligibility: NodeEligibility, info: ShardDescriptor, node: NodeId) -> str:
-    """Return why the node has no replica of the shard that can move or lead."""
+    """Return the refusal if the node does not exist or has no voter of the shard. Empty: it has one."""
     if eligibility.changeset.node(node) is None:
         return f"there is no node {node}"
     if voter_on(info, node) is None:
@@ -93,7 +93,7 @@ def _target_reason(eligibility: NodeEligibility, name: NodeId) -> str:
 
 
 def _busy_reason(changeset: Changeset, info: ShardDescriptor) -> str:
-    """Return which other change of the shard is in progress."""
+    """Return the refusal if the shard is being created, dropped, moved, split or merged. Empty: it is not."""
     if info.state != ShardState.ACTIVE:
         return f"shard {info.shard} is being {'created' if info.state == ShardState.CREATING else 'dropped'}"
     operators = [plan.id for plan in changeset.operators_of(info.shard)]
@@ -105,7 +105,10 @@ def _busy_reason(changeset: Changeset, info: ShardDescriptor) -> str:
 
 
 def _voters_reason(eligibility: NodeEligibility, info: ShardDescriptor) -> str:
-    """Return which replica is missing. A move needs all of them, because it removes a healthy one."""
+    """Return the refusal if a voter of the shard is down or lost. Empty: all are up.
+
+    A move needs all voters, because it removes a healthy one.
+    """
     voters = info.membership.voters
     missing = [voter.node for voter in voters if not eligibility.is_up(voter.node) or _is_failed(eligibility, voter)]
     return f"the replica of shard {info.shard} on {missing[0]} is down: a move needs all of them" if missing else ""
@@ -122,6 +125,6 @@ def _zone_reason(eligibility: NodeEligibility, info: ShardDescriptor, request: M
 
 
 def _is_failed(eligibility: NodeEligibility, voter: Member) -> bool:
-    """Whether a repair replaces the replica."""
+    """Whether the voter is lost, or its node was removed or declared dead, so that it needs a repair."""
     removal = eligibility.removal_cause(voter)
     return removal is not None and removal.cause.is_repair

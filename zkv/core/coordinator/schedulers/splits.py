@@ -76,7 +76,10 @@ class SplitScheduler:
     def record_stats(
         self, sizes: Iterable[ShardStats], state: CoordinatorState, now_ms: int, too_fast: Collection[ShardId] = ()
     ) -> bool:
-        """Record statistics of shard leaders. Return whether a split may be necessary."""
+        """Record the sizes and request rates that shard leaders report. Return whether a split may be necessary.
+
+        `too_fast` has the shards that are written faster than they can be copied.
+        """
         self._follow(state)
         received = {
             size.shard: size for size in sizes if size.shard in state.map.shards and not self._is_outdated(size)
@@ -109,7 +112,10 @@ class SplitScheduler:
         return bool(large or fast or spreading) or is_hot
 
     def schedule(self, changeset: Changeset, is_excluded: Callable[[ShardId], bool]) -> None:
-        """Plan splits by size, largest first, then by load, up to CONCURRENT_SPLITS_MAX."""
+        """Plan splits by size, largest first, then by load, up to CONCURRENT_SPLITS_MAX.
+
+        It also rolls back moves for balance that keep an overgrown shard from splitting.
+        """
         for shard in sorted(self._large):
             if self.latest[shard].bytes > OVERGROWN * self._split_size and not is_excluded(shard):
                 _undo_balancing(changeset, self.latest[shard])
@@ -188,7 +194,7 @@ class SplitScheduler:
         return {"large": self._large, "asked": self._asked_sum}, {"large": large, "asked": asked}
 
     def _follow(self, state: CoordinatorState) -> None:
-        """Forget the shards that have left the map."""
+        """Forget the shards that have left the map, and adapt the split size to the map and the thresholds."""
         changes = self._cursor.advance(state.map)
         for shard in list(self.latest) if changes is None else [shard for shard, _ in changes]:
             if shard not in state.map.shards:
@@ -223,7 +229,10 @@ class SplitScheduler:
         return last is not None and last.range_version > size.range_version
 
     def _is_hot(self, size: ShardStats, hot_ms: int) -> bool:
-        """Whether all reports for `hot_ms` were above the threshold. Missing reports do not count."""
+        """Whether the shard has a split key, and its reports have been above the hot threshold for `hot_ms`.
+
+        The time since the last report does not count.
+        """
         version, first_ms, last_ms = self._hot.get(size.shard, (-1, 0, 0))
         return version == size.range_version and last_ms - first_ms >= hot_ms and bool(size.load_split_key)
 

@@ -125,7 +125,10 @@ class Changeset:
         return counts
 
     def has_room(self, more_bytes: int = 0) -> bool:
-        """Whether the map can hold more shards, beside those of planned splits. It must fit into one frame."""
+        """Whether the map stays below MAP_BYTES_MAX with its new shards, its planned splits and `more_bytes`.
+
+        The map must fit into one frame.
+        """
         committed = self._state.map
         added = sum(encoded_bytes(info) for shard, info in self._shards.items() if shard not in committed.shards)
         planned = sum(2 * len(plan.split.at) + limits.SHARD_MAP_BYTES for plan in self.splits() if not plan.is_applied)
@@ -216,7 +219,7 @@ class Changeset:
             self._plans_by_shard.setdefault(plan.shard, set()).add(plan.id)
 
     def finish(self, plan: ReplacePlan) -> None:
-        """Remove a finished replica plan."""
+        """Remove a replica plan that is done or cancelled."""
         self._finished[plan.id] = None
 
     def put_split(self, plan: SplitPlan) -> None:
@@ -296,7 +299,7 @@ class Changeset:
         self._quotas = Quotas(self._state.map.version + 1, tables) if tables != self._state.quotas.tables else None
 
     def finish_split(self, plan: SplitPlan) -> None:
-        """Remove a finished split plan."""
+        """Remove a split plan that is done or cancelled."""
         self._finished_splits[plan.id] = None
 
     def add_table(self, table: TableInfo, settings: TableSettings) -> None:
@@ -327,12 +330,12 @@ class Changeset:
         self._forgotten[table] = None
 
     def new_table(self) -> TableId:
-        """Return a new table id."""
+        """Allocate and return a table id. The table itself is added by `add_table`."""
         self._next_table += 1
         return TableId(self._next_table - 1)
 
     def new_shard(self) -> ShardId:
-        """Return a new shard id."""
+        """Allocate and return a shard id. The shard itself is added by `put_shard`."""
         self._next_shard += 1
         return ShardId(self._next_shard - 1)
 

@@ -70,7 +70,10 @@ class IndexedMap(ShardMap):
         return [self.shards[shard] for shard in sorted(shards) if shard in self.shards]
 
     def changes_since(self, version: int) -> list[Change] | None:
-        """Return the shards that were added, changed or dropped after that version. None: it is too old."""
+        """Return each shard that was added, changed or dropped after that version, with its former descriptor.
+
+        None: the journal of the last deltas does not cover that version.
+        """
         count = self.version - version
         if not 0 <= count <= len(self._journal):
             return None
@@ -170,7 +173,10 @@ class MapCursor:
         self._version = 0
 
     def advance(self, shard_map: IndexedMap) -> list[Change] | None:
-        """Return the changes since the last call. None: any shard may have changed."""
+        """Return the shards that have changed since the last call, each with its former descriptor.
+
+        None: any shard may have changed, because this is the first call for the map, or the last one is too long ago.
+        """
         changes = shard_map.changes_since(self._version) if shard_map is self._map else None
         self._map, self._version = shard_map, shard_map.version
         return changes

@@ -157,7 +157,10 @@ def roll_back(plan: ReplacePlan, membership: Membership) -> ReplacePlan | None:
 
 
 def retarget(plan: ReplacePlan, failed: Member, cause: Cause, why: str) -> ReplacePlan:
-    """Return the plan with its new replica replacing another voter, which has failed meanwhile."""
+    """Return the plan changed so that the replica that it adds replaces the `failed` voter instead.
+
+    A rollback ends by this.
+    """
     return structs.replace(
         plan, old_replicas=(failed,), new_replica=plan.target, cause=cause, why=why, rolling_back=False
     )

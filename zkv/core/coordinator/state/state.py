@@ -139,7 +139,7 @@ class MapCommand(Message, frozen=True, gc=False):
     closed_tables: tuple[TableId, ...] | None = None
 
     def bounds(self) -> dict[str, int]:
-        """Return the changed thresholds by name."""
+        """Return the thresholds of splits and merges that this command changes, by name."""
         found = {name: getattr(self, name) for name in _BOUNDS.values()}
         return {name: value for name, value in found.items() if value is not None}
 
@@ -300,7 +300,7 @@ class CoordinatorState:
         return delta.version == self.map.version + 1 and delta.incarnation == self.map.incarnation
 
     def apply(self, command: MapCommand) -> bool:
-        """Apply the command. Return False, without any change, if it does not follow."""
+        """Apply the command and return True, or return False without a change if `follows` rejects it."""
         if not self.follows(command):
             return False
         if self.map.version == 0:
@@ -354,7 +354,7 @@ class CoordinatorState:
         return {settings.table for settings in self.settings.values() if settings.dropped}
 
     def _publish_addresses(self) -> None:
-        """Write the coordinators' addresses to the map."""
+        """Copy the addresses of the wanted coordinators into the map, if the state has any."""
         if self.coordinators:
             self.map.coordinators = tuple(info.address for info in self.coordinators.values())
             self.map.publishers = tuple(info.publish for info in self.coordinators.values())

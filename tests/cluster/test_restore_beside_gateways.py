@@ -26,7 +26,7 @@ from zkv.core.shardmap.messages import Partitioner
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.keys import CATALOGUE_LEASES
 from zkv.documents.store.operations.housekeeping import collect_garbage
-from zkv.documents.store.spreading.cuts import cut_collection
+from zkv.documents.store.spreading.cut_requests import cut_collection
 from zkv.gateway.redis.engine.sweeper import Sweeper
 from zkv.testing import Cluster
 

@@ -11,7 +11,7 @@ FAULTS = (
         "a transaction sees two moments of a sharded collection",
         (
             Edit(
-                "zkv/documents/store/transactions/read_checks.py",
+                "zkv/documents/store/transactions/conflict_checks.py",
                 "    if kind_of(key) == UNIQUE_ENTRY and len(key_group) > COLLECTION_ID_BYTES:\n",
                 "    if False:\n",
             ),

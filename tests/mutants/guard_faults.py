@@ -25,7 +25,7 @@ FAULTS = (
         "63",
         "an index that was dropped meanwhile is reported as damaged",
         Edit(
-            _STORE + "index_builds/integrity.py",
+            _STORE + "index_builds/validate_command.py",
             "(later.id, later.versions) == (collection.id, collection.versions)",
             "True",
         ),
@@ -81,7 +81,9 @@ FAULTS = (
         "45",
         "a rename lets a user read the earlier changes of a collection",
         Edit(
-            _STORE + "change_streams/proven_names.py", "if span.start <= version < span.end)", "if version < span.end)"
+            _STORE + "change_streams/rights_after_rename.py",
+            "if span.start <= version < span.end)",
+            "if version < span.end)",
         ),
         _TEST_OPENING,
     ),

@@ -7,7 +7,7 @@ import pytest
 
 from tests.sim.traces import traces_in_another_process
 from zkv.documents.store.transactions.repetitions import RepeatedAttempt
-from zkv.documents.store.writing.contention import Contention
+from zkv.documents.store.writing.reservation_after_conflicts import Contention
 from zkv.gateway.redis.cluster.cluster_rows import ClusterRows
 from zkv.lab.loads.kinds import LOADS
 from zkv.lab.sim.plan import Plan

@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from bson import ObjectId
 
-from zkv.documents.spilling.files import Disk
+from zkv.documents.spilling.temporary_files import Disk
 
 
 class Environment(NamedTuple):

@@ -21,7 +21,7 @@ from tests.documents.store.stepping import (
     restore,
 )
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store.catalogue.index_libraries import _numbers
+from zkv.documents.store.catalogue.index_library_versions import _numbers
 from zkv.documents.store.layout.collection import Index, Namespace
 from zkv.documents.store.layout.keys import GATEWAY_MARK, GATEWAY_MEMBERS, GATEWAY_ROUTERS
 from zkv.documents.store.planning.min_max import Bounds

@@ -11,7 +11,7 @@ from zkv.core.client.request import Request
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.keys import DOCUMENT, ENTRY, NUMBER, ORDER, PIECE, UNIQUE_ENTRY, kind_of
-from zkv.documents.store.reading.matches import Query
+from zkv.documents.store.reading.query_execution import Query
 
 
 def capped(**options: Any) -> Shop:

@@ -11,7 +11,7 @@ from tests.documents.store.cut_memory import CutMemory
 from tests.documents.store.shop import USERS, Shop
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.change_streams.stream import ChangeStream
-from zkv.documents.store.changes.clock import timestamp_of
+from zkv.documents.store.changes.cluster_time import timestamp_of
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Namespace

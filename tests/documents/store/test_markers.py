@@ -16,7 +16,7 @@ from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.retryable_writes import RetryId
-from zkv.documents.store.transactions import read_checks
+from zkv.documents.store.transactions import conflict_checks
 from zkv.documents.store.transactions.transaction import DocumentTransaction
 
 BARBARA = {"_id": "barbara"}  # in the last of the 16 buckets
@@ -103,7 +103,7 @@ def test_duplicate_in_a_unique_index_agrees_with_the_document(monkeypatch: pytes
 
 def test_more_gaps_than_one_batch_has_are_checked_at_one_moment(monkeypatch: pytest.MonkeyPatch) -> None:
     """One of two documents exists at each moment. It is always the one that the next request does not ask for."""
-    monkeypatch.setattr(read_checks, "BATCH_OPERATIONS_MAX", 1)
+    monkeypatch.setattr(conflict_checks, "BATCH_OPERATIONS_MAX", 1)
     shop = Shop()
     shop.insert({"_id": 1})
 

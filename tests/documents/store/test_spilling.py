@@ -16,7 +16,7 @@ from zkv.documents import limits
 from zkv.documents.environment import Environment
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import held_bytes
-from zkv.documents.spilling.files import File
+from zkv.documents.spilling.temporary_files import File
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.layout.collection import Namespace
 from zkv.net import machine

@@ -9,7 +9,7 @@ from tests.documents.store.change_streams import all_events, events, kinds, watc
 from tests.documents.store.cut_memory import CutMemory
 from tests.documents.store.shop import USERS, Shop
 from tests.documents.store.stepping import all_of
-from zkv.documents.store.changes.clock import timestamp_of
+from zkv.documents.store.changes.cluster_time import timestamp_of
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.keys import bucket_prefixes, name_key
 from zkv.lab.loads.mongo_mirror import apply_event

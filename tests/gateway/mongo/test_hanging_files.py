@@ -14,7 +14,7 @@ from tests.gateway.mongo.deletions import wait_for_deletions
 from tests.gateway.mongo.secured import Secured, frame
 from zkv.client.async_metering import run_metered
 from zkv.documents.errors import Code
-from zkv.documents.spilling.files import SpillFile
+from zkv.documents.spilling.temporary_files import SpillFile
 from zkv.documents.store.layout.parallel import at_once
 from zkv.errors import Timeout
 from zkv.gateway import threaded_files

@@ -19,7 +19,7 @@ from zkv.core.shard.changefeed.records import position_after, position_of
 from zkv.documents.errors import Code
 from zkv.documents.store.catalogue import catalogue
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken, parse_token
-from zkv.documents.store.changes.succession import watch_row
+from zkv.documents.store.changes.reused_names import watch_row
 from zkv.documents.store.layout.collection import decode_name_row
 from zkv.documents.store.layout.keys import CATALOGUE_CHECKPOINTS, CATALOGUE_NAMES, name_key
 

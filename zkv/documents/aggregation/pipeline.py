@@ -22,8 +22,8 @@ from zkv.documents.environment import Environment
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions import Variables, define_variables, variables_of
 from zkv.documents.meter import each
-from zkv.documents.scalars.depth import check_depth
-from zkv.documents.spilling.files import Disk
+from zkv.documents.scalars.nesting_depth import check_depth
+from zkv.documents.spilling.temporary_files import Disk
 from zkv.documents.text.scores import scored_stages
 
 STAGES: Final[dict[str, Callable[[Any, Scope], Stage]]] = {

@@ -21,7 +21,7 @@ from zkv.documents.scalars.sizes import (
     VALUE_BYTES,
     size_of,
 )
-from zkv.documents.spilling.files import Disk
+from zkv.documents.spilling.temporary_files import Disk
 from zkv.limits import WORK_BYTES_MAX
 
 # The stages of MongoDB. Those without an implementation are refused as not supported, all other names as unknown.

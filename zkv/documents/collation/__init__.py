@@ -1,8 +1,8 @@
 """Collations: comparing strings by the rules of a language instead of by bytes, for example ignoring case.
 
 A collation maps each string to a key whose code points compare in the wanted order. To fold a value is to replace its
-strings by their keys (`folding`). Common locales get their keys from `keys`, `table` and `tailorings`, and all others
-from `icu`. `scopes` makes a collation current for a query. Begin with `options`, which parses a collation.
+strings by their keys (`folding`). Common locales get their keys from `keys`, `table` and `built_in_locales`, and all
+others from `icu`. `scopes` makes a collation current for a query. Begin with `options`, which parses a collation.
 """
 
 from zkv.documents.collation.filters import fold_filter

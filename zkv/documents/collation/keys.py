@@ -11,9 +11,9 @@ from functools import cache, partial
 from typing import Final
 
 from zkv.documents import limits
+from zkv.documents.collation.built_in_locales import tailored
 from zkv.documents.collation.options import Collation
 from zkv.documents.collation.table import COMMON, SEPARATOR, root_table
-from zkv.documents.collation.tailorings import tailored
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import ordered, tick
 from zkv.documents.values.translations import Translation

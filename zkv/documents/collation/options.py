@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
 from zkv.documents.collation import icu
-from zkv.documents.collation.tailorings import ROOT, order_of
+from zkv.documents.collation.built_in_locales import ROOT, order_of
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.scalars.types import shown, type_name
 

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from zkv.documents.geo.points import InvalidGeometry, Point, is_on_sphere, is_pair, on_sphere, pair_of
-from zkv.documents.geo.s2_limits import QueryVertices
+from zkv.documents.geo.shape_limits import QueryVertices
 from zkv.documents.geo.sphere import Line, Part, Polygon, Shape, Spot
 from zkv.documents.meter import each
 from zkv.documents.scalars.types import type_name

@@ -7,7 +7,7 @@ from typing import Any, Final
 from zkv.documents import limits
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.geo.points import InvalidGeometry, Point, angle
-from zkv.documents.geo.s2_limits import Crowds, QueryVertices, crowds_of, has_too_many_pairs, too_complex
+from zkv.documents.geo.shape_limits import Crowds, QueryVertices, crowds_of, has_too_many_pairs, too_complex
 from zkv.documents.meter import each, tick, ticking
 
 _SAME_RADIANS = 1e-9  # points within 6 mm intersect, about as those in one of S2's smallest cells

@@ -4,8 +4,8 @@ import re
 
 from zkv.documents import limits
 from zkv.documents.meter import tick
+from zkv.documents.regex.backtracking_cost import ANY_CHARACTER
 from zkv.documents.regex.character_sets import SETS, escaped_character, escaped_set, invalid, parse_class, unsupported
-from zkv.documents.regex.cost import ANY_CHARACTER
 from zkv.documents.regex.nodes import (
     Assertion,
     Backtracking,

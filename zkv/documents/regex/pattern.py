@@ -13,8 +13,8 @@ from zkv.documents import limits
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import CURRENT, each, tick, ticking
 from zkv.documents.regex.automaton import Automaton, IrregularError
+from zkv.documents.regex.backtracking_cost import cost_of, length_of, repeated_sets, required_text
 from zkv.documents.regex.character_sets import invalid
-from zkv.documents.regex.cost import cost_of, length_of, repeated_sets, required_text
 from zkv.documents.regex.nodes import Assertion, Node, Sequence, python_source
 from zkv.documents.regex.parser import parse
 

@@ -11,7 +11,7 @@ from zkv.documents import limits
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import Hold, each, ordered, tick
 from zkv.documents.scalars.sizes import OBJECT_BYTES, Size, size_of
-from zkv.documents.spilling.files import Disk, Place, SpillFile
+from zkv.documents.spilling.temporary_files import Disk, Place, SpillFile
 from zkv.limits import WORK_BYTES_MAX
 
 T = TypeVar("T")

@@ -6,8 +6,8 @@ from typing import Any, Final
 from zkv.documents import limits
 from zkv.documents.meter import Hold, each, ordered
 from zkv.documents.scalars.sizes import OBJECT_BYTES, VALUE_BYTES, Size
-from zkv.documents.spilling.files import Disk, Place, SpillFile
 from zkv.documents.spilling.sorter import Run, Sorter, measured
+from zkv.documents.spilling.temporary_files import Disk, Place, SpillFile
 
 _KEY_BYTES: Final = OBJECT_BYTES + VALUE_BYTES
 

@@ -16,7 +16,7 @@ from zkv.core.client.transactions.open_snapshot import OpenSnapshot
 from zkv.core.client.transactions.snapshot_requests import CloseRequest, SnapshotRequest
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import tick
-from zkv.documents.spilling.files import Disk
+from zkv.documents.spilling.temporary_files import Disk
 from zkv.documents.store.layout.keys import TABLE
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.reading.snapshot_file import KeptRows

@@ -15,12 +15,12 @@ from zkv.documents.environment import Environment
 from zkv.documents.errors import DocumentError
 from zkv.documents.expressions import define_variables, variables_of
 from zkv.documents.query import is_plain
-from zkv.documents.spilling.files import Disk
-from zkv.documents.store.catalogue.authority import ALL, ALL_RIGHTS, Authority
+from zkv.documents.spilling.temporary_files import Disk
+from zkv.documents.store.catalogue.access_rights import ALL, ALL_RIGHTS, Authority
 from zkv.documents.store.catalogue.catalogue import Catalogue
 from zkv.documents.store.catalogue.index_usage import Reads
+from zkv.documents.store.catalogue.plan_cache import RecentPlans
 from zkv.documents.store.catalogue.recent_documents import LargeReads, RecentDocuments, RecentEntries
-from zkv.documents.store.catalogue.recent_plans import RecentPlans
 from zkv.documents.store.catalogue.sample_segments import RecentSegments
 from zkv.documents.store.catalogue.snapshot_permits import SnapshotPermits
 from zkv.documents.store.catalogue.state import StoreState
@@ -28,17 +28,17 @@ from zkv.documents.store.catalogue.view import IsView, View
 from zkv.documents.store.change_streams.options import parse_options
 from zkv.documents.store.change_streams.start_at_time import learn_of_streams
 from zkv.documents.store.change_streams.stream import ChangeStream, open_stream
-from zkv.documents.store.changes.clock import Clock
+from zkv.documents.store.changes.cluster_time import Clock
 from zkv.documents.store.changes.journal import Journal
 from zkv.documents.store.document_snapshot import DocumentSnapshot
-from zkv.documents.store.index_builds import builds, integrity
+from zkv.documents.store.index_builds import builds, validate_command
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.parallel import RunAll, one_by_one, together
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.retryable_writes import RetryId, Sessions
 from zkv.documents.store.operations import (
-    administration,
+    collection_commands,
     counts,
     database_drops,
     explanations,
@@ -48,14 +48,14 @@ from zkv.documents.store.operations import (
 from zkv.documents.store.operations.collection_restores import CollectionRestore, SavedCollection
 from zkv.documents.store.operations.explanations import Verbosity, query_of
 from zkv.documents.store.operations.view_reads import Aggregation, CursorOrView, only_result, or_view, query_on
+from zkv.documents.store.planning.candidate_plans import single_id
 from zkv.documents.store.planning.min_max import Hint
-from zkv.documents.store.planning.plans import single_id
 from zkv.documents.store.reading.cursors import Cursor, FindCursor
 from zkv.documents.store.reading.distinct import distinct
 from zkv.documents.store.reading.id_cursor import IdCursor
-from zkv.documents.store.reading.matches import Matches, Query
-from zkv.documents.store.reading.tailing import open_tail
-from zkv.documents.store.spreading import cuts, shard_keys
+from zkv.documents.store.reading.query_execution import Matches, Query
+from zkv.documents.store.reading.tailable_cursors import open_tail
+from zkv.documents.store.spreading import cut_requests, shard_collection_command
 from zkv.documents.store.spreading.distribution import ShardPart, distribution
 from zkv.documents.store.transactions.repetitions import RepeatedAttempt, Repetition
 from zkv.documents.store.transactions.transaction import DocumentTransaction
@@ -333,11 +333,13 @@ class DocumentStore:
         self, namespace: Namespace, options: Mapping[str, Any] = _EMPTY, *, is_sharded: bool = False
     ) -> Steps[None]:
         """Create a collection. With `is_sharded`, the hash of `_id` spreads its documents over 16 buckets."""
-        yield from administration.create_collection(self._writing(namespace), namespace, options, is_sharded=is_sharded)
+        yield from collection_commands.create_collection(
+            self._writing(namespace), namespace, options, is_sharded=is_sharded
+        )
 
     def modify_collection(self, namespace: Namespace, command: Mapping[str, Any]) -> Steps[Document]:
         """Change the validation or an index, as `collMod` does."""
-        return (yield from administration.modify_collection(self._writing(namespace), namespace, command))
+        return (yield from collection_commands.modify_collection(self._writing(namespace), namespace, command))
 
     def shard_collection(
         self,
@@ -349,7 +351,9 @@ class DocumentStore:
     ) -> Steps[None]:
         """Record a shard key, and spread the collection over the nodes at once."""
         self._state.catalogue.authority.require(Right.ADMIN, namespace)
-        yield from shard_keys.shard_collection(self._state, namespace, shard_keys.ShardKey(key, is_unique, collation))
+        yield from shard_collection_command.shard_collection(
+            self._state, namespace, shard_collection_command.ShardKey(key, is_unique, collation)
+        )
 
     def distribution(self, namespace: Namespace) -> Steps[list[ShardPart]]:
         """List the shards of a collection, with the number and size of their documents. This reads all documents."""
@@ -357,19 +361,19 @@ class DocumentStore:
 
     def cut_oversized(self) -> Steps[None]:
         """Cut the collections that have outgrown a shard."""
-        yield from cuts.cut_oversized(self._state)
+        yield from cut_requests.cut_oversized(self._state)
 
     def drop_collection(self, namespace: Namespace) -> Steps[Document]:
         """Drop a collection. Returns `ns` and `nIndexesWas`, or nothing if there was none."""
-        return (yield from administration.drop_collection(self._writing(namespace), namespace))
+        return (yield from collection_commands.drop_collection(self._writing(namespace), namespace))
 
     def rename_collection(self, source: Namespace, target: Namespace, *, drop_target: bool = False) -> Steps[None]:
         """Give a collection another name, also in another database."""
-        yield from administration.rename_collection(self._state, source, target, replaces=drop_target)
+        yield from collection_commands.rename_collection(self._state, source, target, replaces=drop_target)
 
     def list_collections(self, database: str, prefix: str = "") -> Steps[list[Document]]:
         """The collections of a database that begin with `prefix`, as `listCollections` returns them."""
-        return (yield from administration.list_collections(self._state, database, prefix))
+        return (yield from collection_commands.list_collections(self._state, database, prefix))
 
     def collections(self, database: str | None = None) -> Steps[list[Collection]]:
         """The readable collections, or those of a database, without their indexes."""
@@ -377,7 +381,7 @@ class DocumentStore:
 
     def list_databases(self) -> Steps[list[str]]:
         """The names of all databases that have a collection."""
-        return (yield from administration.list_databases(self._state))
+        return (yield from collection_commands.list_databases(self._state))
 
     def drop_database(self, database: str) -> Steps[Document]:
         """Drop all collections of a database. Returns `dropped`, or nothing if there were none."""
@@ -390,7 +394,7 @@ class DocumentStore:
 
     def validate(self, namespace: Namespace) -> Steps[Document]:
         """Check the documents, their number and the indexes on one snapshot. Returns the fields of MongoDB's reply."""
-        return (yield from integrity.validate(self._state, namespace))
+        return (yield from validate_command.validate(self._state, namespace))
 
     def create_indexes(self, namespace: Namespace, specs: Sequence[Mapping[str, Any]]) -> Steps[Document]:
         """Create indexes while other clients write. Returns the fields of MongoDB's reply."""
@@ -402,7 +406,7 @@ class DocumentStore:
 
     def list_indexes(self, namespace: Namespace) -> Steps[list[Document]]:
         """The indexes of a collection, as `listIndexes` returns them."""
-        return (yield from administration.list_indexes(self._state, namespace))
+        return (yield from collection_commands.list_indexes(self._state, namespace))
 
     def finish_builds(self, namespace: Namespace | None = None) -> Steps[None]:
         """Finish or roll back the index builds that no client works on: those of a collection, or all."""

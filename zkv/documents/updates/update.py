@@ -11,7 +11,7 @@ from zkv.documents.environment import Environment
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions import Variables, variables_of
 from zkv.documents.meter import CURRENT, each
-from zkv.documents.scalars.depth import check_depth
+from zkv.documents.scalars.nesting_depth import check_depth
 from zkv.documents.scalars.sizes import (
     check_result,
 )

@@ -15,7 +15,7 @@ from bson.codec_options import DatetimeConversion
 from bson.errors import BSONError
 
 from zkv.documents.errors import DocumentError
-from zkv.documents.scalars.depth import check_depth
+from zkv.documents.scalars.nesting_depth import check_depth
 from zkv.documents.store.layout.bson_codec import Document, encode_exactly
 from zkv.documents.store.layout.exact_bson import decode_exactly
 from zkv.documents.values.order import Verbatim

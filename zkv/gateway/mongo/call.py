@@ -17,8 +17,8 @@ from zkv.core.access.scram import ServerLogin
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import tick
 from zkv.documents.scalars.types import type_name
-from zkv.documents.spilling.files import File
-from zkv.documents.store.catalogue.authority import ALL_RIGHTS, NO_RIGHTS, Authority
+from zkv.documents.spilling.temporary_files import File
+from zkv.documents.store.catalogue.access_rights import ALL_RIGHTS, NO_RIGHTS, Authority
 from zkv.documents.store.catalogue.index_usage import IndexUses, Reads
 from zkv.documents.store.catalogue.name_rules import check_name
 from zkv.documents.store.document_store import DocumentStore

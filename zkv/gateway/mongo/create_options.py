@@ -5,7 +5,7 @@ from typing import Any, Final
 
 from zkv.documents.collation import parse_collation
 from zkv.documents.store.capped.options import with_checked_cap
-from zkv.documents.store.catalogue.validation import IMAGES
+from zkv.documents.store.catalogue.validators import IMAGES
 from zkv.documents.values import sort_key
 
 _DEFAULTS: Final = {IMAGES: {"enabled": False}}

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from zkv.core.client.transactions.reservation import Reservation
-from zkv.documents.spilling.files import Disk
+from zkv.documents.spilling.temporary_files import Disk
 from zkv.documents.store.transactions.repetitions import History, Repetition
 from zkv.gateway.mongo import limits
 

@@ -5,9 +5,9 @@ write gets its stamp (its timestamp) before it commits, so the gateway's latest 
 time comes from the first stamp issued since the oldest write began that was still in progress when the command started.
 Drivers send the latest time that they have seen with each command, and its writes get later stamps.
 
-The reply to a write carries that first stamp. Other replies carry the time of a read, which `changes/clock.py` of the
-document store explains. A reply from a transaction, snapshot or cursor can show older data, so it carries a time at
-which no stream can begin.
+The reply to a write carries that first stamp. Other replies carry the time of a read, which `changes/cluster_time.py`
+of the document store explains. A reply from a transaction, snapshot or cursor can show older data, so it carries a time
+at which no stream can begin.
 """
 
 from collections.abc import Mapping
@@ -17,7 +17,7 @@ from typing import Any, Final
 import bson
 from bson import Int64, Timestamp
 
-from zkv.documents.store.changes.clock import (
+from zkv.documents.store.changes.cluster_time import (
     NO_TAG,
     Clock,
     Moment,

@@ -9,7 +9,7 @@ from typing import Final
 
 from zkv.core.access.changes import find_user, grants_of
 from zkv.core.access.rules import CLUSTER, AccessRules, Right
-from zkv.documents.store.catalogue.authority import ALL, ALL_DOCUMENTS, Authority
+from zkv.documents.store.catalogue.access_rights import ALL, ALL_DOCUMENTS, Authority
 from zkv.documents.store.catalogue.name_rules import check_name, is_temporary
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.keys import TABLE

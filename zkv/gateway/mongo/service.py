@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from zkv.client.aio import AsyncClient
-from zkv.documents.store.catalogue.authority import ALL_RIGHTS
+from zkv.documents.store.catalogue.access_rights import ALL_RIGHTS
 from zkv.documents.store.layout.requests import Steps
 from zkv.errors import StartError, ZkvError
 from zkv.gateway import client_log, limits

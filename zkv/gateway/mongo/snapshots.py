@@ -12,7 +12,7 @@ from typing import Any
 
 from bson import Timestamp
 
-from zkv.documents.store.changes.clock import time_of_snapshot, timestamp_of
+from zkv.documents.store.changes.cluster_time import time_of_snapshot, timestamp_of
 from zkv.documents.store.document_snapshot import DocumentSnapshot, too_old
 from zkv.documents.store.document_store import DocumentStore
 from zkv.gateway.mongo import limits

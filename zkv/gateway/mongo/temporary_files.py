@@ -1,7 +1,7 @@
 """The temporary files of all queries and snapshots of a gateway, and the part of their space for each user."""
 
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.spilling.files import File
+from zkv.documents.spilling.temporary_files import File
 from zkv.gateway.mongo import limits
 from zkv.gateway.mongo.owners import Shares
 from zkv.gateway.threaded_files import ThreadedFile

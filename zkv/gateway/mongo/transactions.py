@@ -7,7 +7,7 @@ from functools import partial
 
 from zkv.budget import Charge
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.spilling.files import Disk
+from zkv.documents.spilling.temporary_files import Disk
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.retryable_writes import RetryId

@@ -9,10 +9,10 @@ from zkv.client.documents import environment
 from zkv.client.runners import run_async
 from zkv.core.client import admin
 from zkv.core.shard.descriptor import ShardDescriptor
-from zkv.documents.store.catalogue.authority import ALL_RIGHTS
+from zkv.documents.store.catalogue.access_rights import ALL_RIGHTS
 from zkv.documents.store.catalogue.catalogue import Catalogue
 from zkv.documents.store.layout.keys import TABLE, is_in_root
-from zkv.documents.store.spreading.cuts import cut_collection
+from zkv.documents.store.spreading.cut_requests import cut_collection
 from zkv.errors import ZkvError
 from zkv.lab.loads.driver import Unanswered
 from zkv.lab.loads.load import Load, Step

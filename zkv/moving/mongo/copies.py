@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from zkv.documents.errors import DocumentError
-from zkv.documents.store.catalogue.validation import IMAGES
+from zkv.documents.store.catalogue.validators import IMAGES
 from zkv.documents.store.layout.bson_codec import Document, decode, encode
 from zkv.documents.store.layout.collection import Namespace
 from zkv.moving.mongo.source import VIEW, Definition, Id

@@ -23,14 +23,14 @@ from zkv.core.shard.key_layout import Row
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.environment import Environment
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store.catalogue.authority import ALL, Authority
-from zkv.documents.store.catalogue.forgotten_collections import outdate_forgotten
-from zkv.documents.store.catalogue.index_libraries import id_index
+from zkv.documents.store.catalogue.access_rights import ALL, Authority
+from zkv.documents.store.catalogue.index_library_versions import id_index
 from zkv.documents.store.catalogue.name_rules import check_database, check_name, check_new_name, is_temporary
-from zkv.documents.store.catalogue.validation import validation_of
+from zkv.documents.store.catalogue.retries_after_many_drops import outdate_forgotten
+from zkv.documents.store.catalogue.validators import validation_of
 from zkv.documents.store.catalogue.view import VIEW_ON, IsView, View
-from zkv.documents.store.changes import notes, succession
-from zkv.documents.store.changes.clock import Clock
+from zkv.documents.store.changes import collection_event_notes, reused_names
+from zkv.documents.store.changes.cluster_time import Clock
 from zkv.documents.store.changes.descriptions import describe_rename, describe_sharding
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.collection import (
@@ -217,14 +217,14 @@ class Catalogue:
         Returns False if the collection has changed meanwhile.
         """
         sharded, stamp = self._new_like(collection.namespace, collection), self.stamp()
-        gate = notes.Gate(sharded.roots, collection.roots, [collection.namespace], stamp, 0)
+        gate = collection_event_notes.Gate(sharded.roots, collection.roots, [collection.namespace], stamp, 0)
         operations: list[AtomicOperation] = [
             PutIf(name_key(*collection.namespace), encode_name_row(sharded), collection.name_versions[-1]),
             empty,
             Put(collection.roots[0] + DESCRIPTION, describe_sharding()),
             *_removal(collection, stamp),
             *_root_marks(sharded),
-            *notes.gated_notes(sharded, notes.sharding_note(sharded), gate),
+            *collection_event_notes.gated_notes(sharded, collection_event_notes.sharding_note(sharded), gate),
             *index_rows(sharded),
         ]
         return (yield from self._change(collection, operations, losers=[collection]))
@@ -237,7 +237,9 @@ class Catalogue:
         """
         new = collection.with_roots()
         put = PutIf(name_key(*collection.namespace), encode_name_row(new), collection.name_versions[-1])
-        note = self._noted(new, [notes.sharding_note(new)] if collection.declared_key is not None else [])
+        note = self._noted(
+            new, [collection_event_notes.sharding_note(new)] if collection.declared_key is not None else []
+        )
         if collection.has_roots:
             return (yield from self.change_indexes(collection, collection.indexes, also=[put, *note]))
         operations: list[AtomicOperation] = [
@@ -283,12 +285,12 @@ class Catalogue:
                 raise DocumentError("target namespace exists", Code.NamespaceExists)
             value = encode_name_row(collection._replace(name_versions=()))
             stamp = self.stamp()
-            gain = yield from succession.gain_rows(collection, target, other, stamp)
+            gain = yield from reused_names.gain_rows(collection, target, other, stamp)
             operations: list[AtomicOperation] = [
                 Delete(name_key(*source), collection.name_versions[-1]),
                 PutIf(name_key(*target), value, other.name_versions[-1] if other is not None else 0),
                 *_loss_of_name(collection),
-                succession.loss_row(collection, stamp, is_rename=True),
+                reused_names.loss_row(collection, stamp, is_rename=True),
                 *gain,
                 # The new versions show other clients that the collection has another name.
                 *index_rows(collection),
@@ -310,11 +312,15 @@ class Catalogue:
     ) -> Steps[bool]:
         """Replace the indexes of the collection, and commit `also` with that. Returns False if it changed meanwhile."""
         changed = collection._replace(indexes=tuple(indexes), next_index=next_index or collection.next_index)
-        note = self._noted(collection, notes.index_notes(collection, indexes))
+        note = self._noted(collection, collection_event_notes.index_notes(collection, indexes))
         return (yield from self._change(collection, [*note, *index_rows(changed), *also]))
 
     def change_options(
-        self, collection: Collection, changes: Mapping[str, Any], indexes: Sequence[Index], note: notes.Note
+        self,
+        collection: Collection,
+        changes: Mapping[str, Any],
+        indexes: Sequence[Index],
+        note: collection_event_notes.Note,
     ) -> Steps[bool]:
         """Change options and indexes in one commit. An option with the value None is removed.
 
@@ -364,11 +370,11 @@ class Catalogue:
         self.authority.require(Right.WRITE, collection.namespace)
         self.forget(collection.namespace)
         put = PutIf(name_key(*collection.namespace), encode_name_row(collection), 0)
-        gain = yield from succession.gain_rows(collection, collection.namespace, None, self.stamp())
+        gain = yield from reused_names.gain_rows(collection, collection.namespace, None, self.stamp())
         return (yield from self.write([put, *_root_marks(collection), *gain, *index_rows(collection)]))
 
-    def _noted(self, collection: Collection, some: Sequence[notes.Note]) -> list[AtomicOperation]:
-        return [notes.collection_notes(collection, some, self.stamp())] if some else []
+    def _noted(self, collection: Collection, some: Sequence[collection_event_notes.Note]) -> list[AtomicOperation]:
+        return [collection_event_notes.collection_notes(collection, some, self.stamp())] if some else []
 
     def _change(
         self,
@@ -482,7 +488,7 @@ def _removal(collection: Collection, stamp: int, successor: Collection | None = 
     removed = [Delete(key, version) for key, version in zip(keys, collection.versions, strict=True)]
     name = "\0".join(collection.namespace).encode()
     marks = [Put(CATALOGUE_GARBAGE + collection.id, b""), Put(CATALOGUE_DROPPED + collection.id, name)]
-    return [*succession.drop_rows(collection, stamp, successor), *removed, *marks, *_loss_of_name(collection)]
+    return [*reused_names.drop_rows(collection, stamp, successor), *removed, *marks, *_loss_of_name(collection)]
 
 
 def _loss_of_name(collection: Collection) -> list[AtomicOperation]:
@@ -493,7 +499,7 @@ def _loss_of_name(collection: Collection) -> list[AtomicOperation]:
 
 
 def name_rows(collection: Collection, *, renames: bool = False) -> list[AtomicOperation]:
-    """Build the rows that record the name since the last version of each index row: see `proven_names`."""
+    """Build the rows that record the name since the last version of each index row: see `rights_after_rename`."""
     if not renames and (is_temporary(collection.namespace) or not collection.is_sharded):
         return []
     name = "\0".join(collection.namespace).encode()

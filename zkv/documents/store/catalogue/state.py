@@ -6,11 +6,11 @@ from typing import Any, NamedTuple
 from zkv.documents.collation import Collation
 from zkv.documents.environment import Environment
 from zkv.documents.errors import WriteConflict
-from zkv.documents.spilling.files import Disk
+from zkv.documents.spilling.temporary_files import Disk
 from zkv.documents.store.catalogue.catalogue import Catalogue
 from zkv.documents.store.catalogue.index_usage import Reads
+from zkv.documents.store.catalogue.plan_cache import RecentPlans
 from zkv.documents.store.catalogue.recent_documents import LargeReads, RecentDocuments, RecentEntries
-from zkv.documents.store.catalogue.recent_plans import RecentPlans
 from zkv.documents.store.catalogue.sample_segments import RecentSegments
 from zkv.documents.store.catalogue.snapshot_permits import SnapshotPermits
 from zkv.documents.store.changes.journal import Journal

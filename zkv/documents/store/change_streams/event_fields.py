@@ -22,7 +22,7 @@ from zkv.documents.store.changes.descriptions import (
     UPDATE,
     dotted,
 )
-from zkv.documents.store.changes.kept_pieces import kept_content
+from zkv.documents.store.changes.pieces_of_large_events import kept_content
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.exact_bson import exact_document

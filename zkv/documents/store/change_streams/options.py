@@ -8,10 +8,10 @@ from bson import Timestamp
 from zkv.documents.aggregation.pipeline import compile_event_stages
 from zkv.documents.aggregation.stage import Stages, parse_stage
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store.catalogue.authority import ALL, ALL_DOCUMENTS
+from zkv.documents.store.catalogue.access_rights import ALL, ALL_DOCUMENTS
 from zkv.documents.store.catalogue.name_rules import check_database
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken, other_collection, parse_token
-from zkv.documents.store.changes.clock import stamp_of
+from zkv.documents.store.changes.cluster_time import stamp_of
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.keys import COLLECTION_ID_BYTES
 

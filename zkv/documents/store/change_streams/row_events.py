@@ -3,10 +3,10 @@
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
+from zkv.documents.store.changes.collection_event_notes import GATE
 from zkv.documents.store.changes.copies import copies_in
 from zkv.documents.store.changes.descriptions import DELETE, DROP, DROP_DATABASE, INSERT, RENAME, SHARD, descriptions
 from zkv.documents.store.changes.journal import undone
-from zkv.documents.store.changes.notes import GATE
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.exact_bson import exact_form
 from zkv.documents.store.layout.keys import (
@@ -30,9 +30,10 @@ _OF_COMMIT: Final = ("at", "lsid", "txn", "user")
 class Event(NamedTuple):
     """One thing that has happened to a document or a collection, before it gets MongoDB's fields.
 
-    `record` has the fields of its description and its note: see `changes.descriptions` and `changes.notes`. `key` and
-    `value` are the row of the document after the change, and `value` is None after a delete. `is_note` says that the
-    event comes from a note alone. The note of a view has an empty `collection`.
+    `record` has the fields of its description and its note: see `changes.descriptions` and
+    `changes.collection_event_notes`. `key` and `value` are the row of the document after the change, and `value` is
+    None after a delete. `is_note` says that the event comes from a note alone. The note of a view has an empty
+    `collection`.
     """
 
     type: str

@@ -26,10 +26,10 @@ from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.change_streams.options import Scope, history_lost
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken
 from zkv.documents.store.change_streams.row_events import Event, RowEvents
-from zkv.documents.store.changes.clock import AHEAD_MS_MAX, is_before, is_reading_time, wall_ms
+from zkv.documents.store.changes.cluster_time import AHEAD_MS_MAX, is_before, is_reading_time, wall_ms
 from zkv.documents.store.changes.descriptions import DROP, RENAME, SHARD
 from zkv.documents.store.changes.feed import RowFeed, moved, present_position
-from zkv.documents.store.changes.succession import watch_row
+from zkv.documents.store.changes.reused_names import watch_row
 from zkv.documents.store.layout import requests
 from zkv.documents.store.layout.bson_codec import decode, encode
 from zkv.documents.store.layout.collection import Namespace

@@ -13,10 +13,9 @@ from zkv.documents.aggregation.stage import Chain, Context
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions import variables_of
 from zkv.documents.meter import tick
-from zkv.documents.store.catalogue.authority import ALL_DOCUMENTS
+from zkv.documents.store.catalogue.access_rights import ALL_DOCUMENTS
 from zkv.documents.store.catalogue.catalogue import read_rows
 from zkv.documents.store.catalogue.state import StoreState
-from zkv.documents.store.change_streams.detours import NO_LIMIT, ChangeQueue, Detour, detours_at
 from zkv.documents.store.change_streams.event_fields import (
     collection_fields,
     document_fields,
@@ -24,17 +23,18 @@ from zkv.documents.store.change_streams.event_fields import (
     transaction_fields,
 )
 from zkv.documents.store.change_streams.options import FINAL, Scope, StreamOptions, history_lost
+from zkv.documents.store.change_streams.order_across_buckets import NO_LIMIT, ChangeQueue, Detour, detours_at
 from zkv.documents.store.change_streams.progress import Progress
-from zkv.documents.store.change_streams.proven_names import ProvenNames, earlier_name
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken, other_collection
+from zkv.documents.store.change_streams.rights_after_rename import ProvenNames, earlier_name
 from zkv.documents.store.change_streams.row_events import Event, RowEvents
 from zkv.documents.store.change_streams.start_at_time import present_cursor, start_at, store_checkpoint
 from zkv.documents.store.change_streams.transaction_order import CommitDetour, Commits
-from zkv.documents.store.changes.clock import reading_time, timestamp_of, wall_ms
+from zkv.documents.store.changes.cluster_time import reading_time, timestamp_of, wall_ms
+from zkv.documents.store.changes.collection_event_notes import gate_in
 from zkv.documents.store.changes.descriptions import DROP, DROP_DATABASE, RENAME, SHARD
 from zkv.documents.store.changes.feed import RowFeed
-from zkv.documents.store.changes.notes import gate_in
-from zkv.documents.store.changes.succession import successor_of
+from zkv.documents.store.changes.reused_names import successor_of
 from zkv.documents.store.changes.transaction_steps import Step, step_in
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.bson_codec import Document, encode_result

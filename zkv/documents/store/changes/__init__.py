@@ -8,15 +8,16 @@ which a reader can replay its operations. Begin with `descriptions` and `journal
 - The state of the document after the operation follows its description. That is the document's own row, or a copy if
   the same commit changes the document again: see `copies`. `journal` puts descriptions and states in order. A state
   without a description is an insert.
-- The row of a large document only names its pieces. `kept_pieces` finds pieces that a later write has deleted.
+- The row of a large document only names its pieces. `pieces_of_large_events` finds pieces that a later write has
+  deleted.
 - `transaction_steps` records the order of a transaction's operations across buckets.
-- `notes` records what was done to a collection or its indexes. `succession` connects the collections that have had the
-  same name.
+- `collection_event_notes` records what was done to a collection or its indexes. `reused_names` connects the collections
+  that have had the same name.
 - `feed` reads all these rows in order. The folder `change_streams` turns them into MongoDB's events.
 
 A writer cannot know that no stream will ever read its commit, so these rows are always written. They take few bytes,
 because the document's row is most of the event: an ordinary insert adds nothing. Only the time of a write depends on a
-hint: see `clock`.
+hint: see `cluster_time`.
 
 Release 0.3.0 reads and writes the same rows, with fewer fields. It makes the same number of events from each row, so a
 resume token of either release is valid in the other.

@@ -27,8 +27,8 @@ from zkv.documents.store.layout.collection import Collection, Index
 from zkv.documents.store.layout.keys import BUILD, COUNT, DESCRIPTION, DOCUMENT, INDEX_NUMBER_BYTES, index_number_bytes
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored, document_key
+from zkv.documents.store.sources.dropped_collection_checks import ChangedCollection, OpenCollection
 from zkv.documents.store.sources.large_documents import complete_some, read_documents
-from zkv.documents.store.sources.open_collection import ChangedCollection, OpenCollection
 from zkv.documents.store.sources.sources import BucketSource, KeyRange, read_stored
 from zkv.documents.store.writing.row_operations import duplicate, put_entry
 

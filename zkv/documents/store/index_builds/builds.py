@@ -22,7 +22,12 @@ from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import tick
 from zkv.documents.store.catalogue.catalogue import read_rows
 from zkv.documents.store.catalogue.garbage import delete_some
-from zkv.documents.store.catalogue.index_libraries import OtherLibrary, for_legacy_gateways, is_readable, needs_table
+from zkv.documents.store.catalogue.index_library_versions import (
+    OtherLibrary,
+    for_legacy_gateways,
+    is_readable,
+    needs_table,
+)
 from zkv.documents.store.catalogue.leases import Lease
 from zkv.documents.store.catalogue.legacy_gateways import has_legacy_gateway
 from zkv.documents.store.catalogue.state import StoreState, attempts
@@ -34,7 +39,7 @@ from zkv.documents.store.layout.collection import ID_INDEX, Collection, Index, N
 from zkv.documents.store.layout.keys import CATALOGUE_FAILURES, CATALOGUE_GARBAGE, index_number_bytes
 from zkv.documents.store.layout.requests import Steps, unfinished
 from zkv.documents.store.layout.upgrade import is_upgraded, require_upgraded
-from zkv.documents.store.sources.open_collection import ChangedCollection
+from zkv.documents.store.sources.dropped_collection_checks import ChangedCollection
 from zkv.errors import NoSuchTable, Timeout, Unavailable
 
 _FAILURE_BYTES_MAX: Final = 16 * 1024

@@ -12,7 +12,7 @@ from zkv.documents.collation.scopes import filter_in
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import each, ordered, tick
 from zkv.documents.query import Filter, compile_filter
-from zkv.documents.store.catalogue.index_libraries import require_readable
+from zkv.documents.store.catalogue.index_library_versions import require_readable
 from zkv.documents.store.indexes.kinds import KINDS
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.bson_codec import Document, decode, encode

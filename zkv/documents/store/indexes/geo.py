@@ -10,7 +10,7 @@ from zkv.documents.errors import Code, DocumentError
 from zkv.documents.geo.boxes import boxes_around
 from zkv.documents.geo.cells import LEVELS, SHAPES, Cell, Grid, at_most
 from zkv.documents.geo.points import InvalidGeometry, as_float, first_items
-from zkv.documents.geo.s2_limits import too_complex
+from zkv.documents.geo.shape_limits import too_complex
 from zkv.documents.geo.shapes import parts_of
 from zkv.documents.geo.sphere import Shape, Spot
 from zkv.documents.meter import each

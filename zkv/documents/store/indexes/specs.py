@@ -11,7 +11,7 @@ from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import each, tick
 from zkv.documents.query import compile_filter
 from zkv.documents.query.conditions import is_operators
-from zkv.documents.store.catalogue.index_libraries import needs_table, own_library
+from zkv.documents.store.catalogue.index_library_versions import needs_table, own_library
 from zkv.documents.store.indexes.kind import Definition, ordered_field
 from zkv.documents.store.indexes.kinds import kind_of_key
 from zkv.documents.store.layout import limits

@@ -8,7 +8,7 @@ from zkv.documents import limits
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import tick
 from zkv.documents.query import Filter
-from zkv.documents.scalars.depth import check_depth
+from zkv.documents.scalars.nesting_depth import check_depth
 from zkv.documents.store.layout.bson_codec import Document, decode, encode, require_size
 from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.exact_bson import exact_form, with_id, with_id_first

@@ -1,6 +1,6 @@
 """The operations that are more than one query or write: pipelines, counts, administration and restores.
 
 Each module is one subject, so begin with the method in `document_store` that calls it. A pipeline passes through
-`view_reads`, `collated_runs` and `aggregates`, and uses `foreign_collections` for `$lookup` and `out_and_merge` for its
-output. `housekeeping` does the background work that no command asks for, such as `expiry`.
+`view_reads`, `pipeline_collation` and `aggregates`, and uses `foreign_collections` for `$lookup` and `out_and_merge`
+for its output. `housekeeping` does the background work that no command asks for, such as `ttl_indexes`.
 """

@@ -22,8 +22,8 @@ from zkv.documents.store.operations.out_and_merge import merge, replace_collecti
 from zkv.documents.store.operations.statistics_stages import scaled, stage_scale
 from zkv.documents.store.planning.min_max import Hint
 from zkv.documents.store.reading.cursors import Cursor, ResultCursor
-from zkv.documents.store.reading.matches import Matches, Query
 from zkv.documents.store.reading.pipeline_cursor import PipelineCursor, PipelineRun, all_results
+from zkv.documents.store.reading.query_execution import Matches, Query
 
 NO_COLLECTION: Final = "$cmd.aggregate"  # the source of a pipeline on a database
 

@@ -13,11 +13,11 @@ from zkv.documents.store.layout.keys import COUNT, DOCUMENT, INDEXES
 from zkv.documents.store.layout.piece_headers import size_of
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.operations.index_statistics import index_sizes
+from zkv.documents.store.planning.candidate_plans import is_id_hint
 from zkv.documents.store.planning.plan import Plan
-from zkv.documents.store.planning.plans import is_id_hint
-from zkv.documents.store.reading.matches import Matches, Query
+from zkv.documents.store.reading.query_execution import Matches, Query
 from zkv.documents.store.reading.read_consistency import at_one_moment
-from zkv.documents.store.sources.open_collection import ChangedCollection, OpenCollection, read_checked
+from zkv.documents.store.sources.dropped_collection_checks import ChangedCollection, OpenCollection, read_checked
 
 
 def count(state: StoreState, namespace: Namespace, query: Query, matches: Matches | None = None) -> Steps[int]:

@@ -14,7 +14,7 @@ from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.operations.counts import count
 from zkv.documents.store.planning.geo_plans import location_key
 from zkv.documents.store.planning.plan import Plan
-from zkv.documents.store.reading.matches import Matches, Query
+from zkv.documents.store.reading.query_execution import Matches, Query
 from zkv.documents.store.views.resolution import Resolved, query_stages, require_collation, resolve
 
 T = TypeVar("T")

@@ -10,12 +10,12 @@ from typing import TypeVar
 from zkv.documents.store.catalogue import garbage
 from zkv.documents.store.catalogue.catalogue import read_rows
 from zkv.documents.store.catalogue.state import StoreState
-from zkv.documents.store.index_builds import builds, renewal
+from zkv.documents.store.index_builds import builds, rebuilds
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Collection, index_row_keys, with_indexes
 from zkv.documents.store.layout.parallel import each
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.operations import expiry
+from zkv.documents.store.operations import ttl_indexes
 from zkv.documents.store.operations.database_drops import finish_database_drops
 from zkv.documents.store.operations.out_and_merge import drop_abandoned_outputs
 from zkv.documents.store.writing.pending_pieces import discard_abandoned_pieces
@@ -26,7 +26,7 @@ T = TypeVar("T")
 
 def expire(state: StoreState) -> Steps[int]:
     """Delete the expired documents of all collections. Returns their number."""
-    return sum((yield from _in_collections(state, expiry.has_ttl, expiry.expire)))
+    return sum((yield from _in_collections(state, ttl_indexes.has_ttl, ttl_indexes.expire)))
 
 
 def finish_builds(state: StoreState) -> Steps[None]:
@@ -35,12 +35,12 @@ def finish_builds(state: StoreState) -> Steps[None]:
 
 
 def _has_builds(collection: Collection) -> bool:
-    return not all(index.is_ready for index in collection.indexes) or bool(renewal.outdated(collection))
+    return not all(index.is_ready for index in collection.indexes) or bool(rebuilds.outdated(collection))
 
 
 def _build(state: StoreState, collection: Collection) -> Steps[None]:
     yield from builds.finish_builds(state, collection)
-    yield from renewal.renew(state, collection)
+    yield from rebuilds.renew(state, collection)
 
 
 def collect_garbage(state: StoreState) -> Steps[None]:

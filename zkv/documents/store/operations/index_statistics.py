@@ -12,8 +12,8 @@ from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import ID_INDEX, Collection, Namespace
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import document_key
-from zkv.documents.store.operations.administration import list_indexes
-from zkv.documents.store.reading.matches import Matches, Query
+from zkv.documents.store.operations.collection_commands import list_indexes
+from zkv.documents.store.reading.query_execution import Matches, Query
 from zkv.documents.store.writing.row_operations import put_entry
 
 

@@ -19,7 +19,7 @@ from zkv.documents.environment import Environment
 from zkv.documents.errors import FAILURES, Code, DocumentError, after_writes
 from zkv.documents.meter import ordered
 from zkv.documents.store.capped.options import cap_of
-from zkv.documents.store.catalogue.authority import StandIn
+from zkv.documents.store.catalogue.access_rights import StandIn
 from zkv.documents.store.catalogue.catalogue import random_bytes
 from zkv.documents.store.catalogue.garbage import delete_some
 from zkv.documents.store.catalogue.leases import Lease
@@ -32,11 +32,11 @@ from zkv.documents.store.layout.exact_bson import as_decoded
 from zkv.documents.store.layout.parallel import each
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.retryable_writes import Answer
-from zkv.documents.store.reading.matches import Query
-from zkv.documents.store.spreading.cuts import spread_at_once
-from zkv.documents.store.writing.effects import Effect, Modification
-from zkv.documents.store.writing.first_match import modify
+from zkv.documents.store.reading.query_execution import Query
+from zkv.documents.store.spreading.cut_requests import spread_at_once
 from zkv.documents.store.writing.insert import insert
+from zkv.documents.store.writing.update_and_upsert_effects import Effect, Modification
+from zkv.documents.store.writing.update_delete_one import modify
 from zkv.documents.updates.modifiers import Modifier
 from zkv.documents.updates.paths import order_of_fields
 from zkv.documents.updates.update import Targets

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.core.shard.commands import Put, PutIf
 from zkv.documents.environment import Environment
-from zkv.documents.store.catalogue.authority import ALL_RIGHTS
+from zkv.documents.store.catalogue.access_rights import ALL_RIGHTS
 from zkv.documents.store.catalogue.catalogue import Catalogue
 from zkv.documents.store.changes.feed import RESTORED
 from zkv.documents.store.layout.collection import Namespace

@@ -21,11 +21,11 @@ from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.exact_bson import exact_documents
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.operations.aggregates import aggregate, require_rights
-from zkv.documents.store.operations.collated_runs import in_collation
 from zkv.documents.store.operations.explanations import Verbosity
+from zkv.documents.store.operations.pipeline_collation import in_collation
 from zkv.documents.store.planning.min_max import Bounds, Hint
 from zkv.documents.store.reading.cursors import BATCH_BYTES_MAX, Cursor
-from zkv.documents.store.reading.matches import Query
+from zkv.documents.store.reading.query_execution import Query
 from zkv.documents.store.views.resolution import query_stages, resolve
 from zkv.documents.values.paths import place, split
 

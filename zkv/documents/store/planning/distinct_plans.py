@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from zkv.documents.collation import Collation
 from zkv.documents.query.index_ranges import names_place
-from zkv.documents.store.catalogue.index_libraries import is_readable
+from zkv.documents.store.catalogue.index_library_versions import is_readable
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Collection, Index
 from zkv.documents.store.layout.parallel import RunAll
@@ -13,8 +13,8 @@ from zkv.documents.store.planning.plan import Plan
 from zkv.documents.store.planning.special_indexes import Spec
 from zkv.documents.store.sources.combined_source import CombinedSource
 from zkv.documents.store.sources.distinct_source import DistinctSource
+from zkv.documents.store.sources.dropped_collection_checks import OpenCollection
 from zkv.documents.store.sources.large_documents import CompleteSource
-from zkv.documents.store.sources.open_collection import OpenCollection
 from zkv.documents.store.sources.sources import KeyRange, Scan, Source
 
 

@@ -22,8 +22,8 @@ from zkv.documents.store.layout.stored_documents import Stored
 from zkv.documents.store.planning.min_max import Bounds, Hint
 from zkv.documents.store.planning.plan import Plan
 from zkv.documents.store.sources.chained_source import ChainedSource
+from zkv.documents.store.sources.dropped_collection_checks import OpenCollection
 from zkv.documents.store.sources.large_documents import CompleteSource
-from zkv.documents.store.sources.open_collection import OpenCollection
 from zkv.documents.store.sources.sources import BucketSource, IdSource, KeyRange, Source
 from zkv.documents.values import order
 

@@ -11,9 +11,9 @@ from zkv.documents.store.layout.parallel import RunAll
 from zkv.documents.store.sources.bson_prefilters import RawTest
 from zkv.documents.store.sources.chained_source import ChainedSource
 from zkv.documents.store.sources.combined_source import CombinedSource, SortKey
+from zkv.documents.store.sources.dropped_collection_checks import OpenCollection
 from zkv.documents.store.sources.large_documents import CompleteSource
 from zkv.documents.store.sources.merged_entries import MergedEntries
-from zkv.documents.store.sources.open_collection import OpenCollection
 from zkv.documents.store.sources.ordered_source import OrderedSource
 from zkv.documents.store.sources.sorted_entries import SortedEntries
 from zkv.documents.store.sources.sources import (

@@ -11,7 +11,7 @@ from zkv.documents.store.layout.parallel import RunAll
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored
 from zkv.documents.store.planning.plan import Plan
-from zkv.documents.store.sources.open_collection import OpenCollection
+from zkv.documents.store.sources.dropped_collection_checks import OpenCollection
 from zkv.documents.store.sources.sources import KeyRange, Source
 
 Verdict = Callable[[bytes], bool | None]  # whether the document with an encoded `_id` matches; None: unknown

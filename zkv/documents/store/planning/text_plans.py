@@ -8,7 +8,7 @@ from zkv.core.shard.key_layout import Row
 from zkv.documents.collation import Collation, without_strings
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.query import intervals
-from zkv.documents.store.catalogue.index_libraries import is_readable
+from zkv.documents.store.catalogue.index_library_versions import is_readable
 from zkv.documents.store.indexes.text import TERM, TEXT
 from zkv.documents.store.layout.collection import Collection, Index
 from zkv.documents.store.layout.stored_documents import Stored

@@ -10,7 +10,7 @@ from zkv.documents.query.index_ranges import is_wide
 from zkv.documents.store.indexes.wildcard import PATH, has_path
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Index
-from zkv.documents.store.planning.collated_use import collated_use
+from zkv.documents.store.planning.index_collation import collated_use
 from zkv.documents.store.planning.index_ranges import IndexUse
 from zkv.documents.values import sort_key
 from zkv.documents.values.order import NULL, OBJECT

@@ -10,7 +10,7 @@ from zkv.documents.store.layout.bson_codec import Document, encode, encode_resul
 from zkv.documents.store.layout.parallel import at_once
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored
-from zkv.documents.store.reading.matches import Matches
+from zkv.documents.store.reading.query_execution import Matches
 
 BATCH_BYTES_MAX: Final = 16 * 1024 * 1024
 

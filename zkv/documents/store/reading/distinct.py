@@ -10,7 +10,7 @@ from zkv.documents.query import distinct_values
 from zkv.documents.scalars.sizes import OBJECT_BYTES
 from zkv.documents.store.layout.page_decoding import exact_page
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.reading.matches import Matches
+from zkv.documents.store.reading.query_execution import Matches
 from zkv.documents.values import sort_key
 from zkv.documents.values.order import SortKey
 

@@ -13,9 +13,9 @@ from zkv.documents.store.layout.piece_headers import is_header
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored, document_key
 from zkv.documents.store.reading.cursors import BATCH_BYTES_MAX, FindCursor
-from zkv.documents.store.reading.matches import Matches, Query
+from zkv.documents.store.reading.query_execution import Matches, Query
+from zkv.documents.store.sources.dropped_collection_checks import OpenCollection, read_checked
 from zkv.documents.store.sources.large_documents import complete_some
-from zkv.documents.store.sources.open_collection import OpenCollection, read_checked
 
 
 class IdCursor:

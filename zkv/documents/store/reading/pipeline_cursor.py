@@ -9,14 +9,14 @@ from zkv.documents.aggregation.stage import Item, Wait, waiting
 from zkv.documents.meter import Hold, tick
 from zkv.documents.query.used_paths import Paths
 from zkv.documents.scalars.sizes import Size
-from zkv.documents.spilling.files import Disk
 from zkv.documents.spilling.sorter import Sorter
+from zkv.documents.spilling.temporary_files import Disk
 from zkv.documents.store.layout.bson_codec import Document, encode_result
 from zkv.documents.store.layout.exact_bson import exact_document
 from zkv.documents.store.layout.page_decoding import exact_page
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.reading.cursors import BATCH_BYTES_MAX
-from zkv.documents.store.reading.matches import Matches
+from zkv.documents.store.reading.query_execution import Matches
 from zkv.documents.store.reading.sorting import failed_before
 from zkv.documents.store.reading.unchecked_requests import with_requests
 

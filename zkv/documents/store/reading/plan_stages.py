@@ -5,7 +5,7 @@ from typing import Any
 
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.planning.plan import Plan
-from zkv.documents.store.reading.matches import Query
+from zkv.documents.store.reading.query_execution import Query
 from zkv.documents.store.sources.sources import KeyRange, Scan
 
 

@@ -39,7 +39,7 @@ from zkv.documents.store.layout.keys import (
 )
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.reading.snapshot_rows import SnapshotRows, TooCostly, cost_of
-from zkv.documents.store.sources.open_collection import ChangedCollection, OpenCollection
+from zkv.documents.store.sources.dropped_collection_checks import ChangedCollection, OpenCollection
 from zkv.errors import SnapshotGone, ValueReplaced, ZkvError
 
 T = TypeVar("T")

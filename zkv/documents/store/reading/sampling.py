@@ -26,8 +26,8 @@ from zkv.documents.store.layout.parallel import RunAll
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored
 from zkv.documents.store.planning.plan import Plan
+from zkv.documents.store.sources.dropped_collection_checks import OpenCollection
 from zkv.documents.store.sources.large_documents import CompleteSource
-from zkv.documents.store.sources.open_collection import OpenCollection
 from zkv.documents.store.sources.sources import Source
 
 _DRAWS_MAX: Final = 20  # for each wanted document; with more, the collection has shrunk, and all of it is read

@@ -15,7 +15,7 @@ from zkv.core.client.transactions.snapshot_requests import EntryPage, SnapshotEn
 from zkv.core.shard.key_layout import Row
 from zkv.core.shardmap.messages import Partitioner
 from zkv.documents.meter import Hold
-from zkv.documents.spilling.files import Disk, Place, SpillFile
+from zkv.documents.spilling.temporary_files import Disk, Place, SpillFile
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.keys import TABLE
 from zkv.documents.store.layout.piece_headers import as_bytes

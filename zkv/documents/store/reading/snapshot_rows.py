@@ -19,7 +19,7 @@ from zkv.documents.store.layout.collection import Collection, index_row_keys
 from zkv.documents.store.layout.keys import DOCUMENT, INDEXES, SLASH, TABLE, key_group_of, kind_of
 from zkv.documents.store.layout.piece_headers import as_bytes
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.sources.open_collection import ChangedCollection
+from zkv.documents.store.sources.dropped_collection_checks import ChangedCollection
 
 _ROW_OVERHEAD_BYTES: Final = 200  # of the Python objects
 _BYTES_PER_ROW: Final = 1024

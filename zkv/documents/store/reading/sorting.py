@@ -8,8 +8,8 @@ from zkv.documents.aggregation.stages.selecting import SORT_MEMORY
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.query.used_paths import Paths
 from zkv.documents.scalars.sizes import OBJECT_BYTES, Size
-from zkv.documents.spilling.files import Disk
 from zkv.documents.spilling.sorter import Sorter
+from zkv.documents.spilling.temporary_files import Disk
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.page_decoding import decoded_page
 from zkv.documents.store.layout.stored_documents import Stored

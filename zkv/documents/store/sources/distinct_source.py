@@ -10,7 +10,7 @@ from zkv.documents.store.indexes.entries import KEPT_BYTES, entries_of
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored
-from zkv.documents.store.sources.open_collection import OpenCollection
+from zkv.documents.store.sources.dropped_collection_checks import OpenCollection
 from zkv.documents.store.sources.sources import ReadSize, Scan, read_stored
 from zkv.documents.values.keys import encoded_size
 

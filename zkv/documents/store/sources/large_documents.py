@@ -10,7 +10,7 @@ from zkv.documents.store.layout.pages import as_page
 from zkv.documents.store.layout.piece_headers import has_header, is_header, size_of
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored, document_key
-from zkv.documents.store.sources.open_collection import OpenCollection
+from zkv.documents.store.sources.dropped_collection_checks import OpenCollection
 from zkv.documents.store.sources.sources import Source, read_stored
 from zkv.errors import TooLarge
 

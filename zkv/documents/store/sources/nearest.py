@@ -27,8 +27,8 @@ from zkv.documents.store.layout.keys import SLASH, key_group_of
 from zkv.documents.store.layout.parallel import RunAll
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored
+from zkv.documents.store.sources.dropped_collection_checks import OpenCollection
 from zkv.documents.store.sources.large_documents import CompleteSource
-from zkv.documents.store.sources.open_collection import OpenCollection
 from zkv.documents.store.sources.sources import IdSource, KeyRange, Source
 from zkv.documents.values import encode_key
 

@@ -6,7 +6,7 @@ from zkv.documents.meter import ordered
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.parallel import RunAll
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.sources.open_collection import OpenCollection
+from zkv.documents.store.sources.dropped_collection_checks import OpenCollection
 from zkv.documents.store.sources.sources import IndexSource, Scan
 
 

@@ -21,8 +21,8 @@ from zkv.documents.store.layout.piece_headers import has_header, is_header
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored, document_key
 from zkv.documents.store.sources.bson_prefilters import RawTest
+from zkv.documents.store.sources.dropped_collection_checks import OpenCollection
 from zkv.documents.store.sources.entry_prefilters import EntryTest
-from zkv.documents.store.sources.open_collection import OpenCollection
 from zkv.documents.values.keys import encoded_size
 
 _new_tuple: Final = tuple.__new__  # takes half the time of the constructor of a NamedTuple

@@ -1,7 +1,7 @@
 """Spreads a collection over several shards, and reports how its documents are distributed.
 
 There are two mechanisms. A sharded collection has 16 buckets from its start, which are chosen by the hash of `_id`. A
-cut divides one bucket among several shards by ranges of keys, after the bucket has got a root. Begin with `cuts`.
-`shard_keys` is the command `shardCollection`, which chooses between the two, and `distribution` counts the documents in
-each shard.
+cut divides one bucket among several shards by ranges of keys, after the bucket has got a root. Begin with
+`cut_requests`. `shard_collection_command` is the command `shardCollection`, which chooses between the two, and
+`distribution` counts the documents in each shard.
 """

@@ -19,7 +19,7 @@ from zkv.core.shard.commands import Delete, PutIf
 from zkv.core.shardmap.messages import Partitioner
 from zkv.documents.errors import DocumentError
 from zkv.documents.meter import each
-from zkv.documents.spilling.files import Disk
+from zkv.documents.spilling.temporary_files import Disk
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.document_snapshot import DocumentSnapshot
 from zkv.documents.store.layout import limits

@@ -27,9 +27,9 @@ from zkv.documents.store.layout.retryable_writes import RetryId, Sessions
 from zkv.documents.store.layout.stored_documents import document_name
 from zkv.documents.store.reading.transaction_scans import Searching, range_check, search_of
 from zkv.documents.store.reading.unchecked_requests import Probing
-from zkv.documents.store.transactions.outcomes import ABORTED, COMMITTED, read_outcome
+from zkv.documents.store.transactions.commit_outcomes import ABORTED, COMMITTED, read_outcome
+from zkv.documents.store.transactions.conflict_checks import Reads
 from zkv.documents.store.transactions.overlay import Overlay
-from zkv.documents.store.transactions.read_checks import Reads
 from zkv.documents.store.transactions.repetitions import History, RepeatedAttempt
 from zkv.errors import Conflict, NoSuchTable, Unavailable, ValueReplaced, ZkvError
 from zkv.limits import BATCH_OPERATIONS_MAX

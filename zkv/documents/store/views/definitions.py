@@ -9,12 +9,12 @@ from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.core.shard.commands import Delete, PutIf
 from zkv.documents.aggregation.pipeline import compile_pipeline
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store.catalogue.authority import ALL_RIGHTS
+from zkv.documents.store.catalogue.access_rights import ALL_RIGHTS
 from zkv.documents.store.catalogue.catalogue import Catalogue, random_bytes, read_rows
 from zkv.documents.store.catalogue.name_rules import check_name, check_new_name
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.catalogue.view import VIEW_ON, IsView, View
-from zkv.documents.store.changes import notes
+from zkv.documents.store.changes import collection_event_notes
 from zkv.documents.store.changes.descriptions import DROP
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Collection, Namespace, encode_name_row
@@ -80,7 +80,7 @@ def _drop(catalogue: Catalogue, view: View) -> Steps[bool]:
     key = former_key(*view.namespace)
     _, former = (yield from read_rows([key]))[key] or (0, b"")
     removal = Delete(name_key(*view.namespace), view.version)
-    note = notes.view_note(view.namespace, notes.Note(DROP), catalogue.stamp())
+    note = collection_event_notes.view_note(view.namespace, collection_event_notes.Note(DROP), catalogue.stamp())
     return (yield from catalogue.write([removal, PutWithTtl(key, former, SESSION_TTL_MS), note]))
 
 
@@ -118,9 +118,9 @@ def _store(state: StoreState, view: View) -> Steps[bool]:
     unused_id = uuid[:8].hex().encode()
     row = Collection(view.namespace, unused_id, uuid, view.options, bucket_prefixes(unused_id, is_sharded=False))
     state.catalogue.forget(view.namespace)
-    created = notes.described(notes.CREATE, view.options, nsType="view")
-    done = notes.described(notes.MODIFY, view.options) if view.version else created
-    note = notes.view_note(view.namespace, done, state.catalogue.stamp())
+    created = collection_event_notes.described(collection_event_notes.CREATE, view.options, nsType="view")
+    done = collection_event_notes.described(collection_event_notes.MODIFY, view.options) if view.version else created
+    note = collection_event_notes.view_note(view.namespace, done, state.catalogue.stamp())
     return state.catalogue.write([PutIf(name_key(*view.namespace), encode_name_row(row), view.version), note])
 
 

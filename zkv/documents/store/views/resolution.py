@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 from zkv.documents.collation import SIMPLE, Collation, effective, parse_collation
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store.catalogue.authority import ALL_RIGHTS
+from zkv.documents.store.catalogue.access_rights import ALL_RIGHTS
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.catalogue.view import IsView, View
 from zkv.documents.store.layout import limits

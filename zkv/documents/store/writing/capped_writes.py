@@ -10,13 +10,13 @@ from zkv.documents.meter import each
 from zkv.documents.store.capped.options import Cap
 from zkv.documents.store.capped.rows import Place, Totals, number_key, order_key, read_places, totals_key, totals_of
 from zkv.documents.store.catalogue.state import StoreState
-from zkv.documents.store.catalogue.validation import keeps_before
+from zkv.documents.store.catalogue.validators import keeps_before
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.collection import Collection
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.sources.large_documents import read_documents
-from zkv.documents.store.writing.effects import Effect
 from zkv.documents.store.writing.row_operations import Change, change_of
+from zkv.documents.store.writing.update_and_upsert_effects import Effect
 
 
 class CappedWrite(NamedTuple):

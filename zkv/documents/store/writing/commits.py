@@ -35,11 +35,11 @@ from zkv.documents.store.layout.retryable_writes import (
     store_placeholders,
 )
 from zkv.documents.store.layout.stored_documents import Stored
-from zkv.documents.store.sources.open_collection import ChangedCollection
+from zkv.documents.store.sources.dropped_collection_checks import ChangedCollection
 from zkv.documents.store.writing.capped_writes import capped_write, in_queue
-from zkv.documents.store.writing.contention import Contention
-from zkv.documents.store.writing.former_collections import read_former, without_collection
 from zkv.documents.store.writing.pending_pieces import discard_pieces, keep_pieces
+from zkv.documents.store.writing.reservation_after_conflicts import Contention
+from zkv.documents.store.writing.retries_after_drop import read_former, without_collection
 from zkv.documents.store.writing.row_operations import (
     Change,
     NewMultikey,

@@ -34,9 +34,9 @@ from zkv.documents.store.writing.commits import (
     refuse,
     until_done,
 )
-from zkv.documents.store.writing.effects import Effect
-from zkv.documents.store.writing.former_collections import require_first_attempt
+from zkv.documents.store.writing.retries_after_drop import require_first_attempt
 from zkv.documents.store.writing.row_operations import Change, change_of, duplicate
+from zkv.documents.store.writing.update_and_upsert_effects import Effect
 from zkv.documents.updates.update import with_timestamps
 
 Errors = dict[int, DocumentError]  # by the place of the document

@@ -11,8 +11,8 @@ from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion
 from zkv.core.shard.commands import Delete, Increment, Put, PutIf
 from zkv.core.shard.key_layout import Row
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store.catalogue.index_libraries import OtherLibrary
-from zkv.documents.store.catalogue.validation import keeps_before, require_valid
+from zkv.documents.store.catalogue.index_library_versions import OtherLibrary
+from zkv.documents.store.catalogue.validators import keeps_before, require_valid
 from zkv.documents.store.changes.descriptions import DELETE, describe, with_image
 from zkv.documents.store.changes.journal import Journal
 from zkv.documents.store.indexes.entries import NO_ENTRIES, entries_of, has_same_entries, key_value, sorted_entries
@@ -22,7 +22,7 @@ from zkv.documents.store.layout.collection import ID_INDEX, Collection, Index
 from zkv.documents.store.layout.keys import COUNT, DESCRIPTION, DOCUMENT, SLASH, UNIQUE_ENTRY, index_number_of, kind_of
 from zkv.documents.store.layout.large_values import piece_keys
 from zkv.documents.store.layout.stored_documents import NewDocument, Stored, document_key, shown
-from zkv.documents.store.writing.effects import Effect
+from zkv.documents.store.writing.update_and_upsert_effects import Effect
 from zkv.limits import VALUE_BYTES_MAX
 
 EntryOperation = Put | PutIf | Delete

@@ -18,12 +18,18 @@ from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.exact_bson import Inexact, decode_exactly, without_bytes
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.retryable_writes import Answer, OutdatedNumber, RetryableWrite, RetryId
-from zkv.documents.store.reading.matches import Matches, Query
-from zkv.documents.store.writing.all_matches import modify_all
-from zkv.documents.store.writing.by_id import Job, JobBatch
-from zkv.documents.store.writing.effects import ComparingUpdate, Effect, InexactUpdate, Modification, Updating
-from zkv.documents.store.writing.first_match import modify
-from zkv.documents.store.writing.former_collections import require_first_attempt
+from zkv.documents.store.reading.query_execution import Matches, Query
+from zkv.documents.store.writing.retries_after_drop import require_first_attempt
+from zkv.documents.store.writing.update_and_upsert_effects import (
+    ComparingUpdate,
+    Effect,
+    InexactUpdate,
+    Modification,
+    Updating,
+)
+from zkv.documents.store.writing.update_delete_by_id import Job, JobBatch
+from zkv.documents.store.writing.update_delete_many import modify_all
+from zkv.documents.store.writing.update_delete_one import modify
 from zkv.documents.text.search import with_search
 from zkv.documents.updates import compile_update
 

@@ -7,7 +7,7 @@ from bson import Timestamp
 
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.scalars.dates import to_date
-from zkv.documents.scalars.depth import check_depth
+from zkv.documents.scalars.nesting_depth import check_depth
 from zkv.documents.scalars.types import shown, type_name
 from zkv.documents.updates.modifiers import Modifier, Obstacle, Situation
 from zkv.documents.updates.paths import Path, array_index, is_dynamic, parse_path

@@ -8,8 +8,8 @@ import bson
 from zkv.core.access.rules import Right
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.query import compile_filter
-from zkv.documents.store.catalogue.authority import ALL
-from zkv.documents.store.catalogue.validation import IMAGES
+from zkv.documents.store.catalogue.access_rights import ALL
+from zkv.documents.store.catalogue.validators import IMAGES
 from zkv.documents.store.indexes.specs import check_id_index
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.limits import NAMESPACE_BYTES_MAX

@@ -10,7 +10,7 @@ from zkv.core.access.rules import CLUSTER, Right
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import each
 from zkv.documents.query import compile_filter
-from zkv.documents.store.catalogue.authority import ALL
+from zkv.documents.store.catalogue.access_rights import ALL
 from zkv.documents.store.catalogue.name_rules import check_database
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.parallel import at_once

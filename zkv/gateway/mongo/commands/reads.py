@@ -12,8 +12,8 @@ from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.retryable_writes import RetryId
 from zkv.documents.store.planning.min_max import hint_of
 from zkv.documents.store.reading.cursors import Cursor
-from zkv.documents.store.reading.matches import Query
-from zkv.documents.store.reading.tailing import TailCursor
+from zkv.documents.store.reading.query_execution import Query
+from zkv.documents.store.reading.tailable_cursors import TailCursor
 from zkv.errors import NoSuchTable
 from zkv.gateway.mongo import limits
 from zkv.gateway.mongo.call import Call, Reply

@@ -4,7 +4,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 from zkv.core.access.rules import Right
-from zkv.documents.store.catalogue.authority import ALL_DOCUMENTS
+from zkv.documents.store.catalogue.access_rights import ALL_DOCUMENTS
 from zkv.gateway.mongo.call import Call, Reply
 from zkv.gateway.mongo.declarations import Handler
 from zkv.gateway.mongo.read_concern import no_snapshot

@@ -15,7 +15,7 @@ from zkv.client.documents import environment
 from zkv.client.runners import run_async
 from zkv.core.client import admin
 from zkv.documents.errors import Code
-from zkv.documents.store.catalogue.authority import ALL_RIGHTS
+from zkv.documents.store.catalogue.access_rights import ALL_RIGHTS
 from zkv.documents.store.catalogue.catalogue import Catalogue
 from zkv.documents.store.layout import keys
 from zkv.documents.store.operations.restores import SavedRow

@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 
 from zkv.documents.errors import DocumentError
 from zkv.documents.meter import each
-from zkv.documents.store.catalogue.recent_plans import Winner
+from zkv.documents.store.catalogue.plan_cache import Winner
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Collection
@@ -23,7 +23,7 @@ from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored
 from zkv.documents.store.planning.plan import Plan
 from zkv.documents.store.planning.probes import Cost, Probe, cost_of
-from zkv.documents.store.sources.open_collection import ChangedCollection, OpenCollection
+from zkv.documents.store.sources.dropped_collection_checks import ChangedCollection, OpenCollection
 from zkv.documents.store.sources.sources import IdSource
 
 

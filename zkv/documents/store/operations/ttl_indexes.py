@@ -12,8 +12,8 @@ from zkv.documents.collation.scopes import steps_through
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout.collection import Collection, Index
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.reading.matches import Query
-from zkv.documents.store.writing.all_matches import modify_all
+from zkv.documents.store.reading.query_execution import Query
+from zkv.documents.store.writing.update_delete_many import modify_all
 
 
 class _IndexChanged(Exception):

@@ -19,8 +19,8 @@ from zkv.core.client.changefeeds.changefeed import Change
 from zkv.documents.meter import each
 from zkv.documents.store.catalogue.catalogue import read_rows
 from zkv.documents.store.change_streams.row_events import Event, RowEvents
+from zkv.documents.store.changes.collection_event_notes import Gate, stamp_in
 from zkv.documents.store.changes.feed import RowFeed, present_position
-from zkv.documents.store.changes.notes import Gate, stamp_in
 from zkv.documents.store.changes.transaction_steps import step_in
 from zkv.documents.store.layout.keys import COLLECTION_ID_BYTES, INDEXES, bucket_prefix_of, kind_of
 from zkv.documents.store.layout.requests import Steps

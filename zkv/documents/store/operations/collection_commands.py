@@ -10,9 +10,9 @@ from zkv.documents.store.capped.options import cap_changes, refuse_in_transactio
 from zkv.documents.store.catalogue.garbage import delete_some
 from zkv.documents.store.catalogue.legacy_gateways import has_legacy_gateway
 from zkv.documents.store.catalogue.state import StoreState, attempts
-from zkv.documents.store.catalogue.validation import IMAGES, OPTIONS, check_options
+from zkv.documents.store.catalogue.validators import IMAGES, OPTIONS, check_options
 from zkv.documents.store.catalogue.view import View
-from zkv.documents.store.changes.notes import modification_note
+from zkv.documents.store.changes.collection_event_notes import modification_note
 from zkv.documents.store.indexes.option_changes import modified_indexes
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Collection, Namespace

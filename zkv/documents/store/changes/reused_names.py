@@ -1,9 +1,9 @@
 """Lets change streams follow a name from one collection to the next, although their rows are in different shards.
 
 A collection that loses its name leaves a row under that name. The next collection reads this row, and names its
-predecessor in its gates: see `notes`. A stream of the predecessor has made only the predecessor's shards keep changes.
-So if such a stream has run, the successor makes its own shards keep changes from its start, and stores that position
-for `startAfter`.
+predecessor in its gates: see `collection_event_notes`. A stream of the predecessor has made only the predecessor's
+shards keep changes. So if such a stream has run, the successor makes its own shards keep changes from its start, and
+stores that position for `startAfter`.
 
 Release 0.3.0 writes none of these rows. The collections that it creates count as unrelated.
 """
@@ -13,8 +13,8 @@ from typing import Final
 from bson import Int64
 
 from zkv.core.shard.atomic_batch import AtomicOperation, PutWithTtl
-from zkv.documents.store.changes import notes
-from zkv.documents.store.changes.clock import wall_ms
+from zkv.documents.store.changes import collection_event_notes
+from zkv.documents.store.changes.cluster_time import wall_ms
 from zkv.documents.store.changes.feed import present_position
 from zkv.documents.store.layout import requests
 from zkv.documents.store.layout.bson_codec import decode, encode
@@ -35,7 +35,11 @@ def loss_row(collection: Collection, stamp: int, *, is_rename: bool = False) -> 
 def drop_rows(collection: Collection, stamp: int, successor: Collection | None) -> list[AtomicOperation]:
     """Build the rows that streams need when a collection is dropped, or replaced by the rename of `successor`."""
     uuid = PutWithTtl(CATALOGUE_UUIDS + collection.id, collection.uuid, _TTL_MS)
-    return [notes.collection_notes(collection, [notes.drop_note(successor)], stamp), uuid, loss_row(collection, stamp)]
+    return [
+        collection_event_notes.collection_notes(collection, [collection_event_notes.drop_note(successor)], stamp),
+        uuid,
+        loss_row(collection, stamp),
+    ]
 
 
 def gain_rows(
@@ -44,9 +48,15 @@ def gain_rows(
     """Build the rows that streams need when a collection gets `name`, by its creation or by a rename."""
     value = loss_row(replaced, stamp).value if replaced is not None else (yield from _read(_loss_key(name)))
     loss = decode(value) if value else {"heads": []}
-    note = notes.creation_note(collection) if name == collection.namespace else notes.rename_note(name, replaced)
-    gate = notes.Gate(collection.roots, loss["heads"], [collection.namespace, name], stamp, loss.get("renamed", 0))
-    rows = notes.gated_notes(collection, note, gate)
+    note = (
+        collection_event_notes.creation_note(collection)
+        if name == collection.namespace
+        else collection_event_notes.rename_note(name, replaced)
+    )
+    gate = collection_event_notes.Gate(
+        collection.roots, loss["heads"], [collection.namespace, name], stamp, loss.get("renamed", 0)
+    )
+    rows = collection_event_notes.gated_notes(collection, note, gate)
     if gate.after:
         former, now_ms = gate.after[0][:COLLECTION_ID_BYTES], wall_ms(stamp)
         until = yield from _read(_watch_key(former))

@@ -11,7 +11,7 @@ from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import HASHED_ID, ID_INDEX, Collection, Index, Namespace
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.upgrade import require_upgraded
-from zkv.documents.store.spreading.cuts import can_be_cut, spread_at_once
+from zkv.documents.store.spreading.cut_requests import can_be_cut, spread_at_once
 
 _HASHED: Final = "hashed"
 _ALREADY_INITIALIZED: Final = 23

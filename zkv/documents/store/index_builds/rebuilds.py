@@ -9,7 +9,7 @@ library, or after a `collMod`.
 """
 
 from zkv.documents.errors import DocumentError
-from zkv.documents.store.catalogue.index_libraries import failure_of, is_outdated, own_library
+from zkv.documents.store.catalogue.index_library_versions import failure_of, is_outdated, own_library
 from zkv.documents.store.catalogue.legacy_gateways import has_legacy_gateway
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.index_builds.builds import begin_build

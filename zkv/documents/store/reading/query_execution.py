@@ -18,7 +18,7 @@ from zkv.documents.query.expression_ranges import without_variables
 from zkv.documents.query.projection import Project, compile_projection
 from zkv.documents.query.used_paths import filter_paths, sort_paths
 from zkv.documents.query.variables import NO_VARIABLES
-from zkv.documents.store.catalogue.index_libraries import require_readable
+from zkv.documents.store.catalogue.index_library_versions import require_readable
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Collection, Namespace
@@ -27,11 +27,11 @@ from zkv.documents.store.layout.page_decoding import matching
 from zkv.documents.store.layout.pages import as_page
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored
-from zkv.documents.store.planning.contest import Contest, Goal
+from zkv.documents.store.planning.candidate_plans import is_id_hint, make_plans, single_id
 from zkv.documents.store.planning.distinct_plans import distinct_plan
 from zkv.documents.store.planning.min_max import Hint
 from zkv.documents.store.planning.plan import Plan
-from zkv.documents.store.planning.plans import is_id_hint, make_plans, single_id
+from zkv.documents.store.planning.plan_comparison import Contest, Goal
 from zkv.documents.store.planning.text_plans import no_text_index, with_scores
 from zkv.documents.store.reading.plan_switches import Progress
 from zkv.documents.store.reading.read_consistency import at_one_moment
@@ -39,7 +39,12 @@ from zkv.documents.store.reading.sampling import Sampler
 from zkv.documents.store.reading.sorting import SortedDocuments
 from zkv.documents.store.reading.transaction_scans import searching
 from zkv.documents.store.reading.unchecked_requests import Probing, with_requests, without_probing
-from zkv.documents.store.sources.open_collection import ChangedCollection, OpenCollection, read_checked, read_on
+from zkv.documents.store.sources.dropped_collection_checks import (
+    ChangedCollection,
+    OpenCollection,
+    read_checked,
+    read_on,
+)
 from zkv.documents.store.sources.sources import Source
 from zkv.documents.text.scores import scored_projection, scored_sort, uses_score
 from zkv.documents.text.search import TextSearch, search_of, with_search

@@ -12,7 +12,7 @@ from zkv.documents.store.layout.bson_codec import Document, encode, require_size
 from zkv.documents.store.layout.exact_bson import decode_exactly, exact_result
 from zkv.documents.store.layout.retryable_writes import Answer
 from zkv.documents.store.layout.stored_documents import NewDocument, Stored, changed_document, new_document
-from zkv.documents.store.reading.matches import Query
+from zkv.documents.store.reading.query_execution import Query
 from zkv.documents.updates.modifiers import Rewritten
 from zkv.documents.updates.update import Targets
 

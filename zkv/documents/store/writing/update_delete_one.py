@@ -10,8 +10,7 @@ from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.retryable_writes import Answer, Outcome, RetryableWrite
 from zkv.documents.store.layout.stored_documents import Stored
-from zkv.documents.store.reading.matches import Matches
-from zkv.documents.store.writing.by_id import Job, modify_by_id
+from zkv.documents.store.reading.query_execution import Matches
 from zkv.documents.store.writing.commits import (
     Interfered,
     Recorded,
@@ -21,8 +20,9 @@ from zkv.documents.store.writing.commits import (
     until_done,
     without_match,
 )
-from zkv.documents.store.writing.effects import Effect, Modification, effect_of
 from zkv.documents.store.writing.row_operations import change_of
+from zkv.documents.store.writing.update_and_upsert_effects import Effect, Modification, effect_of
+from zkv.documents.store.writing.update_delete_by_id import Job, modify_by_id
 
 _UPSERTS_MAX: Final = 3  # after so many duplicates without a matching document, the duplicate is the answer
 

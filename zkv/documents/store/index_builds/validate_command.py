@@ -9,9 +9,9 @@ from zkv.core.client.transactions.snapshot_requests import CloseRequest, EntryPa
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import each, tick
-from zkv.documents.store.catalogue.index_libraries import warning_of
+from zkv.documents.store.catalogue.index_library_versions import warning_of
 from zkv.documents.store.catalogue.state import StoreState, attempts
-from zkv.documents.store.catalogue.validation import require_valid
+from zkv.documents.store.catalogue.validators import require_valid
 from zkv.documents.store.index_builds.entry_comparison import Differences, Entry
 from zkv.documents.store.indexes.entries import entries_of
 from zkv.documents.store.layout.bson_codec import Document, decode

@@ -14,11 +14,11 @@ from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored
-from zkv.documents.store.reading.matches import Matches, Query
+from zkv.documents.store.reading.query_execution import Matches, Query
 from zkv.documents.store.sources.large_documents import read_documents
 from zkv.documents.store.writing.commits import Interfered, Refused, commit_changes, confirm, until_done
-from zkv.documents.store.writing.effects import Effect, Updating, updated
 from zkv.documents.store.writing.row_operations import Change, change_of
+from zkv.documents.store.writing.update_and_upsert_effects import Effect, Updating, updated
 from zkv.errors import TooLarge
 
 

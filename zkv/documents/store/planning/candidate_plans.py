@@ -1,4 +1,4 @@
-"""Lists the plans that can serve a query, and ranks them without reading anything. `contest` then measures them."""
+"""Lists the plans that can serve a query, and ranks them without reading anything. `plan_comparison` measures them."""
 
 from collections.abc import Container, Iterator, Mapping, Sequence
 from itertools import islice, product
@@ -11,10 +11,10 @@ from zkv.documents.errors import DocumentError
 from zkv.documents.meter import each
 from zkv.documents.query import Interval, intervals
 from zkv.documents.store.capped.options import cap_of
-from zkv.documents.store.catalogue.index_libraries import is_readable
+from zkv.documents.store.catalogue.index_library_versions import is_readable
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import ID_INDEX, Collection, Index
-from zkv.documents.store.planning.collated_use import collated_bounds, collated_use
+from zkv.documents.store.planning.index_collation import collated_bounds, collated_use
 from zkv.documents.store.planning.index_ranges import IndexUse, Merge, Ranges, conjuncts, joined, order_of
 from zkv.documents.store.planning.min_max import Bounds, Hint, key_range
 from zkv.documents.store.planning.natural_order import NATURAL, NaturalOrder, natural_direction

@@ -12,6 +12,7 @@ from zkv.documents.errors import DocumentError
 from zkv.documents.store.indexes.entries import entries_of
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.layout.id_field import encoded_id
 from zkv.documents.store.layout.keys import (
     CATALOGUE_DROPPED,
     CATALOGUE_FAILURES,
@@ -25,9 +26,8 @@ from zkv.documents.store.layout.keys import (
     name_key,
 )
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.layout.stored_documents import encoded_id
 from zkv.documents.store.reading.cursors import Cursor
-from zkv.documents.store.writing.row_operations import entry_key
+from zkv.documents.store.writing.unique_keys import entry_key
 from zkv.errors import ZkvError
 
 SIZES = ("PAGE_ROWS", "FIRST_PAGE_ROWS", "BUILD_PAGE_ROWS", "MODIFY_PAGE_ROWS", "GARBAGE_PAGE_ROWS", "DROP_REQUESTS")

@@ -8,7 +8,7 @@ from tests.documents.store.shop import USERS, Shop
 from zkv.documents.errors import Code
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.layout import limits
-from zkv.documents.store.layout.keys import SESSION_TTL_MS
+from zkv.documents.store.layout.retention_times import SESSION_TTL_MS
 from zkv.documents.store.layout.retryable_writes import RetryId
 from zkv.documents.store.transactions.transaction import commit_again
 

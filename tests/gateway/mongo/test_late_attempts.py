@@ -13,7 +13,8 @@ from zkv.core.client.request import READ, CommitRequest, KeyRequest, Request
 from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.core.shard.commands import PutIf
 from zkv.documents.store.layout.collection import Namespace
-from zkv.documents.store.layout.keys import DOCUMENT, SESSION_TTL_MS, kind_of
+from zkv.documents.store.layout.keys import DOCUMENT, kind_of
+from zkv.documents.store.layout.retention_times import SESSION_TTL_MS
 from zkv.documents.store.layout.retryable_writes import RetryId
 from zkv.documents.store.transactions.transaction import commit_again
 from zkv.gateway.mongo import limits

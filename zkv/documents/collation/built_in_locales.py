@@ -1,6 +1,7 @@
 """Lists the locales that need no ICU, and how some of them differ from the root order.
 
-Stored index keys depend on everything in this module.
+Even these locales need ICU with some options: see `_built_in_order` in `options`. Stored index keys depend on
+everything in this module.
 """
 
 import re

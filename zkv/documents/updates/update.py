@@ -3,7 +3,7 @@
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any, Final, NamedTuple, Protocol
 
-from bson import Regex, Timestamp, encode
+from bson import Regex, encode
 from bson.errors import InvalidDocument
 
 from zkv.documents.aggregation.update_pipeline import compile_transformation
@@ -11,6 +11,7 @@ from zkv.documents.environment import Environment
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions import Variables, variables_of
 from zkv.documents.meter import CURRENT, each
+from zkv.documents.scalars.empty_timestamps import with_timestamps
 from zkv.documents.scalars.nesting_depth import check_depth
 from zkv.documents.scalars.sizes import (
     check_result,
@@ -231,15 +232,6 @@ def _compile_operators(spec: Mapping[str, Any], filters: ArrayFilters) -> Update
     check_names(paths, filters, spec)
     tree = build_tree(modifiers, _STATIC_CONFLICT)
     return _Operators(modifiers, None if any(map(is_dynamic, paths)) else tree, filters)
-
-
-def with_timestamps(document: Mapping[str, Any], environment: Environment, count: int = 1) -> dict[str, Any]:
-    """Return the document with the current time in place of its empty timestamps, as MongoDB stores a new document."""
-    result = dict(document)
-    for name, value in document.items():
-        if type(value) is Timestamp and name != "_id" and value.time == value.inc == 0:
-            result[name] = Timestamp(environment.now_ms // 1000, count)
-    return result
 
 
 def _check_names(document: Mapping[str, Any], result: Mapping[str, Any]) -> None:

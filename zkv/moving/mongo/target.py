@@ -12,8 +12,8 @@ from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.layout.bson_codec import OBJECT_TYPE, Document, decode, enclosed
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.exact_bson import only_id, with_bytes
+from zkv.documents.store.layout.id_field import encoded_id
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.layout.stored_documents import encoded_id
 from zkv.moving.mongo.source import VIEW, Definition, Id, definition_of
 
 T = TypeVar("T")

@@ -54,12 +54,12 @@ from zkv.documents.store.layout.keys import (
     HAS_ROOT,
     INDEXES,
     RENAMED,
-    SESSION_TTL_MS,
     bucket_prefixes,
     former_key,
     name_key,
 )
 from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.layout.retention_times import SESSION_TTL_MS
 from zkv.errors import NoSuchTable, TableExists
 from zkv.limits import KEEP_CHANGES_MS_MAX
 

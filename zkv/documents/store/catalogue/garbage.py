@@ -18,7 +18,6 @@ from zkv.documents.store.layout.keys import (
     CATALOGUE_DROPPED,
     CATALOGUE_GARBAGE,
     HAS_ROOT,
-    KEEP_CHANGES_S,
     RENAMED,
     SLASH,
     TABLE,
@@ -27,6 +26,7 @@ from zkv.documents.store.layout.keys import (
 from zkv.documents.store.layout.large_values import is_of_session
 from zkv.documents.store.layout.parallel import each
 from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.layout.retention_times import KEEP_CHANGES_S
 from zkv.errors import ZkvError
 
 _ALL: Final = 2**62

@@ -9,6 +9,7 @@ from zkv.documents.store.changes.descriptions import DELETE, DROP, DROP_DATABASE
 from zkv.documents.store.changes.journal import undone
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.exact_bson import exact_form
+from zkv.documents.store.layout.id_field import encoded_id
 from zkv.documents.store.layout.keys import (
     BUCKETS,
     CATALOGUE_NOTES,
@@ -22,7 +23,6 @@ from zkv.documents.store.layout.keys import (
     SLASH,
     bucket_prefix_of,
 )
-from zkv.documents.store.layout.stored_documents import encoded_id
 
 _OF_COMMIT: Final = ("at", "lsid", "txn", "user")
 

@@ -33,9 +33,10 @@ from zkv.documents.store.changes.reused_names import watch_row
 from zkv.documents.store.layout import requests
 from zkv.documents.store.layout.bson_codec import decode, encode
 from zkv.documents.store.layout.collection import Namespace
-from zkv.documents.store.layout.keys import CATALOGUE_CHECKPOINTS, KEEP_CHANGES_S, SLASH, key_group_of
+from zkv.documents.store.layout.keys import CATALOGUE_CHECKPOINTS, SLASH, key_group_of
 from zkv.documents.store.layout.piece_headers import as_bytes
 from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.layout.retention_times import KEEP_CHANGES_S
 from zkv.errors import HistoryGone, NoSuchTable, TableExists, ZkvError
 from zkv.limits import TIMEOUT_EXTENSION_MS_MAX
 

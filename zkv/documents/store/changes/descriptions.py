@@ -25,7 +25,7 @@ from bson import Int64
 from zkv.documents.meter import each
 from zkv.documents.store.changes.updated_fields import Differences, Place
 from zkv.documents.store.layout import limits
-from zkv.documents.store.layout.bson_codec import OBJECT_TYPE, Document, decode, element, enclosed, encode
+from zkv.documents.store.layout.bson_codec import Document, decode, enclosed, encode
 from zkv.documents.store.layout.retryable_writes import RetryId
 
 INSERT: Final = "insert"
@@ -65,12 +65,6 @@ def describe_update(identity: Any, found: Differences) -> bytes:
         content = encode(fields | {"type": REPLACE, "places": [place for place, _ in found.updated]})
     is_complete = len(content) <= limits.EVENT_FIELDS_BYTES_MAX and len(updated) == len(found.updated)
     return content if is_complete else describe(REPLACE, identity)
-
-
-def with_image(description: bytes, before: bytes) -> bytes:
-    """Add the document as it was before the operation to a description, or null if the document is too large."""
-    is_kept = len(before) <= limits.EVENT_BEFORE_BYTES_MAX
-    return with_fields(description, b"%cbefore\0%b" % (OBJECT_TYPE, before) if is_kept else element("before", None))
 
 
 def with_fields(description: bytes, fields: bytes) -> bytes:

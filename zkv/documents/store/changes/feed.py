@@ -31,7 +31,6 @@ from zkv.documents.store.layout.keys import (
     DESCRIPTION,
     HAS_ROOT,
     INDEXES,
-    KEEP_CHANGES_S,
     SLASH,
     TABLE,
     bucket_prefix_of,
@@ -39,6 +38,7 @@ from zkv.documents.store.layout.keys import (
     kind_of,
 )
 from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.layout.retention_times import KEEP_CHANGES_S
 from zkv.errors import ZkvError
 
 RESTORED: Final = b"restored"  # the value of HAS_ROOT after a restore: the bucket has had its root at all versions

@@ -12,9 +12,10 @@ from zkv.core.shard.changefeed.records import position_of
 from zkv.core.shard.key_layout import VERSION_BYTES
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.store.changes.feed import present_position
-from zkv.documents.store.layout.keys import KEEP_CHANGES_S, TABLE
+from zkv.documents.store.layout.keys import TABLE
 from zkv.documents.store.layout.large_values import piece_keys
 from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.layout.retention_times import KEEP_CHANGES_S
 from zkv.errors import HistoryGone
 
 _FIRST_SPAN: Final = 8

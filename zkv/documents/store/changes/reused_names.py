@@ -19,8 +19,9 @@ from zkv.documents.store.changes.feed import present_position
 from zkv.documents.store.layout import requests
 from zkv.documents.store.layout.bson_codec import decode, encode
 from zkv.documents.store.layout.collection import Collection, Namespace
-from zkv.documents.store.layout.keys import CATALOGUE_SUCCESSION, CATALOGUE_UUIDS, COLLECTION_ID_BYTES, KEEP_CHANGES_S
+from zkv.documents.store.layout.keys import CATALOGUE_SUCCESSION, CATALOGUE_UUIDS, COLLECTION_ID_BYTES
 from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.layout.retention_times import KEEP_CHANGES_S
 from zkv.errors import NoSuchTable
 
 _TTL_MS: Final = round(KEEP_CHANGES_S * 1_000)

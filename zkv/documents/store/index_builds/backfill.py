@@ -30,7 +30,7 @@ from zkv.documents.store.layout.stored_documents import Stored, document_key
 from zkv.documents.store.sources.dropped_collection_checks import ChangedCollection, OpenCollection
 from zkv.documents.store.sources.large_documents import complete_some, read_documents
 from zkv.documents.store.sources.sources import BucketSource, KeyRange, read_stored
-from zkv.documents.store.writing.row_operations import duplicate, put_entry
+from zkv.documents.store.writing.unique_keys import duplicate, put_entry
 
 _CHECK_BYTES: Final = 100  # of the condition on a document, beside its encoded `_id`
 

@@ -16,12 +16,13 @@ from zkv.documents.store.index_builds.entry_comparison import Differences, Entry
 from zkv.documents.store.indexes.entries import entries_of
 from zkv.documents.store.layout.bson_codec import Document, decode
 from zkv.documents.store.layout.collection import ID_INDEX, Collection, Index, Namespace
+from zkv.documents.store.layout.id_field import encoded_id
 from zkv.documents.store.layout.keys import COUNT, DOCUMENT, ENTRY, PIECE, TABLE, UNIQUE_ENTRY, index_number_of, kind_of
 from zkv.documents.store.layout.large_values import piece_keys, read_pieces
 from zkv.documents.store.layout.piece_headers import as_bytes, is_header
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.layout.stored_documents import document_key, encoded_id
-from zkv.documents.store.writing.row_operations import put_entry
+from zkv.documents.store.layout.stored_documents import document_key
+from zkv.documents.store.writing.unique_keys import put_entry
 from zkv.errors import SnapshotGone, ZkvError
 
 _LOST_SNAPSHOTS_MAX: Final = 3  # a node that ends takes its part of a snapshot with it

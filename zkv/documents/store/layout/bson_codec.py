@@ -10,7 +10,7 @@ from bson.errors import InvalidBSON, InvalidDocument
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import can_pause, each
 from zkv.documents.scalars.sizes import check_result
-from zkv.documents.store.layout import bson_pieces, limits
+from zkv.documents.store.layout import bson_pieces
 from zkv.documents.store.layout.bson_pieces import ARRAY_TYPE as ARRAY_TYPE
 from zkv.documents.store.layout.bson_pieces import OBJECT_TYPE as OBJECT_TYPE
 from zkv.documents.store.layout.bson_pieces import enclosed as enclosed
@@ -117,13 +117,6 @@ def encode_result(document: Mapping[str, Any]) -> bytes:
     The check comes first because the BSON can be far larger than the document is in memory, where values are shared.
     """
     return encode(check_result(document))
-
-
-def require_size(content: bytes) -> None:
-    """Raise DocumentError if the document is too large to store."""
-    if len(content) > limits.DOCUMENT_BYTES_MAX:
-        what = f"the document has {len(content)} bytes; the maximum is {limits.DOCUMENT_BYTES_MAX}"
-        raise DocumentError(what, Code.BSONObjectTooLarge)
 
 
 def _encode_fields(document: Mapping[str, Any], *, keeps_all: bool) -> bytes:

@@ -16,8 +16,9 @@ from zkv.core.client.steps import Steps
 from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.core.shard.large_values.messages import decode_header
 from zkv.documents.store.layout import limits, requests
-from zkv.documents.store.layout.keys import PIECE, SESSION, SESSION_TTL_MS, SLASH, TABLE, key_group_of
+from zkv.documents.store.layout.keys import PIECE, SESSION, SLASH, TABLE, key_group_of
 from zkv.documents.store.layout.piece_headers import HEADER_BYTES, NAME_BYTES, header_of, name_of, size_of
+from zkv.documents.store.layout.retention_times import SESSION_TTL_MS
 from zkv.errors import ValueReplaced
 
 WRITE_MS: Final = 600_000  # a write that takes longer begins again

@@ -24,10 +24,11 @@ from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.bson_codec import Document, encode
 from zkv.documents.store.layout.collection import Collection
 from zkv.documents.store.layout.exact_bson import exact_document
-from zkv.documents.store.layout.keys import PLACEHOLDER_TTL_MS, SESSION, SESSION_TTL_MS
+from zkv.documents.store.layout.keys import SESSION
 from zkv.documents.store.layout.large_values import read_pieces
 from zkv.documents.store.layout.piece_headers import is_header
 from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.layout.retention_times import PLACEHOLDER_TTL_MS, SESSION_TTL_MS
 
 Answer = Mapping[str, Any]
 Outcome = Answer | DocumentError  # of a statement

@@ -1,24 +1,22 @@
 """A document that is about to be stored (`NewDocument`), and a document that was read (`Stored`)."""
 
-from collections.abc import Callable, Mapping
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from zkv.core.shard.key_layout import Row
 from zkv.documents import limits
-from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import tick
 from zkv.documents.query import Filter
 from zkv.documents.scalars.nesting_depth import check_depth
-from zkv.documents.store.layout.bson_codec import Document, decode, encode, require_size
+from zkv.documents.store.layout.bson_codec import Document, decode
 from zkv.documents.store.layout.collection import Collection, Namespace
-from zkv.documents.store.layout.exact_bson import exact_form, with_id, with_id_first
+from zkv.documents.store.layout.document_size import require_size
+from zkv.documents.store.layout.exact_bson import exact_form
 from zkv.documents.store.layout.keys import DOCUMENT
 from zkv.documents.store.layout.piece_headers import is_header
-from zkv.documents.values import encode_key, is_exact
 
 _SHORT_BYTES: Final = 1_024  # decoding more needs a tick
 _SHOWN_CHARACTERS: Final = 200  # of an `_id` in a message
-_LEVEL_BYTES: Final = 7  # of BSON, at least: a type, an empty name, a length and an end
+LEVEL_BYTES: Final = 7  # of BSON, at least: a type, an empty name, a length and an end
 
 
 class NewDocument(NamedTuple):
@@ -92,44 +90,10 @@ class Stored:
 def changed_document(content: bytes, encoded_id: bytes) -> NewDocument:
     """Check a document after an update, which keeps its `_id`. Raises DocumentError."""
     document = decode(content)
-    if len(content) > _LEVEL_BYTES * limits.DOCUMENT_LEVELS_MAX:
+    if len(content) > LEVEL_BYTES * limits.DOCUMENT_LEVELS_MAX:
         check_depth(document)
     require_size(content)
     return NewDocument(0, document, content, encoded_id)
-
-
-def new_document(place: int, given: bytes | Mapping[str, Any], new_id: Callable[[], object]) -> NewDocument:
-    """Check a document and put its `_id` first. Without one, it gets a new one. Raises DocumentError."""
-    document = decode(given) if isinstance(given, bytes) else dict(given)
-    if not isinstance(given, bytes) or len(given) > _LEVEL_BYTES * limits.DOCUMENT_LEVELS_MAX:
-        check_depth(document)
-    if not isinstance(given, bytes):
-        content = encode({"_id": document.pop("_id") if "_id" in document else new_id(), **document})
-        document = decode(content)  # the values as they will be read: decoding can change their types
-    elif "_id" not in document:
-        document = {"_id": new_id(), **document}
-        content = with_id(given, document["_id"])
-    elif next(iter(document)) != "_id":
-        content = with_id_first(given, document)
-        document = {"_id": document.pop("_id"), **document}
-    else:
-        content = given
-    require_size(content)
-    return NewDocument(place, document, content, encoded_id(document["_id"]))
-
-
-def encoded_id(value: object) -> bytes:
-    """Encode an `_id` as it appears in keys. Raises DocumentError if the value is not allowed as an `_id`."""
-    if isinstance(value, list):
-        raise DocumentError("The '_id' value cannot be of type array", Code.InvalidIdField)
-    if isinstance(value, dict) and any(name.startswith("$") for name in value):
-        raise DocumentError("_id fields may not contain '$'-prefixed fields", Code.DollarPrefixedFieldName)
-    if type(value).__name__ in ("Regex", "Pattern"):
-        raise DocumentError("The '_id' value cannot be of type regex", Code.InvalidIdField)
-    encoded = encode_key(value)
-    if not is_exact(encoded):
-        raise DocumentError("the _id is too long: it needs more than 1,984 bytes in a key", 17280)
-    return encoded
 
 
 def shown(value: object) -> str:

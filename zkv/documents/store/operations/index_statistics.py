@@ -14,7 +14,7 @@ from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import document_key
 from zkv.documents.store.operations.collection_commands import list_indexes
 from zkv.documents.store.reading.query_execution import Matches, Query
-from zkv.documents.store.writing.row_operations import put_entry
+from zkv.documents.store.writing.unique_keys import put_entry
 
 
 def index_sizes(state: StoreState, collection: Collection, documents: int) -> Steps[dict[str, int]]:

@@ -1,4 +1,9 @@
-"""Cuts collections into several shards: when they have outgrown one, and after `shardCollection`."""
+"""Asks the coordinator to cut collections into shards: when they have outgrown one, and after `shardCollection`.
+
+The size at which a collection is too large is not decided here. The coordinator reports a bucket as oversized when it
+fills a shard above the split size: see `sizes_of` in `zkv.core.coordinator.schedulers.splits`. This module decides
+whether the collection may be cut, and gives it its bucket roots first.
+"""
 
 from contextlib import suppress
 from typing import Final

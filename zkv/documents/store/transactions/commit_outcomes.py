@@ -9,8 +9,9 @@ from typing import Final, NamedTuple
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion, PutWithTtl
 from zkv.core.shard.key_layout import Row
 from zkv.documents.store.layout import requests
-from zkv.documents.store.layout.keys import OUTCOME_TTL_MS, PLACEHOLDER_TTL_MS, SLASH, transaction_key
+from zkv.documents.store.layout.keys import SLASH, transaction_key
 from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.layout.retention_times import OUTCOME_TTL_MS, PLACEHOLDER_TTL_MS
 from zkv.documents.store.layout.retryable_writes import OutdatedNumber, RetryId
 
 COMMITTED: Final = b"committed"

@@ -40,14 +40,8 @@ from zkv.documents.store.writing.capped_writes import capped_write, in_queue
 from zkv.documents.store.writing.pending_pieces import discard_pieces, keep_pieces
 from zkv.documents.store.writing.reservation_after_conflicts import Contention
 from zkv.documents.store.writing.retries_after_drop import read_former, without_collection
-from zkv.documents.store.writing.row_operations import (
-    Change,
-    NewMultikey,
-    duplicate,
-    operations_of,
-    record,
-    shared_entries,
-)
+from zkv.documents.store.writing.row_operations import Change, NewMultikey, operations_of, record, shared_entries
+from zkv.documents.store.writing.unique_keys import duplicate
 from zkv.errors import NoSuchTable, TooLarge, Unavailable
 
 T = TypeVar("T")

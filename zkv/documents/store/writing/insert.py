@@ -17,14 +17,16 @@ from zkv.core.shard.commands import OPERATION_BYTES
 from zkv.documents.environment import Environment
 from zkv.documents.errors import FAILURES, DocumentError, after_writes
 from zkv.documents.meter import tick
+from zkv.documents.scalars.empty_timestamps import with_timestamps
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.catalogue.view import IsView
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.bson_codec import decode, encode_exactly
 from zkv.documents.store.layout.collection import Collection, Namespace
+from zkv.documents.store.layout.id_field import encoded_id, new_document
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.retryable_writes import Answer, Outcome, RetryableWrite, RetryId
-from zkv.documents.store.layout.stored_documents import NewDocument, encoded_id, new_document
+from zkv.documents.store.layout.stored_documents import NewDocument
 from zkv.documents.store.writing.commits import (
     Interfered,
     Recorded,
@@ -35,9 +37,9 @@ from zkv.documents.store.writing.commits import (
     until_done,
 )
 from zkv.documents.store.writing.retries_after_drop import require_first_attempt
-from zkv.documents.store.writing.row_operations import Change, change_of, duplicate
+from zkv.documents.store.writing.row_operations import Change, change_of
+from zkv.documents.store.writing.unique_keys import duplicate
 from zkv.documents.store.writing.update_and_upsert_effects import Effect
-from zkv.documents.updates.update import with_timestamps
 
 Errors = dict[int, DocumentError]  # by the place of the document
 _INSERTED: Answer = {"n": 1}

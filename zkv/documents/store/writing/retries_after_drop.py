@@ -16,8 +16,9 @@ from zkv.documents.store.catalogue.catalogue import read_rows
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Collection, Namespace, former_prefixes
-from zkv.documents.store.layout.keys import SESSION_TTL_MS, former_key, name_key, sessions_of_name
+from zkv.documents.store.layout.keys import former_key, name_key, sessions_of_name
 from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.layout.retention_times import SESSION_TTL_MS
 from zkv.documents.store.layout.retryable_writes import Answer, Outcome, RetryableWrite, SessionRow, session_row
 
 

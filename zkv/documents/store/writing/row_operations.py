@@ -1,7 +1,7 @@
 """Turns changes of documents into conditional operations on rows: documents, index entries and counts.
 
-Uniqueness is decided here. A new document and an entry of a unique index are put on condition that their key is absent.
-If that condition fails, `duplicate` builds the error.
+A new document is put on condition that its key is absent, and a changed one on condition that it has the version that
+was read. `unique_keys` builds the operations that keep a unique index free of duplicates.
 """
 
 from collections.abc import Mapping, Sequence
@@ -13,15 +13,17 @@ from zkv.core.shard.key_layout import Row
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.catalogue.index_library_versions import OtherLibrary
 from zkv.documents.store.catalogue.validators import keeps_before, require_valid
-from zkv.documents.store.changes.descriptions import DELETE, describe, with_image
+from zkv.documents.store.changes.descriptions import DELETE, describe
 from zkv.documents.store.changes.journal import Journal
-from zkv.documents.store.indexes.entries import NO_ENTRIES, entries_of, has_same_entries, key_value, sorted_entries
+from zkv.documents.store.changes.pre_images import with_image
+from zkv.documents.store.indexes.entries import NO_ENTRIES, entries_of, has_same_entries, sorted_entries
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.bson_codec import Document
-from zkv.documents.store.layout.collection import ID_INDEX, Collection, Index
-from zkv.documents.store.layout.keys import COUNT, DESCRIPTION, DOCUMENT, SLASH, UNIQUE_ENTRY, index_number_of, kind_of
+from zkv.documents.store.layout.collection import Collection, Index
+from zkv.documents.store.layout.keys import COUNT, DESCRIPTION, UNIQUE_ENTRY, index_number_of, kind_of
 from zkv.documents.store.layout.large_values import piece_keys
-from zkv.documents.store.layout.stored_documents import NewDocument, Stored, document_key, shown
+from zkv.documents.store.layout.stored_documents import NewDocument, Stored, document_key
+from zkv.documents.store.writing.unique_keys import entry_key, put_entry
 from zkv.documents.store.writing.update_and_upsert_effects import Effect
 from zkv.limits import VALUE_BYTES_MAX
 
@@ -160,32 +162,6 @@ def record(journal: Journal, collection: Collection, changes: Sequence[Change]) 
         journal.add(roots[bucket], key, description, after.content if after is not None else None)
 
 
-def entry_key(collection: Collection, bucket: int, index: Index, values: bytes, encoded: bytes) -> bytes:
-    """The key of an index entry. In a unique index it does not end with the `_id`, so equal values collide."""
-    return collection.entry_prefix(bucket, index) + values + (b"" if index.is_unique else encoded)
-
-
-def put_entry(prefix: bytes, index: Index, values: bytes, encoded: bytes) -> Put | PutIf:
-    """Build the operation that stores an index entry. `prefix` is the `entry_prefix` of the index.
-
-    An entry of a unique index must be new, and its value is the encoded `_id`. Any other entry has the `_id` at the end
-    of its key, and its value says where that begins.
-    """
-    if index.is_unique:
-        return PutIf(prefix + values, encoded, 0)
-    return Put(prefix + values + encoded, len(values).to_bytes(2, "big"))
-
-
-def duplicate(collection: Collection, key: bytes, document: Document) -> DocumentError:
-    """Build the error E11000 for a document whose `_id` or unique entry, which has this key, already exists."""
-    if kind_of(key) == DOCUMENT:
-        return _duplicate_key(collection, ID_INDEX, {"_id": 1}, {"_id": document["_id"]})
-    number = index_number_of(key)
-    index = next(index for index in collection.indexes if index.number == number)
-    taken = key[key.index(SLASH) + 1 + len(index.prefix) :]
-    return _duplicate_key(collection, index.name, index.key_pattern, key_value(index, document, taken))
-
-
 def _stored_entries(index: Index, document: Document) -> frozenset[bytes]:
     """The entries that a stored document has, or will get from the build of this index.
 
@@ -247,9 +223,3 @@ def _merged_entries(changes: Sequence[Change], owners: Mapping[bytes, Row | None
             unique.append(entry)
             written[key] = None
     return [*unique, *others.values()]
-
-
-def _duplicate_key(collection: Collection, name: str, pattern: Document, value: Document) -> DocumentError:
-    fields = ", ".join(f"{path}: {shown(part)}" for path, part in value.items())
-    what = f"E11000 duplicate key error collection: {collection.namespace} index: {name} dup key: {{ {fields} }}"
-    return DocumentError(what, Code.DuplicateKey, details={"keyPattern": pattern, "keyValue": value})

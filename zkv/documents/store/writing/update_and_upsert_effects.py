@@ -8,10 +8,12 @@ from zkv.documents.errors import Code, DocumentError
 from zkv.documents.query import Filter, equalities
 from zkv.documents.store.changes.descriptions import REPLACE, describe, describe_update
 from zkv.documents.store.changes.updated_fields import differences
-from zkv.documents.store.layout.bson_codec import Document, encode, require_size
+from zkv.documents.store.layout.bson_codec import Document, encode
+from zkv.documents.store.layout.document_size import require_size
 from zkv.documents.store.layout.exact_bson import decode_exactly, exact_result
+from zkv.documents.store.layout.id_field import new_document
 from zkv.documents.store.layout.retryable_writes import Answer
-from zkv.documents.store.layout.stored_documents import NewDocument, Stored, changed_document, new_document
+from zkv.documents.store.layout.stored_documents import NewDocument, Stored, changed_document
 from zkv.documents.store.reading.query_execution import Query
 from zkv.documents.updates.modifiers import Rewritten
 from zkv.documents.updates.update import Targets

@@ -36,7 +36,8 @@ from zkv.documents.store.writing.commits import (
     until_done,
     without_match,
 )
-from zkv.documents.store.writing.row_operations import Change, NewMultikey, change_of, duplicate
+from zkv.documents.store.writing.row_operations import Change, NewMultikey, change_of
+from zkv.documents.store.writing.unique_keys import duplicate
 from zkv.documents.store.writing.update_and_upsert_effects import Effect, Modification, effect_of
 from zkv.errors import NoSuchTable, TooLarge, Unavailable, ZkvError
 

@@ -1,0 +1,46 @@
+"""Enforces unique indexes by the keys of their entries, and builds the error E11000 for a duplicate.
+
+The key of an entry in a unique index has no `_id`, so two documents with the same values need the same row. Such an
+entry is put on condition that its key is absent, as `row_operations` puts a new document. If that condition fails,
+`duplicate` builds the error.
+"""
+
+from zkv.core.shard.commands import Put, PutIf
+from zkv.documents.errors import Code, DocumentError
+from zkv.documents.store.indexes.entries import key_value
+from zkv.documents.store.layout.bson_codec import Document
+from zkv.documents.store.layout.collection import ID_INDEX, Collection, Index
+from zkv.documents.store.layout.keys import DOCUMENT, SLASH, index_number_of, kind_of
+from zkv.documents.store.layout.stored_documents import shown
+
+
+def entry_key(collection: Collection, bucket: int, index: Index, values: bytes, encoded: bytes) -> bytes:
+    """The key of an index entry. In a unique index it does not end with the `_id`, so equal values collide."""
+    return collection.entry_prefix(bucket, index) + values + (b"" if index.is_unique else encoded)
+
+
+def put_entry(prefix: bytes, index: Index, values: bytes, encoded: bytes) -> Put | PutIf:
+    """Build the operation that stores an index entry. `prefix` is the `entry_prefix` of the index.
+
+    An entry of a unique index must be new, and its value is the encoded `_id`. Any other entry has the `_id` at the end
+    of its key, and its value says where that begins.
+    """
+    if index.is_unique:
+        return PutIf(prefix + values, encoded, 0)
+    return Put(prefix + values + encoded, len(values).to_bytes(2, "big"))
+
+
+def duplicate(collection: Collection, key: bytes, document: Document) -> DocumentError:
+    """Build the error E11000 for a document whose `_id` or unique entry, which has this key, already exists."""
+    if kind_of(key) == DOCUMENT:
+        return _duplicate_key(collection, ID_INDEX, {"_id": 1}, {"_id": document["_id"]})
+    number = index_number_of(key)
+    index = next(index for index in collection.indexes if index.number == number)
+    taken = key[key.index(SLASH) + 1 + len(index.prefix) :]
+    return _duplicate_key(collection, index.name, index.key_pattern, key_value(index, document, taken))
+
+
+def _duplicate_key(collection: Collection, name: str, pattern: Document, value: Document) -> DocumentError:
+    fields = ", ".join(f"{path}: {shown(part)}" for path, part in value.items())
+    what = f"E11000 duplicate key error collection: {collection.namespace} index: {name} dup key: {{ {fields} }}"
+    return DocumentError(what, Code.DuplicateKey, details={"keyPattern": pattern, "keyValue": value})

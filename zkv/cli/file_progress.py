@@ -55,7 +55,7 @@ def writing_with_seeks(path: str) -> Iterator[BinaryIO]:
 
 
 def counted(rows: Iterable[T], report: ReportProgress) -> Iterator[T]:
-    """Yield the rows, and report their number at regular intervals."""
+    """Yield the rows unchanged, and call `report` with their count after every _REPORT_ROWS rows and at the end."""
     count = 0
     for count, row in enumerate(rows, 1):
         yield row
@@ -66,7 +66,11 @@ def counted(rows: Iterable[T], report: ReportProgress) -> Iterator[T]:
 
 @contextmanager
 def progress(what: str, source: Position | None, size: int | None) -> Iterator[ReportProgress]:
-    """Show a progress bar with the rate on a terminal. It is complete when `size` bytes of `source` are read."""
+    """Show a progress bar on stderr, and provide the function that updates it with the number of rows so far.
+
+    `what` is the label after that number. The bar is full when `size` bytes of `source` are read. If stderr is no
+    terminal, nothing is shown.
+    """
     if not is_terminal(sys.stderr):
         yield lambda rows: None
         return

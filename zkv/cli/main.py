@@ -162,9 +162,10 @@ SHELL_COMMANDS: Final = tuple(
 
 
 def app_for(command_name: str) -> typer.Typer:
-    """Return an app with only the given command, or with all commands if the name is unknown.
+    """Import the given command, and return an app that has only it.
 
-    Loading all commands takes longer than most commands run.
+    The app has all commands if the name is unknown, or if a shell asks for completions. Loading them all takes longer
+    than most commands run.
     """
     app = _empty_app()
     for name in [command_name] if command_name in COMMANDS and _COMPLETION not in os.environ else COMMANDS:

@@ -23,7 +23,7 @@ INTERRUPTED = 130  # by Ctrl-C: 128 + SIGINT, as in shells
 
 
 def byte_count(text: str) -> int:
-    """Option parser for a size, such as 200MB. Raises BadParameter."""
+    """Parse the size in an option, such as 200MB or 2GiB, into a number of bytes. Raises BadParameter."""
     found = re.fullmatch(r"([0-9]{1,19}) ?((?:[kmgt]i?)?)b?", text.lower())
     if found is None:
         raise typer.BadParameter("give a number of bytes, such as 1000000, 200MB or 2GiB")
@@ -99,7 +99,10 @@ OPEN: dict[str, Callable[[float], "zkv.Client"]] = {}  # by address: `zkv shell`
 
 
 def connected(address: str, timeout_s: float = TIMEOUT_S) -> "zkv.Client":
-    """Return a client for `--address`. Use it as a context manager."""
+    """Connect to the cluster at `--address`, and return the client. Use it as a context manager.
+
+    Inside `zkv shell`, the client borrows the shell's connections instead.
+    """
     return zkv.connect(address, timeout_s=timeout_s) if address not in OPEN else OPEN[address](timeout_s)
 
 
@@ -108,11 +111,10 @@ class _Command(Protocol):
 
 
 def add_keys_option(command: _Command) -> None:
-    """Add `--keys` to each command with `--address`. It applies to all connections of the process.
+    """Add `--keys` to this command and each of its subcommands that has `--address`.
 
-    `--address` takes a connection string, too. Its user and keys are those of the process.
-
-    A command with another option `--keys` gets `--keys-file`.
+    The key file applies to all connections of the process. A command that already has another option `--keys` gets
+    `--keys-file`. This also lets `--address` take a connection string, whose user and keys become those of the process.
     """
     names = {name for parameter in command.params for name in parameter.opts}
     if "--address" in names:
@@ -198,7 +200,7 @@ def confirm(question: str, *, yes: bool, effect: str) -> None:
 
 
 def duration_s(text: str | None) -> float | None:
-    """Option callback for a time such as 500ms, 30s, 5m, 12h or 7d. Raises BadParameter."""
+    """Parse a time such as 500ms, 30s, 5m, 12h or 7d into seconds. None stays None. Raises BadParameter."""
     if text is None:
         return None
     found = re.fullmatch(r"(\d+(?:\.\d+)?)(ms|s|m|h|d)", text)

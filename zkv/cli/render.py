@@ -103,7 +103,10 @@ def show_fields(row: Mapping[str, object]) -> None:
 
 
 def cell_text(cell: object) -> str:
-    """Return the text of a table cell."""
+    """Format a value for a table: None as "-", a bool as yes or no, and a list as its items between spaces.
+
+    An integer gets thousands separators, and a float two decimals.
+    """
     if cell is None:
         return "-"
     if isinstance(cell, bool):
@@ -116,7 +119,7 @@ def cell_text(cell: object) -> str:
 
 
 def bar(value: float, maximum: float, width: int = 40) -> str:
-    """Return a bar in steps of an eighth of a character. `maximum` has `width` characters."""
+    """Draw `value` as a bar of block characters, in steps of an eighth. `maximum` would fill `width` characters."""
     eighths = round(width * 8 * value / maximum) if maximum else 0
     whole, rest = divmod(eighths, 8)
     return "█" * whole + ("", "▏", "▎", "▍", "▌", "▋", "▊", "▉")[rest]

@@ -22,7 +22,10 @@ _SURROGATE: Final = 0xDC00  # plus a byte
 
 
 def escaped(text: str) -> str:
-    """The text with an escape for each control character. JSON stays valid, because it has no C0 in strings."""
+    """Return the text with a visible escape in place of each control character, except TABs and line ends.
+
+    JSON stays valid, because its strings contain no raw C0 characters.
+    """
     return _CONTROL.sub(_escape, text)
 
 

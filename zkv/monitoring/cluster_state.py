@@ -51,7 +51,7 @@ class ClusterState:
 
     @cached_property
     def slow_nodes(self) -> dict[str, Slowness]:
-        """The nodes that are slower than the others."""
+        """The nodes whose CPU, disk or network is slower than that of the others, each with the measured reason."""
         return find_slow_nodes({name: _speed(status) for name, status in self.statuses.items()})
 
     @cached_property

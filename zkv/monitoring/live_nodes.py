@@ -83,7 +83,7 @@ class LiveNodes:
         return ((node, entries) for node, entries in self.lags(shard) if entries > LAG_MAX)
 
     def lags(self, shard: ShardDescriptor) -> Iterator[tuple[NodeId, int]]:
-        """Yield each voter that has answered, and by how many log entries it is behind the others."""
+        """Yield the node of each voter that has answered, and its lag in applied entries behind the furthest."""
         applied = {
             voter.node: status.applied
             for voter in shard.membership.voters

@@ -78,7 +78,7 @@ def backup(
 
 
 def saved_access(client: zkv.Client) -> ArchivedAccess:
-    """The users and roles, or none with a note if this client may not read them."""
+    """Read the users and roles to save. If this client may not read them, print a note and return an empty set."""
     access = archived_access(client)
     if access is None:
         note("zkv: users and roles are not saved: only a client with admin.keys can read them")
@@ -88,7 +88,11 @@ def saved_access(client: zkv.Client) -> ArchivedAccess:
 def header_of(
     client: zkv.Client, snapshot: Snapshot, created_s: int, access: ArchivedAccess, *, only: Sequence[str] = ()
 ) -> Header:
-    """Return the header for a backup of this snapshot. `only` names the chosen tables, and is empty for all."""
+    """Build the header for a backup of this snapshot, with the quotas that the coordinators report.
+
+    If no coordinator replies, it prints a note and saves no quotas. `only` names the chosen tables, and is empty for
+    all.
+    """
     tables = tuple([archived_table(info, pins) for info, pins in snapshot.contents.tables.values()])
     header = Header(created_s, snapshot.contents.newest, tables, access)
     found = archived_quotas(client, {table.name for table in tables})
@@ -99,7 +103,7 @@ def header_of(
 
 
 def save(target: AbstractContextManager[BinaryIO], client: zkv.Client, snapshot: Snapshot, header: Header) -> int:
-    """Write the backup, with a progress bar. Returns the number of rows."""
+    """Write the snapshot as a backup into `target`, with a progress bar. Returns the number of rows."""
     with target as file, progress("rows saved", None, None) as report:
         return write_archive(file, header, contents(client, snapshot, header.tables), report)
 
@@ -111,7 +115,10 @@ def _stdout(keys: Keys) -> Iterator[BinaryIO]:
 
 
 def _prune(location: Location, policy: Policy, name: str, tables: Sequence[str]) -> list[str]:
-    """Delete older backups, and return their names. Raises InvalidRequest if the new backup cannot be read back."""
+    """Delete the older backups of the same `tables` that the policy does not keep, and return their names.
+
+    `name` is the new backup, which always stays. Raises InvalidRequest if it cannot be read back.
+    """
     try:
         pruned = prune(location, policy, time.time(), series=series_of(tables), spared=[name])
     except OSError:

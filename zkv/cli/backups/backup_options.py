@@ -52,13 +52,13 @@ def policy_of(keep: int | None, keep_for: str | None) -> Policy | None:
 
 @contextmanager
 def source_archive(source: str, keys: Keys) -> Iterator[Archive]:
-    """The backup that a SourceArgument names."""
+    """Open the backup that a SOURCE argument names: a file or URL, a location's newest backup, or "-" for stdin."""
     with streamed_archive("-", data_input(), keys) if source == "-" else open_archive(source, keys) as archive:
         yield archive
 
 
 def note_refused(pruned: Pruned) -> None:
-    """Name the backups that retention has found unusable."""
+    """Print a line on stderr for each backup that has failed the check of retention, with the reason."""
     for name, why in pruned.refused.items():
         note(f"zkv: {name} does not count as a backup: {why}")
 

@@ -106,7 +106,7 @@ def note_later_points(path: str, keys: Keys, archive: Archive) -> None:
 
 
 def show_ranges(timeline: Timeline) -> None:
-    """Print the covered times, the gaps, and a missing file."""
+    """Print the spans of time that continuous backups cover, the gaps between them, and the first missing file."""
     ranges = timeline.ranges()
     for place, one in enumerate(ranges):
         if place:
@@ -136,9 +136,10 @@ def verified_log(location: Location | None, base: str) -> dict[str, int]:
 
 
 def parse_time(text: str, now: datetime) -> int:
-    """Return the time in milliseconds since 1970. Raises InvalidRequest.
+    """Parse a time of day or an ISO time, and return it in milliseconds since 1970.
 
-    A time without a zone is local time, and a time without a date is today.
+    A time without a zone is local time, and a time without a date is on the day of `now`. Raises InvalidRequest if the
+    text is no time, or if a change of the local clock repeats or skips it.
     """
     try:
         if found := re.match(r"([0-9]{1,2}):", text):

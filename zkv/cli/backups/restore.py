@@ -72,7 +72,11 @@ def restore_archive(
     users: bool | None,
     as_json: bool,
 ) -> None:
-    """Check the backup, ask, write, and report."""
+    """Verify an open backup, restore its selected parts into the cluster at `address`, and print a summary.
+
+    With `replace` but not `yes`, it asks on a terminal before it writes. If `users` is None, users and roles are
+    restored only with the whole backup.
+    """
     with progress("rows checked", archive, archive.size) as report:
         checked = check(archive, selection, report, users=selection.is_all if users is None else users)
     with o.connected(address, timeout_s) as client:
@@ -105,7 +109,10 @@ def _confirm(job: Restore, checked: Checked) -> None:
 
 
 def _write(job: Restore, archive: Archive, address: str, timeout_s: float) -> int:
-    """Create the tables and write their rows. Returns the number of rows."""
+    """Drop and create the tables of a restore, write their rows, and return the number of rows.
+
+    After Ctrl-C or SIGTERM, it prints how to complete the restore and raises typer.Exit.
+    """
     interruption = InterruptFlag()
 
     def is_interrupted() -> bool:

@@ -174,7 +174,10 @@ def _rows_after_election(client: zkv.Client, within_s: float) -> list[Row]:
 
 
 def _wait(client: zkv.Client, within_s: float, is_done: Callable[[list[Row]], bool]) -> None:
-    """Return when `is_done` holds for the members. Raises Timeout."""
+    """Poll the rows of the coordinators until `is_done` accepts them. Raises Timeout after `within_s`.
+
+    While the coordinators have no leader, it prints a note and keeps waiting.
+    """
     end = time.monotonic() + within_s
     while True:
         try:

@@ -58,7 +58,10 @@ def watch(
 
 
 def _broadcasts(publishers: tuple[str, ...], end_ms: int | None) -> Iterator[MapDelta | MapVersion]:
-    """Yield all broadcasts from now until `end_ms`."""
+    """Subscribe to the coordinators, and yield their map changes and beacons until `end_ms`, or forever if None.
+
+    A message that repeats the last one from another socket is left out, and so are lists of coordinator addresses.
+    """
     context = sockets.context()
     # While the cluster moves to keys, a process accepts them at its secured port, or at both.
     secured = map(secured_address, publishers) if sockets.keys_of(context) is not None else ()
@@ -79,7 +82,7 @@ def _broadcasts(publishers: tuple[str, ...], end_ms: int | None) -> Iterator[Map
 
 
 def _received(subscribers: list[Socket], end_ms: int | None) -> Iterator[tuple[Socket, codec.Broadcast]]:
-    """Yield each message with its source."""
+    """Yield each broadcast that arrives, decoded and with its socket, until `end_ms`, or forever if that is None."""
     poller = zmq.Poller()
     for source in subscribers:
         poller.register(source, zmq.POLLIN)

@@ -135,7 +135,10 @@ def set_node(
 
 
 def wait_until_empty(client: zkv.Client, node: str, within_s: float) -> None:
-    """Return when the node has no replica or is not in the map. Raises Timeout, NotPossible, Unavailable."""
+    """Poll the shard map until the node has no replica, or is no longer in the map.
+
+    Raises Timeout after `within_s`, NotPossible if another command cancels the drain, or Unavailable.
+    """
     end = time.monotonic() + within_s
     while True:
         shard_map = client.shard_map()

@@ -103,7 +103,10 @@ def lead(
 
 
 def wait_until_moved(client: zkv.Client, shard: int, source: str, target: str, within_s: float) -> None:
-    """Return when the target has the replica and the source has none. Raises Timeout, NotPossible, Unavailable."""
+    """Poll the shard map until the node `target` is a voter of the shard and `source` is not.
+
+    Raises Timeout after `within_s`, NotPossible if the move was cancelled or rolled back, or Unavailable.
+    """
     end = time.monotonic() + within_s
     while True:
         planned_at = _version_without_operator(client, shard)

@@ -146,7 +146,10 @@ def _saved(answer: PlanAnswer, action: str, node: str, replacement: str, state: 
 
 
 def _estimated_s(moves: int, size: int, tuning: ClusterSettings) -> float:
-    """Return the time to send the bytes at the rate limit of one node, plus about a second for each round of moves."""
+    """Estimate the seconds that `moves` replica moves with `size` bytes in all will take.
+
+    That is the time to send the bytes at the rate limit of one node, plus about a second for each round of moves.
+    """
     copying = size / tuning.bytes_per_s if tuning.bytes_per_s else 0.0
     return round(copying + moves / (_REPLICAS_PER_S * tuning.moves_per_node), 1)
 

@@ -72,7 +72,10 @@ def _since(leader_seen_ms_ago: int) -> str:
 
 
 def _promote(client: zkv.Client, shard: ShardId, node: NodeId) -> None:
-    """Repeat the command until the map shows the recovered shard. Raises Timeout."""
+    """Ask the coordinator to recover the shard from the copy on `node`, repeatedly until the map shows that.
+
+    Raises Timeout after _WAIT_S.
+    """
     end = time.monotonic() + _WAIT_S
     while time.monotonic() < end:
         shard_map = ShardMap(client.shard_map())

@@ -23,7 +23,10 @@ class FoundCluster(msgspec.Struct, frozen=True):
 
 
 class _Status(msgspec.Struct, frozen=True):
-    """The fields of a coordinator's status that this command uses. `recovery`: None if it has a map."""
+    """The fields of a coordinator's status that `zkv recover map` uses.
+
+    `recovery` lists the clusters whose nodes have registered, or is None if the coordinator has a shard map.
+    """
 
     leading: bool = False
     recovery: tuple[FoundCluster, ...] | None = None
@@ -67,7 +70,10 @@ def recover_map(
 
 
 def _find_leader(addresses: list[str], timeout_s: float) -> tuple[str, tuple[FoundCluster, ...]]:
-    """Return the address of the leading coordinator without a map, and what it has found."""
+    """Ask each address, and return that of the leading coordinator without a map, with the clusters it has found.
+
+    Raises NotPossible if there is no such coordinator.
+    """
     answers = {
         address: ask_directly(address, StatsRequest(1), min(timeout_s, 2.0)) for address in map(str.strip, addresses)
     }

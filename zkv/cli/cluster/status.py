@@ -192,7 +192,10 @@ def _coordinator_cells(row: Row) -> Row:
 
 
 def _node_cells(row: Row) -> Row:
-    """The column `state` also has the administrative state and a full disk, if they are unusual."""
+    """Convert a node's row into the cells that `zkv nodes` prints.
+
+    The cell `state` also names a full disk, and an administrative state other than serving.
+    """
     conditions = ["disk full"] if row["disk_full"] else []
     if row["duty"] != "serving":
         conditions.insert(0, str(row["duty"]))
@@ -271,5 +274,8 @@ def load_cluster_state(client: zkv.Client) -> ClusterState:
 
 
 def load_whole_state(client: zkv.Client) -> ClusterState:
-    """Read the shard map, the status of every process, and the reports of the gateways."""
+    """Read the shard map, the status of every process, and the reports of the gateways.
+
+    The result's `gateways` is None if their table cannot be read or accepts no writes.
+    """
     return run(client.ask, with_gateways(load_cluster_state(client)), GATEWAYS_S)

@@ -248,5 +248,8 @@ def _new_password(user: str) -> str:
 
 
 def _verifier(password: str) -> Verifier:
-    """Raises InvalidRequest if the password is invalid."""
+    """Derive the verifier that the cluster stores for a password, with a new random salt.
+
+    Raises InvalidRequest if the password is invalid.
+    """
     return make_verifier(password, token_bytes(SALT_BYTES))

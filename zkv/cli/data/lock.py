@@ -100,7 +100,10 @@ class _Holding:
 
 
 def _release(release: Callable[[], None]) -> bool:
-    """Release the lock, and return False if it was lost. Other errors are only printed, to keep the exit code."""
+    """Release the lock by calling `release`, and return False only if the lock turns out to be lost.
+
+    After any other error of zkv, it prints a note and returns True, so that the command's exit code is kept.
+    """
     try:
         release()
     except ConditionFailed:
@@ -111,7 +114,11 @@ def _release(release: Callable[[], None]) -> bool:
 
 
 def _run(command: list[str], environment: dict[str, str], holding: _Holding) -> int | None:
-    """Run the command to its end. Returns its status, or None if it was ended because of the lock."""
+    """Run the command under a supervisor process, and keep telling that process when the lock can expire.
+
+    Returns the command's exit status, which is negative after a signal, or None if the command was ended because of the
+    lock. Raises StartError if it cannot be started, or if the supervisor dies.
+    """
     own_end, other_end = socket.socketpair()
     channel, reported = Channel(own_end), dict[str, int]()
     with own_end, _passing_signals(channel):

@@ -53,7 +53,10 @@ class Channel:
             self.end.send(f"{word} {number:d}\n".encode(), socket.MSG_DONTWAIT)
 
     def receive(self, timeout_s: float, *others: socket.socket) -> list[tuple[str, int]]:
-        """The lines that arrive in time. Returns earlier if one of the other sockets is readable."""
+        """Wait up to `timeout_s` for data, and return the complete lines that have arrived, each as word and number.
+
+        It returns earlier if one of the `others` is readable. At the end of the stream, `is_open` becomes False.
+        """
         poll = select.poll()
         for one in [self.end, *others] if self.is_open else others:
             poll.register(one, select.POLLIN)
@@ -87,7 +90,10 @@ class Supervisor:
         self._wakeups, self._wake_end = socket.socketpair()
 
     def run(self, command: list[str]) -> None:
-        """Start the command, and return when it has ended."""
+        """Run the command until it exits or must be ended because of the lock, and send the outcome to `zkv lock`.
+
+        The command is not started if the lock is already lost or near its expiry, or if a signal has come first.
+        """
         self._watch_children()
         self._receive(0)
         if self._status is not None or self._time_left_ms() <= 0:
@@ -127,13 +133,16 @@ class Supervisor:
         _prctl(_PR_SET_CHILD_SUBREAPER, 1)
 
     def _time_left_ms(self) -> int:
-        """For how long the command may still run."""
+        """Return the time until the command must get SIGTERM. It is 0 if the lock is lost or `zkv lock` has ended."""
         if self._is_lost or not self._channel.is_open:
             return 0
         return self._expires_ms - self._margin_ms - self._grace_ms - now_ms()
 
     def _receive(self, timeout_ms: int) -> None:
-        """Wait for lines of `zkv lock`, or for the end of a child."""
+        """Wait up to `timeout_ms` for lines of `zkv lock` or the end of a child, and handle what has happened.
+
+        This records a new expiry time or the loss of the lock, passes on signals, and stores the command's exit status.
+        """
         for word, number in self._channel.receive(timeout_ms / 1_000, self._wakeups):
             if word == "expires":
                 self._expires_ms = number
@@ -149,7 +158,10 @@ class Supervisor:
                     self._status = os.waitstatus_to_exitcode(child[1])
 
     def _pass_on(self, number: int) -> None:
-        """Send a signal to all processes of the command, unless they have got it from the terminal."""
+        """Send a signal to all processes of the command, unless they have got it from the terminal.
+
+        Before the command has started, the signal becomes its exit status, so that it is never started.
+        """
         if not self._command:
             self._status = -number
             return
@@ -161,7 +173,10 @@ class Supervisor:
                     os.kill(pid, number)
 
     def _end_all(self) -> None:
-        """Send SIGTERM, and then SIGKILL until no process of the command is left."""
+        """Send SIGTERM to all processes of the command, and return when none is left.
+
+        Those that remain get SIGKILL after the grace period, or earlier if the lock is about to expire.
+        """
         kill_ms = now_ms() + self._grace_ms
         send_signal(self._processes(), signal.SIGTERM)
         while left := self._processes():
@@ -209,7 +224,7 @@ def _parents_by_ps() -> dict[int, int]:
 
 
 def _take_pending(number: int) -> bool:
-    """Whether this process has received the blocked signal since the last call."""
+    """Return whether this blocked signal is pending for this process, and consume it if so."""
     is_pending = number in signal.sigpending()
     if is_pending:
         signal.sigwait([number])
@@ -217,7 +232,10 @@ def _take_pending(number: int) -> bool:
 
 
 def _prepare_command() -> None:
-    """Set up the child process before it executes the command."""
+    """Unblock the signals in the command's process, and on Linux have it killed if the supervisor dies.
+
+    This runs in the child, just before it executes the command.
+    """
     _prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)  # in case the supervisor is killed, too
     signal.pthread_sigmask(signal.SIG_UNBLOCK, BLOCKED_SIGNALS)
 
@@ -228,7 +246,10 @@ def _prctl(option: int, value: int) -> None:
 
 
 def main(descriptor: str, ttl_ms: str, expires_ms: str, *command: str) -> None:
-    """The entry point of the process."""
+    """Run `command` under a Supervisor. This is the entry point of the process that `zkv lock` starts.
+
+    `descriptor` is the number of the socket to `zkv lock`, and `expires_ms` is when the lock can first expire.
+    """
     with socket.socket(fileno=int(descriptor)) as end:
         end.set_inheritable(False)
         with closing(Supervisor(Channel(end), int(ttl_ms), int(expires_ms))) as supervisor:

@@ -305,7 +305,7 @@ def _deletion_json(key: bytes, receipt: operations.Receipt[bool]) -> dict[str, o
 
 
 def _existed(receipt: operations.Receipt[bool]) -> bool | None:
-    """Whether the deleted key had a row. None: the reply came before the commit, and does not say."""
+    """Return whether the deleted key had a row, or None if the reply came before the commit and cannot say."""
     return receipt.result if receipt.committed else None
 
 
@@ -315,7 +315,7 @@ def _no_such_key(missing: list[bytes]) -> typer.Exit:
 
 
 def _get_file(client: zkv.Client, key: bytes, file: Path, table: str, r: str) -> None:
-    """Copy the value piece by piece."""
+    """Stream the value of a key into `file`, or to stdout for "-". A missing key ends the command with exit code 3."""
     try:
         source = client.open(key, "rb", table=table, r=r)
     except ConditionFailed:  # there is no row
@@ -326,7 +326,7 @@ def _get_file(client: zkv.Client, key: bytes, file: Path, table: str, r: str) ->
 
 
 def _opened(file: Path) -> AbstractContextManager[BinaryIO]:
-    """Open the file with a value. Raises TooLarge at once if it has a size."""
+    """Open the file with the value for `zkv put`, or stdin for "-". Raises TooLarge if a regular file is too large."""
     if str(file) == "-":
         return nullcontext(data_input())
     if file.is_file():

@@ -97,7 +97,7 @@ def _read(path: str) -> list[_Put | _Delete | _Increment | _Check]:
 
 
 def _explained(error: ValueError) -> str:
-    """An error of the decoder, with the number of the operation in place of its JSON path."""
+    """Reword an error of the JSON decoder, so that it names the number of the operation instead of a JSON path."""
     what, _, path = str(error).partition(" - at `$[")
     place, _, field = path.rstrip("`").partition("]")
     if not place.isdigit():
@@ -106,7 +106,7 @@ def _explained(error: ValueError) -> str:
 
 
 def _add(txn: Transaction, operation: _Put | _Delete | _Increment | _Check, table: str) -> None:
-    """Add one operation. Raises ValueError if a key or value is missing or invalid."""
+    """Add one operation of the file to the transaction. Raises ValueError for a missing or invalid key or value."""
     key = _bytes("key", operation.key, operation.key_base64)
     match operation:
         case _Put():

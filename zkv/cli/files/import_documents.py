@@ -18,7 +18,7 @@ _ERRORS_SHOWN: Final = 100
 
 
 def collection_of(option: str) -> tuple[str, str]:
-    """The database and the collection of `--documents`. Raises InvalidRequest."""
+    """Split the DATABASE.COLLECTION of `--documents` at its first dot. Raises InvalidRequest if a part is missing."""
     database, _, collection = option.partition(".")
     if not database or not collection:
         raise InvalidRequest(f"{option!r} is no collection", advice="use DATABASE.COLLECTION, such as shop.people")
@@ -34,7 +34,11 @@ def import_documents(
     as_json: bool,
     dry_run: bool,
 ) -> None:
-    """Insert the documents. Those that are refused are reported with their lines."""
+    """Insert the documents in batches into `target`, a database and collection, and print how many are stored.
+
+    Refused documents are reported with their line numbers. Then, and after Ctrl-C, this raises typer.Exit with an error
+    code. With `dry_run`, it only prints the first documents.
+    """
     if dry_run:
         _show(islice(lines, _DRY_RUN_ROWS))
         return
@@ -66,7 +70,7 @@ def import_documents(
 
 
 def _show(lines: Iterable[DocumentLine]) -> None:
-    """Print documents as they would be stored."""
+    """Print the documents as Extended JSON for a dry run. Invalid lines go to stderr, and make the exit code 1."""
     output, has_fault = data_output(), False
     for line in lines:
         if line.fault:

@@ -74,7 +74,10 @@ TextOption = Annotated[
 
 
 def row_format(path: str, form: FileFormat | None, documents: str | None) -> Format | None:
-    """Return the format from `--format`, or else from the file's name. None means an RDB file."""
+    """Return the format from `--format`, or else from the file's name. None means an RDB file.
+
+    An unknown suffix means tsv, or jsonl if `documents` names a collection.
+    """
     if form is None:
         return (
             None
@@ -211,7 +214,10 @@ def _check_options(form: Format, reading: Reading) -> None:
 
 
 def _show_first_rows(path: str, form: Format, reading: Reading, *, as_json: bool) -> None:
-    """Print the first rows as they would be stored, in the form of `zkv scan`."""
+    """Print the first rows of a file for a dry run, in the form of `zkv scan`.
+
+    Invalid lines among them go to stderr, and make the exit code 1.
+    """
     write = write_row(Format.jsonl) if as_json else write_tsv
     with _reading(path) as source:
         lines = list(islice(read_lines(source, form, reading), _DRY_RUN_ROWS))
@@ -226,7 +232,7 @@ def _show_first_rows(path: str, form: Format, reading: Reading, *, as_json: bool
 
 
 def _refused(refusal: InvalidRequest, stored: int) -> typer.Exit:
-    """Print why the file cannot be read further, and return the exit."""
+    """Print why the file cannot be read further and how many rows were written, and return the Exit to raise."""
     written = f"{stored:,} rows before it were written" if stored else "nothing was written"
     note(f"zkv: {refusal.what}; {written}; {refusal.advice}")
     return typer.Exit(o.USAGE)

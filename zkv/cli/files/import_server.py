@@ -44,7 +44,10 @@ class _Lines:
 def import_from(
     source: str, options: Options, address: str, timeout_s: float, *, as_json: bool, is_file: bool = False
 ) -> None:
-    """Run the import from a server or an RDB file, and print its report."""
+    """Run the import from the server at the URI `source`, or with `is_file` from an RDB file, and print its report.
+
+    Raises typer.Exit with an error code if the import is incomplete, or if the comparison has found a difference.
+    """
     if is_file and options.follows:
         raise InvalidRequest("--follow needs --from", advice="leave it out")
     if options.is_dry_run and (options.follows or options.verifies):

@@ -92,7 +92,7 @@ def _show(results: list[PeerResult]) -> None:
 
 
 def _comparison(results: list[PeerResult]) -> tuple[Sequence[str], list[Sequence[object]]]:
-    """Return the columns and rows of a table: a row for each load, a column for each store."""
+    """Return the headings and rows of the table that compares rates: a row for each load, a column for each store."""
     names = [name for name in StoreName if any(result.store == name for result in results)]
     loads = dict.fromkeys((result.workload, result.outstanding) for result in results)
     rates = {(result.workload, result.outstanding, result.store): result.ops_per_s for result in results}

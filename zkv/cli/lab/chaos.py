@@ -112,7 +112,7 @@ def _report(verdict: "RunVerdict", folder: Path, *, as_json: bool) -> None:
 
 
 def _check_options(coordinators: int, address: str, keep: Path | None, *, yes: bool) -> None:
-    """Raise an error before the run, and not at its end."""
+    """Raise BadParameter for invalid options, or StartError without matplotlib, so that no run fails at its end."""
     require_matplotlib()
     if coordinators % 2 == 0:
         raise typer.BadParameter(f"--coordinators must be 1, 3 or 5, not {coordinators}")
@@ -130,7 +130,10 @@ def _check_gateway_options(gateways: int, address: str) -> None:
 
 
 def _isolate(enter: Callable[[], str], address: str, *, namespaces: bool) -> str:
-    """Enter new network and mount namespaces. Returns the reason if that is not possible, or an empty string."""
+    """Move this process into new network and mount namespaces by calling `enter`, and return "" on success.
+
+    Otherwise it returns the reason. It does not try if `address` names a running cluster, or without `namespaces`.
+    """
     if address:
         return "the cluster at --address runs outside the test"
     return enter() if namespaces else "--no-namespaces is set"
@@ -161,7 +164,7 @@ class _Screen:
         self._task = self._progress.add_task("starting", total=seconds) if self._progress is not None else None
 
     def line(self, seconds: float, kind: str, text: str) -> None:
-        """Print one event."""
+        """Print one event with its time since the start, and show its kind beside the progress bar."""
         shown = f"{seconds:8.1f}  {kind:<18} {text}"
         if self._progress is None or self._task is None:
             note(shown)

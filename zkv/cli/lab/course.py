@@ -126,7 +126,7 @@ def join(
 
 
 def _show(rows: list[Row], sizes: list[float], *, as_json: bool) -> None:
-    """Print the rows, each with a bar for its size."""
+    """Print the rows as a table in which each has a bar for its entry in `sizes`, or as JSON without bars."""
     if not as_json:
         rows = [row | {"": bar(size, max(sizes), _BAR)} for row, size in zip(rows, sizes, strict=True)]
     show_rows(rows, as_json=as_json)

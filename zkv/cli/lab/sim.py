@@ -100,7 +100,10 @@ def sim(
 def _run(
     seed: int, runs: int, jobs: int, plan: Plan, matrix: Matrix, *, keep_going: bool, trace: bool, as_json: bool
 ) -> Report | None:
-    """Run the seeds, print the reports and add their hits to `matrix`. Returns the first one that did not pass."""
+    """Simulate `runs` seeds from `seed` on, print the results, and add their coverage to `matrix`.
+
+    Returns the first report that did not pass, or None if all passed. It stops at that report unless `keep_going`.
+    """
     from zkv.lab.sim.run import simulate  # imported here because it loads the whole system
     from zkv.lab.sim.search import search
 

@@ -30,7 +30,11 @@ def use_config_file(context: typer.Context, path: Path | None) -> Path | None:
 
 
 def file_settings(context: typer.Context, path: Path) -> dict[str, object]:
-    """The file's settings for the command, by the names of its parameters. Raises BadParameter."""
+    """Read the TOML file, and return its settings for the running command, by the names of its parameters.
+
+    They are the top-level keys and those in the command's own table, such as [node]. Raises BadParameter, which names
+    all unknown keys and wrong values.
+    """
     process = str(context.command.name)
     options = {name[2:]: one for one in context.command.params for name in one.opts if name.startswith("--")}
     options = {name: one for name, one in options.items() if name not in _ONLY_AS_OPTION}
@@ -70,7 +74,10 @@ def _unknown(key: str, name: str, process: str, known: list[str]) -> str:
 
 
 def _default(option: Any, name: str, value: object, directory: Path) -> object:  # its type is private to typer
-    """The value as the option takes it. Raises BadParameter."""
+    """Check a TOML value against the type of its option, and convert it into the text that the option takes.
+
+    A repeatable option gets a list of texts. A relative path is resolved against `directory`. Raises BadParameter.
+    """
     takes_list = option.multiple or name in _LISTS_AS_TEXT
     values = value if takes_list and isinstance(value, list) else [value]
     types, described = _KINDS.get(option.type.name.split()[0], _TEXT)

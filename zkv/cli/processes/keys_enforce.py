@@ -25,15 +25,16 @@ class Process(NamedTuple):
 
 
 def processes_of(found: MapSnapshot) -> list[Process]:
-    """Return all processes of the cluster."""
+    """Return the name and address of each coordinator and node in the shard map. Gateways are not included."""
     coordinators = [Process("coordinator", address) for address in found.coordinators]
     return [*coordinators, *(Process(node.node, node.address) for node in found.nodes)]
 
 
 def enforce(processes: list[Process], confirm: Callable[[list[str]], None]) -> None:
-    """Take all processes through the steps of `KeyStep`. Raises NotPossible if one cannot follow.
+    """Make all processes end and refuse connections without keys, by taking them through the steps of `KeyStep`.
 
-    `confirm` gets the hosts that are still connected without keys. If it raises, nothing has changed.
+    Raises NotPossible if a process cannot follow. If hosts are still connected without keys, `confirm` gets them first.
+    If it raises, nothing has changed.
     """
     answers = _ask(processes, None)
     _require(answers, KeyStep.PLAIN, "accept no keys, or do not answer")
@@ -68,7 +69,10 @@ def _require(answers: Mapping[Process, KeyStepAnswer | None], step: KeyStep, pro
 
 
 def _connected(processes: list[Process]) -> list[str]:
-    """Wait until all processes connect to each other with keys. Returns the hosts that still connect without keys."""
+    """Wait until all processes connect to each other with keys, and return the hosts that still connect without.
+
+    Raises NotPossible if a secured port is not reached within _CONNECT_S.
+    """
     began_s = time.monotonic()
     while True:
         answers = _ask(processes, None)

@@ -94,7 +94,10 @@ def current_log_level(context: typer.Context, config: Path | None, at_start: Log
 
 
 def check_settings(settings: CoordinatorSettings | NodeSettings) -> None:
-    """Report invalid settings as wrong usage, so that a supervisor does not restart the process."""
+    """Validate the settings, and raise BadParameter if they are invalid.
+
+    The process then exits as for wrong usage, so that a supervisor does not restart it.
+    """
     try:
         settings.validate()
     except StartError as error:

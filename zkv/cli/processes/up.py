@@ -108,10 +108,10 @@ def _run_cluster(
     with_gateway: bool = True,
     secure: bool = False,
 ) -> int:
-    """Run until SIGINT or SIGTERM and return the exit status. Raises StartError if the cluster cannot start.
+    """Run the local cluster with its files in `data` until SIGINT or SIGTERM, and return the exit status.
 
     With `procfile`, its commands run instead of the built-in ones, and must start the same processes. `secure` makes
-    keys if there are none. A data directory with keys is always secured.
+    keys if there are none. A data directory with keys is always secured. Raises StartError if the cluster cannot start.
     """
     lock = lock_data_dir(data)
     try:
@@ -136,7 +136,10 @@ def _run_cluster(
 
 
 class _Run:
-    """One run of all processes. Owns the handlers of SIGINT, SIGTERM and SIGHUP."""
+    """Starts the processes of `zkv up`, prints how to use them, and stops them at SIGINT, SIGTERM or SIGHUP.
+
+    Meanwhile it executes the orders of `zkv up add|stop|kill|start`. The constructor installs the signal handlers.
+    """
 
     def __init__(
         self,
@@ -253,7 +256,7 @@ class _Run:
         print()
 
     def _write_and_read(self) -> str:
-        """Write the key through node1 if it does not exist, and read it through node2."""
+        """Write the greeting key through node1 unless it exists, read it through node2, and return a line on both."""
         with zkv.connect(self._nodes[0], direct=False, keys=self._keys) as first:
             try:
                 version, verb = first.put(_KEY, _VALUE, if_absent=True), "Wrote"
@@ -274,7 +277,10 @@ def _refuse(order: Order) -> Done:
 
 
 def _own_command(name: str) -> str:
-    """How to run zkv, or the Python that has it, in a second shell."""
+    """Return what to type in another shell to run the program `name` of this environment, such as zkv or python.
+
+    That is the bare name if PATH finds this program, or else its path.
+    """
     path = Path(sys.executable).with_name(name)
     if shutil.which(name) == str(path):
         return name

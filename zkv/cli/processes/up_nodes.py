@@ -21,7 +21,10 @@ _POLL_S: Final = 0.2
 
 
 def change_node(data: Path, action: Action, node: str | None) -> None:
-    """Request the change, and wait until the shard map shows it. Raises InvalidRequest, NotPossible, Timeout."""
+    """Tell the `zkv up` that runs in `data` to add, stop, kill or start a node, and print the node's new state.
+
+    It first waits until the shard map shows that state. Raises InvalidRequest, NotPossible or Timeout.
+    """
     if (action is Action.ADD) != (node is None):
         raise InvalidRequest("`add` takes no NODE; `stop`, `kill` and `start` need one, such as node3")
     done = give_order(data, Order(action, node or ""))

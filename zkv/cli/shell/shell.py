@@ -83,7 +83,10 @@ def _interact(client: "zkv.Client", history: Path | None) -> None:
 
 
 def _run_script() -> int:
-    """Run the lines of stdin until one fails. Returns its exit code, or 0."""
+    """Run each line of stdin as a command, until one fails or is `exit` or `quit`. Returns its exit code, or 0.
+
+    The commands themselves cannot read stdin meanwhile.
+    """
     lines, stdin = data_input(), sys.stdin
     sys.stdin = io.TextIOWrapper(io.BufferedReader(_NoInput()))
     try:

@@ -28,7 +28,10 @@ _ONLY_IN_REDIS: Final = (
 
 
 def hint_for(word: str, commands: Sequence[str]) -> str:
-    """What to type in place of the word, or "". The hint does not quote an unknown word, which can be a password."""
+    """Suggest what to type in place of a word that is no command of the shell, or return "" if nothing fits.
+
+    The hint does not quote an unknown word, which can be a password.
+    """
     word = word.lower()
     if word in commands:
         return f"commands are in lower case: `{word}`"

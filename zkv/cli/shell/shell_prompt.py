@@ -36,14 +36,17 @@ class History:
         self._has_failed = False
 
     def lines(self) -> list[str]:
-        """The last commands of earlier shells."""
+        """Read the last _LINES_MAX commands of the history file, the oldest first. An unreadable file gives none."""
         try:
             return self._path.read_text("utf-8", errors="replace").split("\n")[:-1][-_LINES_MAX:]
         except OSError:  # `add` reports it
             return []
 
     def add(self, line: str) -> None:
-        """Append a line, unless it can have a password."""
+        """Append a command to the history file, unless it is empty, begins with a space or can have a password.
+
+        Commands of several lines are skipped too. After a failed write, it prints one note and saves nothing more.
+        """
         if not line[:1].strip() or "\n" in line or _PASSWORD.search(line) or self._has_failed:
             return
         try:
@@ -74,7 +77,7 @@ class Words(Completer):
         self._hidden = hidden
 
     def get_completions(self, document: Document, complete_event: CompleteEvent) -> Iterator[Completion]:
-        """The words that can be at the cursor."""
+        """Yield the commands, options or table names that can complete the word at the cursor."""
         before, _, begun = document.text_before_cursor.rpartition(" ")
         try:
             words = shlex.split(before)
@@ -130,7 +133,7 @@ class Prompt:
         )
 
     def read(self) -> str | None:
-        """The next line; None: the input has ended. Ctrl-C drops what was typed."""
+        """Prompt for a line and return it. Returns "" after Ctrl-C, and None at the end of the input (Ctrl-D)."""
         try:
             return self._session.prompt()
         except KeyboardInterrupt:
@@ -139,7 +142,7 @@ class Prompt:
             return None
 
     def keep(self, line: str) -> None:
-        """Keep a line for later shells."""
+        """Save a line in the history file for later shells, unless `History.add` skips it, as for a password."""
         self._history.add(line)
 
     def _tables(self) -> list[str]:

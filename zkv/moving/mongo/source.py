@@ -79,7 +79,10 @@ class Source(Protocol):
         """
 
     def pages(self, collection: Definition, ids: Sequence[Id] | None = None) -> Iterator[list[bytes]]:
-        """The documents with these ids, or all in their natural order. Raises CollectionGone."""
+        """Yield pages of the BSON documents with these ids, or of all documents in their natural order.
+
+        Raises CollectionGone.
+        """
 
     def present_position(self) -> Document | None:
         """Return the position in the change stream before all future changes, or None if the source has no stream."""

@@ -57,7 +57,10 @@ class Target:
         return {name: definition_of(name.database, one, ()).key for name, one in listed}
 
     def definition(self, namespace: Namespace, listed: Document) -> Definition:
-        """The definition for an entry of `listed`."""
+        """Read the indexes of a collection in zkv, and return its Definition.
+
+        `listed` is the collection's entry in the reply to `listCollections`.
+        """
         indexes = [] if listed["type"] == VIEW else self.run(self.store.list_indexes(namespace))
         return definition_of(namespace.database, listed, indexes)
 

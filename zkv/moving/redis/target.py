@@ -70,7 +70,7 @@ class _LockedRows(ClusterRows):
         reservation: Reservation | None = None,
         flushed_bytes_max: float = inf,
     ) -> Sequence[int] | None:
-        """See Rows.commit. Raises NotPossible if the lock is lost."""
+        """Commit as `Rows.commit` does, but only while the import holds its lock. Otherwise raise NotPossible."""
         versions = await super().commit(required, writes, flushed, in_parts, reservation, flushed_bytes_max)
         if versions is None:
             self._state.require_lock()
@@ -132,7 +132,7 @@ class Target:
         return self._rows.is_upgraded
 
     def checked(self, record: Record) -> Record:
-        """The record, with the reason as its content if this cluster cannot hold it yet."""
+        """Return the record, with a reason as its content if it has field TTLs and the cluster allows none."""
         is_refused = not self.allows_field_ttls and has_field_ttls(record.content)
         return record._replace(content=NO_FIELD_TTLS) if is_refused else record
 

@@ -45,7 +45,7 @@ class TableLoads:
         self.total = 0
 
     def add(self, shard: int, placed: PlacedShard) -> None:
-        """Add a shard that the table does not have."""
+        """Add a new shard, and add its size to the load of each of its nodes."""
         self.shards[shard] = placed
         self.sizes[placed.size] = self.sizes.get(placed.size, 0) + 1
         self.total += placed.size
@@ -54,7 +54,7 @@ class TableLoads:
             self.loads[node] = self.loads.get(node, 0) + placed.size
 
     def remove(self, shard: int) -> None:
-        """Remove a shard that the table has."""
+        """Remove a known shard, and subtract its size from the load of each of its nodes."""
         placed = self.shards.pop(shard)
         self.sizes[placed.size] -= 1
         if not self.sizes[placed.size]:
@@ -78,7 +78,7 @@ class TableLoads:
 
 
 def assign(ring: Ring, tokens: Sequence[int], replicas: int) -> list[Owners]:
-    """Return the nodes of the equal shards of a new table, given their tokens."""
+    """Place the equally large shards of a new table, given by their ring tokens. Return the nodes of each."""
     table = TableLoads()
     for position, token in enumerate(tokens):
         table.add(position, PlacedShard(token, 1, ()))
@@ -110,7 +110,7 @@ class Assignment:
         return self.changed.get(shard, self._table.shards[shard].owners)
 
     def put(self, shard: int, owners: Owners) -> None:
-        """Set the nodes of a shard.
+        """Record new nodes for a shard in `changed`, and update the loads.
 
         Use it to remove the nodes that are not on the ring, before `fill` and `rebalance`.
         """
@@ -132,10 +132,11 @@ class Assignment:
                 self._filled.setdefault(node, []).append(shard)
 
     def rebalance(self, moves_max: int, fixed: Collection[int] = ()) -> int:
-        """Move replicas until every load is within SLACK of its fair share, or no move helps. Return their number.
+        """Move replicas until every load is within SLACK of its fair share, or no move helps.
 
-        Each move lowers the sum of the squared excesses, so replicas never move back and forth. No move takes a shard
-        out of a zone, and the shards in `fixed` stay.
+        It makes at most `moves_max` moves, records them in `changed`, and returns their number. Each move lowers the
+        sum of the squared excesses, so replicas never move back and forth. No move leaves a shard in fewer zones, and
+        the shards in `fixed` stay.
         """
         smallest, moves = min(self._table.sizes, default=0), 0
         if not self._loads or self._widest_gap() * _GAP_USED < smallest:
@@ -154,7 +155,10 @@ class Assignment:
         return SLACK * self._parts[node] * self._table.total
 
     def _next_owner(self, shard: int) -> str:
-        """Return the first node after the shard's token with room for it, in a further zone while there is one."""
+        """Return the node for one more replica: the first after the shard's token on the ring that has room.
+
+        Its zone is a new one for the shard while there is one. If no candidate has room, the emptiest one is chosen.
+        """
         token, size, _ = self._table.shards[shard]
         owners, zones = self.owners(shard), self._ring.zones
         used = {zones[node] for node in owners}
@@ -168,7 +172,10 @@ class Assignment:
         return min(passed, key=self._excess)
 
     def _widest_gap(self) -> float:
-        """Return an upper bound of the difference between two excesses. Nodes without a replica are not visited."""
+        """Return an upper bound of the difference between two nodes' loads above their fair shares.
+
+        Nodes without a replica are not visited.
+        """
         parts, total = self._parts, self._table.total
         excesses = [load - parts[node] * total for node, load in self._loads.items()]
         is_on_all = len(excesses) == len(parts)
@@ -210,7 +217,10 @@ class Assignment:
         return None
 
     def _first_movable(self, source: str, target: str, size_max: float, fixed: Collection[int]) -> int | None:
-        """Return the source's shard that lies nearest before a point of the target, among those that may move there."""
+        """Return the source's shard that lies nearest before a point of the target, among those that may move there.
+
+        It has at most `size_max` and is not `fixed`. None: there is none. No shard is examined twice for these nodes.
+        """
         shards, queue = self._table.shards, self._queues.get((source, target))
         if queue is None:
             held, distance = chain(self._table.held.get(source, ()), self._filled.get(source, ())), self._ring.distance

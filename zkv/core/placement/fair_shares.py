@@ -19,7 +19,10 @@ class Weighted(Protocol):
 
 
 def fair_shares(weights: Mapping[str, float], total: float, most: float) -> dict[str, float]:
-    """Distribute `total` by weight, at most `most` each. The excess goes to the others (water-filling)."""
+    """Return each name's part of `total` by its weight, but at most `most`.
+
+    What exceeds `most` goes to the others (water-filling).
+    """
     shares: dict[str, float] = {}
     remaining = dict(weights)
     unassigned = min(total, most * len(weights))
@@ -37,7 +40,7 @@ def fair_shares(weights: Mapping[str, float], total: float, most: float) -> dict
 
 
 def fair_by_zone(nodes: Sequence[Weighted], zones: Mapping[str, str], shards: int, replicas: int) -> dict[str, float]:
-    """Return each node's fair share of shards * replicas, as far as zones and weights allow."""
+    """Return how many of a table's `shards * replicas` replicas each node should hold, by weights and zones."""
     members: dict[str, dict[str, float]] = {}
     for node in nodes:
         members.setdefault(zones[node.id], {})[node.id] = node.weight

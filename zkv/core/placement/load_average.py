@@ -34,9 +34,9 @@ class LoadAverages:
         self.averages.clear()
 
     def record(self, shard: ShardId, size: float, requests: float, version: int = 0) -> None:
-        """Record a leader's report. -1: the leader does not know the value yet, so the last one stays.
+        """Record the bytes and the request rate that a shard's leader reports. A value of -1 keeps the last one.
 
-        `version` is the range version. Reports from before the last split or merge are ignored.
+        `version` is the range version: a later one restarts the averages, and a report with an earlier one is ignored.
         """
         average = self.averages.get(shard)
         if average is None or average.version < version:
@@ -51,7 +51,10 @@ class LoadAverages:
                 average.requests_long = average.requests_short = requests
 
     def average(self, now_ms: int) -> None:
-        """Advance the averages to the current time."""
+        """Move each shard's short and long request averages toward its last reported rate, by the elapsed time.
+
+        It also updates the means over all shards, which `of` uses for unknown values.
+        """
         elapsed_ms, self._averaged_ms = now_ms - self._averaged_ms, now_ms
         short, long = 1 - 0.5 ** (elapsed_ms / SHORT_HALF_LIFE_MS), 1 - 0.5 ** (elapsed_ms / LONG_HALF_LIFE_MS)
         for average in self.averages.values():
@@ -81,6 +84,6 @@ class LoadAverages:
         )
 
     def retain(self, known: Collection[ShardId]) -> None:
-        """Drop the reports of all other shards."""
+        """Drop the averages of the shards that are not in `known`."""
         for dropped in [shard for shard in self.averages if shard not in known]:
             del self.averages[dropped]

@@ -71,7 +71,7 @@ class ReplicaMove(NamedTuple):
 
 
 class BalanceDecision(NamedTuple):
-    """The proposals of one decision."""
+    """The replica moves and leader transfers that one run of the balancer proposes."""
 
     moves: list[ReplicaMove]
     leader_transfers: list[ReplicaMove]
@@ -113,7 +113,10 @@ class LoadScale:
     off: set[NodeId] = field(default_factory=set)
 
     def update_off(self, before: Collection[NodeId]) -> None:
-        """Determine the nodes to balance. `before` has those of the last decision, which get a narrower bound."""
+        """Add to `off` the nodes whose load is too far from their fair share.
+
+        `before` has the nodes in `off` at the last decision. They get a narrower bound.
+        """
         for node in self.loads:
             part, factor = (self.bounds.end, 0.5) if node in before else (self.bounds.begin, 1.0)
             if self._is_away(node, part, factor):
@@ -127,7 +130,7 @@ class LoadScale:
         return self.loads[node] / self.shares[node]
 
     def load_of(self, node: NodeId) -> ShareLoad:
-        """Return the node's load for status output."""
+        """Return the node's load, its fullness and whether it is being balanced, for the status."""
         return ShareLoad(self.loads[node], self.fullness(node), node in self.off)
 
     def excess(self, node: NodeId) -> float:
@@ -163,7 +166,7 @@ class LoadScale:
         return not self.off & away.keys() and all(abs(away[node]) <= bound[node] for node in away)
 
     def move(self, source: NodeId, target: NodeId, size: float) -> None:
-        """Apply a move. A node that is then near its fair share is no longer in `off`."""
+        """Shift `size` of load from `source` to `target`. A node that is then near its fair share leaves `off`."""
         self.loads[source] -= size
         self.loads[target] += size
         self.off -= {node for node in (source, target) if not self._is_away(node, self.bounds.end, 0.5)}
@@ -199,7 +202,10 @@ class RangeBalancer:
         replicas: int,
         now_ms: int,
     ) -> BalanceDecision:
-        """Return the moves to make now. `busy`: running moves by node. `replicas`: usual number of voters a shard."""
+        """Return the replica moves and leader transfers to make now, and start the cool-downs of their shards.
+
+        `busy` counts the running moves of each node. `replicas` is the usual number of voters of a shard.
+        """
         return at_once(self.decide_in_steps(nodes, shards, busy, replicas, now_ms))
 
     def decide_in_steps(
@@ -231,7 +237,7 @@ class RangeBalancer:
 
 
 class _Decision:
-    """One decision. Its loads include the moves proposed so far."""
+    """The working state of one run of the balancer: its proposals so far, and the nodes' loads after them."""
 
     def __init__(self, balancer: RangeBalancer, nodes: Sequence[BalancerNode], busy: Mapping[NodeId, int]) -> None:
         self.moves: list[ReplicaMove] = []
@@ -247,7 +253,7 @@ class _Decision:
         self._leaders: dict[NodeId, list[BalancerShard]] = {node: [] for node in self._zones}
 
     def weigh(self, nodes: Sequence[BalancerNode], shards: Sequence[BalancerShard], replicas: int) -> Steps[None]:
-        """Sum the loads of each node."""
+        """Sum each node's bytes and requests, compute the fair shares, and find the nodes to balance."""
         balancer, bounds, size = self._balancer, self._bounds, dict.fromkeys(self._zones, 0.0)
         requests, requests_long = dict(size), dict(size)
         for shard in shards:
@@ -271,7 +277,7 @@ class _Decision:
         self.by_requests_long.update_off(balancer.off_by_requests_long)
 
     def balance_bytes(self) -> Steps[None]:
-        """Move replicas from the fullest nodes to the emptiest."""
+        """Propose replica moves from the nodes furthest above their fair share of bytes to those furthest below."""
         for source in self._sources(self.by_bytes):
             shards = sorted(self._movable(self._replicas[source], self._balancer.cooldown_until_ms), key=_size)
             while self._free_moves[source] > 0 and self._move_one(self.by_bytes, source, shards, _size):
@@ -292,9 +298,10 @@ class _Decision:
     def _move_one(
         self, scale: LoadScale, source: NodeId, shards: list[BalancerShard], size: Callable[[BalancerShard], float]
     ) -> bool:
-        """Propose one move from the source, if one is a gain. `shards` are sorted by `size`, the smallest first.
+        """Propose one move from the source if one is a gain, remove its shard from `shards`, and return whether it did.
 
-        The largest shard that overshoots neither node's fair share is preferred, then the smallest larger one.
+        `shards` are sorted by `size`, the smallest first. The largest shard that overshoots neither node's fair share
+        is preferred, then the smallest larger one.
         """
         for target in self._targets(scale, source)[:_TARGETS_MAX]:
             wanted = min(scale.excess(source), -scale.excess(target))
@@ -308,7 +315,10 @@ class _Decision:
         return False
 
     def _other_scale_allows(self, shard: BalancerShard, source: NodeId, target: NodeId, scale: LoadScale) -> bool:
-        """Return whether the move does no harm by the other measure. The leadership moves with its replica."""
+        """Whether a move for bytes keeps the requests balanced, or a move for requests keeps the bytes balanced.
+
+        The leadership moves with its replica. A move for requests must not go to a barred node.
+        """
         if scale is not self.by_bytes:
             return target not in shard.barred and self.by_bytes.allows(source, target, _size(shard))
         return shard.leader != source or self.by_requests_long.allows(source, target, _requests_long(shard))

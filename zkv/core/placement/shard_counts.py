@@ -27,7 +27,10 @@ def default_shards(nodes: int) -> int:
 
 
 def slots_max(created: int, nodes: int) -> int:
-    """Return the most slots that a shard may have in a table that was created with so many shards."""
+    """Return the most slots that a hash shard may have on `nodes` nodes, in a table created with `created` shards.
+
+    A table that was created with fewer than DEFAULT_SHARDS shards has no such limit, and gets HASH_SLOTS.
+    """
     return ceil(HASH_SLOTS / _shards_min(nodes)) if created >= DEFAULT_SHARDS else HASH_SLOTS
 
 

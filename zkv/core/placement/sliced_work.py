@@ -16,7 +16,7 @@ Steps: TypeAlias = Generator[int, None, R]
 
 
 def in_slices(items: Sequence[T], compute: Callable[[Sequence[T]], Iterable[R]]) -> Steps[list[R]]:
-    """Return the results of `compute` for one slice of the items after the other."""
+    """Call `compute` on slices of SHARDS_PER_TURN items, yield after each, and return all results in one list."""
     found: list[R] = []
     for first in range(0, len(items), limits.SHARDS_PER_TURN):
         part = items[first : first + limits.SHARDS_PER_TURN]
@@ -42,7 +42,7 @@ class SlicedWork(Generic[R]):
         self.steps: Steps[R] | None = None
 
     def advance(self) -> R | None:
-        """Do the work of one turn. Return the result if the computation ends."""
+        """Run the computation for about SHARDS_PER_TURN shards. Return its result if it ends, and else None."""
         examined = 0
         try:
             while self.steps is not None and examined < limits.SHARDS_PER_TURN:

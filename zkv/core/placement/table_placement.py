@@ -19,7 +19,7 @@ Owners = tuple[NodeId, ...]
 
 
 class ReplicaCounts(NamedTuple):
-    """The replicas and leaders on a node."""
+    """The numbers of replicas and of leaders on a node."""
 
     replicas: int = 0
     leaders: int = 0
@@ -41,7 +41,7 @@ def shard_token(table: TableId, start: bytes) -> int:
 
 
 class Placement(NamedTuple):
-    """The ranges of a new table."""
+    """A new table that must be placed: its id, partitioner, key ranges and number of replicas."""
 
     table: TableId
     partitioner: Partitioner
@@ -115,7 +115,8 @@ def _chain_of_handovers(
 ) -> list[tuple[int, NodeId]] | None:
     """Return transfers (shard, new leader) that move one leadership to a node that leads at least two fewer.
 
-    The search starts at the node with most leaders. Nodes that it has reached without success are not searched again.
+    None: no such chain exists. The search starts at the node with most leaders. Nodes that it has reached without
+    success are not searched again.
     """
     led: dict[NodeId, list[int]] = {}
     for shard, node in enumerate(chosen):

@@ -52,7 +52,7 @@ class PolicyRequest(Message, tag=99, frozen=True, gc=False):
 
 
 class WholePolicyRequest(PolicyRequest, tag=210, frozen=True, gc=False):
-    """As PolicyRequest, from a client that can read users with two passwords. Protocol version 4."""
+    """A request for the access policy from a client that can read users with two passwords. Protocol version 4."""
 
 
 class PolicyAnswer(Message, tag=100, frozen=True, gc=False):
@@ -89,7 +89,10 @@ class AddPassword(Message, tag=211, frozen=True, gc=False):
 
 
 class RetirePassword(Message, tag=212, frozen=True, gc=False):
-    """Client to coordinator: if the user has two passwords, end the old or the new one. Protocol version 4."""
+    """Client to coordinator: end one of a user's two passwords: the new one if `is_new`, else the old one.
+
+    A user with one password keeps it. Protocol version 4.
+    """
 
     id: int
     name: UserName
@@ -133,5 +136,5 @@ class UserRequest(Message, tag=96, frozen=True, gc=False):
 
 
 def request_id(request: ClientRequest | Login) -> int:
-    """Return the id of the reply. 0: the reply to this kind of request has none."""
+    """Return the id with which a refusal or redirect names the request: its own, or 0 for a frame or MapRequest."""
     return 0 if isinstance(request, RequestFrame | m.MapRequest) else request.id

@@ -73,12 +73,15 @@ class ClientAccess:
         self._logins = Logins(lambda: f"{rng.randrange(0, _NONCE_MAX):032x}")
 
     def adopt(self, policy: AccessPolicy) -> None:
-        """Decide by this policy from now on."""
+        """Use this access policy for all later logins and checks of rights."""
         if policy is not self.rules.policy:
             self.rules = AccessRules(policy)
 
     def login(self, source: bytes, message: Login) -> LoginReply:
-        """Return the reply to one message of a login."""
+        """Handle one SCRAM message of a login, and return the reply: the next step, the token, or an error.
+
+        Logins and wrong passwords go to the audit log. After too many failures, the sender's host must wait.
+        """
         if not self.rules.has_users:
             return LoginReply(message.id, b"", error=NO_USERS)
         step = self._logins.receive(source, message.id, message.data, self.rules)
@@ -97,9 +100,9 @@ class ClientAccess:
         return LoginReply(message.id, step.data, step.token)
 
     def refusals(self, source: bytes, message: UserRequest) -> list[Message]:
-        """Return the replies that refuse a request, or [] if its sender may make it.
+        """Return the replies that refuse a request, or [] if its sender may make it. A missing right is audited.
 
-        A RequestFrame is not refused here: the node checks each of its request groups.
+        A RequestFrame only gets a notice if its login has ended: the node checks each of its request groups.
         """
         request = message.request
         needed = MESSAGES[type(request)]
@@ -133,7 +136,7 @@ class ClientAccess:
 
 
 def refused_event(source: bytes, user: str, right: Right, table: str) -> AccessEvent:
-    """Return the event of a refusal."""
+    """Return the audit event for a user that lacks `right` on the table, or on the cluster if `table` is ""."""
     return AccessEvent(source, "refused", user, {"right": right, "table": table or "the cluster"})
 
 
@@ -145,7 +148,7 @@ def command_event(source: bytes, user: str, command: Message) -> AccessEvent:
 
 
 def no_right(user: str, right: Right, table: str) -> str:
-    """Return the text of a refusal."""
+    """Return the error text for a user that lacks `right` on the table, or on the cluster."""
     if table == CLUSTER:
         return f"user {user} has no right to administer the cluster"
     return f"user {user} has no right to {_VERBS[right]} table {table}"

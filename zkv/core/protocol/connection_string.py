@@ -14,7 +14,7 @@ _PASSWORD_WITHOUT_HOST: Final = re.compile(r"[A-Za-z]+://[^:/\[]*:(?!\d+(?:[,/?]
 
 
 class Credentials(NamedTuple):
-    """The user of a client. `password` "": it is still missing."""
+    """The user name and password with which a client logs in. An empty password is still missing."""
 
     user: str
     password: str
@@ -24,7 +24,7 @@ class Credentials(NamedTuple):
 
 
 class Target(NamedTuple):
-    """What a connection string names. `keys` "": no key file."""
+    """The parts of a connection string: addresses, login and the path of a key file ("": none)."""
 
     addresses: str
     credentials: Credentials | None = None
@@ -32,7 +32,10 @@ class Target(NamedTuple):
 
 
 def parse_target(text: str) -> Target:
-    """Parse a connection string. Raises InvalidRequest, without any part of a password."""
+    """Split a connection string into addresses, login and key file. A text without `zkv://` is only addresses.
+
+    Raises InvalidRequest, without any part of a password.
+    """
     if not text.startswith(SCHEME):
         return Target(text)
     rest, _, query = text.removeprefix(SCHEME).partition("?")
@@ -48,9 +51,9 @@ def parse_target(text: str) -> Target:
 
 
 def without_passwords(text: str, given: Iterable[str]) -> str:
-    """Return the text without the passwords of these connection strings.
+    """Return the text with "..." in place of the passwords of the `given` connection strings.
 
-    A text can quote only the part of a password between two commas, so such parts are removed too.
+    A text can quote only the part of a password between two commas, so such parts are replaced too.
     """
     for found in filter(None, (_PASSWORD.search(one) or _PASSWORD_WITHOUT_HOST.search(one) for one in given)):
         parts = sorted([found[1], *filter(None, found[1].split(","))], key=len, reverse=True)

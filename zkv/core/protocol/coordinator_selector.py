@@ -44,9 +44,9 @@ class CoordinatorSelector:
         self.addresses = list(dict.fromkeys([current, *known, *self._coordinators, *others]))
 
     def select(self, now_ms: int) -> str:
-        """Return the coordinator to send to now.
+        """Return the coordinator to send a request to now, and begin to time its silence.
 
-        It changes if the last one has been silent for too long. `abandoned` is then the old address.
+        After SILENT_MS without a reply, the next coordinator is selected. `abandoned` is then the old address.
         """
         self.abandoned = ""
         if self._waiting_ms is not None and now_ms - self._waiting_ms >= SILENT_MS:
@@ -57,12 +57,15 @@ class CoordinatorSelector:
         return self.current
 
     def reply_received(self, by: str) -> None:
-        """Record a reply from that coordinator."""
+        """Stop timing the silence of the current coordinator, if `by` is its address."""
         if by == self.current:
             self._waiting_ms = None
 
     def redirected(self, by: str, leader: str) -> None:
-        """Record that `by` does not lead and that `leader` does. "" means that `by` does not know the leader."""
+        """Select `leader`, which the coordinator `by` has named, or the next coordinator if `leader` is "".
+
+        A redirect from another coordinator than the current one is ignored.
+        """
         if by != self.current:
             return
         self.next()
@@ -76,7 +79,7 @@ class CoordinatorSelector:
         self._waiting_ms = None
 
     def pick(self, reachable: Collection[str]) -> str | None:
-        """Select the first of the reachable coordinators, from the current one on, and return it."""
+        """Select and return the first `reachable` coordinator, from the current one on. None: none is reachable."""
         selected = next((address for address in self.addresses if address in reachable), None)
         if selected is not None:
             self._prefer(selected)

@@ -356,7 +356,7 @@ class ShardStats(Message, frozen=True, gc=False):
 
 
 class ShardStatsReport(Message, tag=58, frozen=True, gc=False):
-    """Node to coordinator, periodically: the shards that it leads. Protocol version 2."""
+    """Node to coordinator, periodically: the size and load of each shard that it leads. Protocol version 2."""
 
     node: NodeId
     sizes: tuple[ShardStats, ...]
@@ -372,9 +372,9 @@ class StatsWithFastWrites(ShardStatsReport, tag=125, frozen=True, gc=False):
 
 
 class UnreachablePeers(Message, tag=91, frozen=True, gc=False):
-    """Node to coordinator, every 2 s while there are any: the peers that acknowledge nothing. Protocol version 3.
+    """Node to coordinator, every 2 s while there are any: the peers that acknowledge none of its messages.
 
-    `hears`: whether the node has received anything from any peer lately.
+    `hears` says whether the node has received anything from any peer lately. Protocol version 3.
     """
 
     node: NodeId
@@ -383,10 +383,10 @@ class UnreachablePeers(Message, tag=91, frozen=True, gc=False):
 
 
 class SetSplitThresholds(Message, tag=59, frozen=True, gc=False):
-    """Client to coordinator: set when shards of range tables are split automatically.
+    """Client to coordinator: set when shards are split automatically.
 
-    `bytes`: larger shards are split; 0: no automatic splits. `requests`: shards with more requests per second for
-    `hot_ms` are split too. -1: unchanged.
+    A shard is split above `bytes`, or after more than `requests` a second for `hot_ms`. For `bytes` and `requests`, 0
+    turns that kind of split off. -1 leaves a value unchanged.
     """
 
     id: int
@@ -432,7 +432,10 @@ class CloseShard(Message, tag=220, frozen=True, gc=False):
 
 
 class DropClosedShard(DropShard, tag=221, frozen=True, gc=False):
-    """Delete the replica at once: the shard needs no commit record that it may still have. Protocol version 5."""
+    """Coordinator to node: delete a replica of a closed shard at once, also if it still has commit records.
+
+    The shard needs none of them any more. Protocol version 5.
+    """
 
 
 class ChangeMember(Message, tag=67, frozen=True, gc=False):

@@ -40,7 +40,7 @@ class Quota(Message, frozen=True, gc=False):
 
     @property
     def evicts(self) -> bool:
-        """Whether rows can be evicted."""
+        """Whether the table has a limit, and evicts rows when it is full."""
         return self.max_bytes > 0 and self.when_full is not WhenFull.REFUSE
 
 
@@ -55,7 +55,10 @@ class Quotas(Message, frozen=True, gc=False):
 
 
 class SetQuota(Message, tag=140, frozen=True, gc=False):
-    """Client to coordinator: change the quota of each of these tables. None: unchanged, with its `label`."""
+    """Client to coordinator: change the quota of each table in `names`. A field that is None stays unchanged.
+
+    `label` is set only together with `when_full`.
+    """
 
     id: int
     names: Annotated[tuple[Name, ...], Meta(min_length=1, max_length=limits.QUOTAS_MAX)]
@@ -87,7 +90,10 @@ class ShardUse(Message, frozen=True, gc=False):
 
 
 class UseReport(Message, tag=143, frozen=True, gc=False):
-    """Node to coordinator: the led shards of tables with a limit. `version`: of the quotas that the node has."""
+    """Node to coordinator: the sizes of the shards that it leads in tables with a limit.
+
+    `version` is the version of the quotas that the node has. The reply repeats `number`.
+    """
 
     number: int
     version: int
@@ -118,7 +124,10 @@ class UseReply(Message, tag=144, frozen=True, gc=False):
 
 
 class UpgradedUseReply(UseReply, tag=146, frozen=True, gc=False):
-    """Protocol version 5. It also says that all nodes count the pages of a Redis key in its metadata row."""
+    """A UseReply that also says that all nodes count the pages of a Redis key in its metadata row.
+
+    Protocol version 5.
+    """
 
 
 class KnownQuotas(Message, tag=145, frozen=True, gc=False):

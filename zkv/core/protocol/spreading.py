@@ -6,20 +6,29 @@ from zkv.ids import ShardId
 
 
 class AllowSpreading(Message, tag=180, frozen=True, gc=False):
-    """Client to coordinator: no gateway or document client of release 0.2.0 uses the cluster any more."""
+    """Client to coordinator: mark the upgrade as finished, which enables `features.ENABLED_BY_FINISH`.
+
+    The sender states that no gateway or document client of release 0.2.0 uses the cluster any more.
+    """
 
     id: int
 
 
 class SpreadRequest(Message, tag=181, frozen=True, gc=False):
-    """Client to coordinator: request a SpreadAnswer about the shards of this table; "": about none."""
+    """Client to coordinator: ask whether the upgrade is finished, and for the shard sizes of the table `name`.
+
+    With an empty `name`, the SpreadAnswer has no sizes.
+    """
 
     id: int
     name: str = ""
 
 
 class ShardSize(Message, frozen=True, gc=False):
-    """The last reported size of a shard. `oversized_group`: its only key group, which is too large and not cut yet."""
+    """The last reported size of a shard.
+
+    `oversized_group` says that the shard is above the split size, but cannot split because it has one key group.
+    """
 
     shard: ShardId
     bytes: int
@@ -27,7 +36,10 @@ class ShardSize(Message, frozen=True, gc=False):
 
 
 class SpreadAnswer(Message, tag=182, frozen=True, gc=False):
-    """Whether spreading is allowed; it stays so. `shards`: those whose leader has reported a size."""
+    """Reply to SpreadRequest. `is_on` says that the upgrade is finished, so that key groups may be cut.
+
+    It never becomes False again. `shards` has the table's shards whose leader has reported a size.
+    """
 
     id: int
     is_on: bool

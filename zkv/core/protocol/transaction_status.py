@@ -23,7 +23,10 @@ class OutcomeQuestion(Message, frozen=True, gc=False):
 
 
 class OutcomeReply(Message, frozen=True, gc=False):
-    """The commit shard's reply. ABORTED and UNDECIDED count only while the transaction still has its locks."""
+    """The commit shard's reply to an OutcomeQuestion: whether the transaction is committed, aborted or undecided.
+
+    ABORTED and UNDECIDED count only while the transaction still has its locks.
+    """
 
     transaction: TransactionId
     number: int

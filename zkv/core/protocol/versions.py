@@ -12,7 +12,7 @@ APART_MAX: Final = 1
 
 
 def is_compatible(protocol: int) -> bool:
-    """Return whether this process works with processes of that version."""
+    """Whether a peer's protocol version is at most APART_MAX from this process's, so that they work together."""
     return abs(protocol - PROTOCOL_VERSION) <= APART_MAX
 
 

@@ -29,7 +29,7 @@ class DatabaseDrops:
         self._gaps = 0
 
     def look(self, shard_map: ShardMap, name: str) -> DatabaseLook:
-        """The present state of the database with this table name."""
+        """Return the id of the Redis database's table and its count of drops, to compare with a later look."""
         info = shard_map.table(name)
         return DatabaseLook(0 if info is None else info.table, self._gaps + self._by_name[name])
 

@@ -25,7 +25,10 @@ def cut_groups(start: bytes, end: bytes, delimiter: bytes) -> tuple[bytes, ...]:
 
 
 def unit_start(key: bytes, delimiter: bytes, cut: tuple[bytes, ...]) -> bytes:
-    """Return the lowest key that no split separates from this one. `cut`: see `cut_groups`."""
+    """Return the lowest key that no split separates from `key`: the start of its key group.
+
+    It is `key` itself without a delimiter, or in one of the `cut` key groups (see `cut_groups`).
+    """
     return key if not delimiter or key.startswith(cut) else group_start(key, delimiter)
 
 

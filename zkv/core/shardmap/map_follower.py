@@ -39,12 +39,18 @@ class MapFollower:
         return self._wants_snapshot
 
     def voters_of(self, info: ShardDescriptor) -> int:
-        """Return the number of voters that a write level counts. During moves a shard has one or two more (rule 18)."""
+        """Return how many voters a write level counts: the shard's, but at most its table's replica count.
+
+        During moves a shard has one or two more (rule 18).
+        """
         voters, table = len(info.membership.voters), self.map.tables.get(info.table) if self.map is not None else None
         return voters if table is None else min(voters, table.replicas)
 
     def on_broadcast(self, message: MapDelta | MapVersion | CoordinatorAddresses) -> None:
-        """Apply a broadcast. Old ones are ignored. After a gap, the follower wants a snapshot."""
+        """Apply a broadcast to the map, or buffer a delta while a snapshot is awaited. Old ones are ignored.
+
+        After a gap or a new incarnation, `wants_snapshot` becomes true.
+        """
         if isinstance(message, CoordinatorAddresses):
             self._set_addresses(message)
             return
@@ -58,7 +64,10 @@ class MapFollower:
             self._follow(message)
 
     def on_snapshot(self, snapshot: MapSnapshot) -> None:
-        """Apply a snapshot, requested or not. If it is too old, it is refused and `wants_snapshot` stays true."""
+        """Replace the map by a snapshot, requested or not, and apply the buffered deltas to it.
+
+        A snapshot that is too old, or of another coordinator group than the broadcasts, is refused.
+        """
         if self._incarnation is None:
             self._incarnation = snapshot.incarnation
         if snapshot.incarnation != self._incarnation:
@@ -130,7 +139,7 @@ class MapFollower:
             self._start_over(message.incarnation, min_version=message.version)
 
     def _newest_version(self) -> int:
-        """Return the newest version that needs nothing but the awaited snapshot."""
+        """Return the newest map version that this copy has, or will have after the awaited snapshot. -1: none."""
         if self._buffer:
             return self._buffer[-1].version
         held = self.map

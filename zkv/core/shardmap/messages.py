@@ -24,7 +24,7 @@ class Partitioner(IntEnum):
 
 
 class NodeState(IntEnum):
-    """State of a node as the coordinator sees it."""
+    """Whether a node is up or down, as the coordinator concludes from heartbeats and the reports of peers."""
 
     UP = 0
     DOWN = 1
@@ -78,7 +78,7 @@ class NodeInfo(Message, frozen=True, gc=False):
 
     @property
     def accepts_replicas(self) -> bool:
-        """Whether the node may get replicas."""
+        """Whether the node may get replicas: it is up, and neither being drained nor removed."""
         return self.state == NodeState.UP and self.admin_state == NodeAdminState.SERVING
 
 

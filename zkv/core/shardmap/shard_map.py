@@ -101,7 +101,7 @@ class ShardMap:
         return info if not end or partition_key < end else None
 
     def single_shard(self, table: TableId) -> ShardDescriptor | None:
-        """Return the shard that holds the whole table, or None if there are several."""
+        """Return the shard that holds all keys of the table. None: there are several, or the table is unknown."""
         index = self._index.get(table)
         if index is None or len(index.shards) != 1:
             return None
@@ -109,7 +109,7 @@ class ShardMap:
         return None if info.start or info.end else info
 
     def shards_of(self, table: TableId) -> tuple[ShardDescriptor, ...]:
-        """Return the shards of the table in range order."""
+        """Return the shards of the table in range order; none for an unknown table."""
         index = self._index.get(table)
         return tuple(index.shards) if index is not None else ()
 
@@ -195,7 +195,7 @@ class ShardMap:
         return left.range_version <= info.range_version  # a split gives both halves the same version
 
     def _absorb(self, info: ShardDescriptor) -> None:
-        """Drop the shards that a merge has made part of this one."""
+        """Drop from the map the shards of earlier range versions that overlap this one: a merge has absorbed them."""
         for shard in self._overlapping(info):
             if shard.range_version < info.range_version:
                 self._remove(shard)
@@ -271,5 +271,5 @@ def is_live(shard_map: ShardMap, member: Member) -> bool:
 
 
 def live_voters(shard_map: ShardMap, info: ShardDescriptor) -> int:
-    """Return the number of the shard's live voters, as by `is_live`."""
+    """Return how many of the shard's voters are on a node that is up and still has their data directory."""
     return sum(is_live(shard_map, voter) for voter in info.membership.voters)

@@ -41,7 +41,10 @@ def border_at(partitioner: Partitioner, key: bytes) -> bytes:
 
 
 def key_at(info: ShardDescriptor) -> bytes:
-    """Return a user's key at the start of the shard: the inverse of `border_at`."""
+    """Return a user key that `border_at` maps to the start of the shard.
+
+    The first shard of a range table starts at the empty key, which no row has, and gets a zero byte.
+    """
     return key_in_slot(slot_of(info.start)) if info.partitioner == Partitioner.HASH else info.start or b"\0"
 
 

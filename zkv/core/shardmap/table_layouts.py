@@ -57,10 +57,10 @@ class Layout:
         return False
 
     def dependents(self, key: bytes, value: bytes) -> bytes:
-        """The prefix of the keys of this row's dependents; b"": it has none. No later value has the same prefix.
+        """Return the key prefix of the rows that hold parts of this row's value, or b"" if there are none.
 
-        `value`: of a large value, only its first bytes. If a row has the prefix as its key, the dependents have been
-        renamed, and its value is the key of the row that has got them.
+        No later value has the same prefix. Of a large value, `value` has only the first bytes. If a row has the prefix
+        as its key, the dependents have been renamed, and its value is the key of the row that has got them.
         """
         return b""
 
@@ -89,7 +89,7 @@ class Layout:
         return False
 
     def weight(self, key: bytes, value: bytes) -> Weight:
-        """The weight of a row that is no large value."""
+        """Return the bytes that a row counts as data and as bookkeeping in a full table. Not for large values."""
         return Weight(len(key) + len(value))
 
     def is_temporary(self, key: bytes) -> bool:
@@ -144,7 +144,10 @@ def _is_redis_collection(key: bytes, value: bytes) -> bool:
 
 
 def _redis_lists(key: bytes, value: bytes) -> list[tuple[int, int]]:
-    """For each paged list of a collection, its bytes in the metadata row and those in pages."""
+    """Return, for each paged list of a Redis collection, its bytes in the metadata row and those in pages.
+
+    The result is empty if the row is no valid metadata row of a collection.
+    """
     if not _is_redis_collection(key, value):
         return []
     try:
@@ -155,7 +158,10 @@ def _redis_lists(key: bytes, value: bytes) -> list[tuple[int, int]]:
 
 
 def _redis_page_bytes(fields: list[msgspec.Raw]) -> int:
-    """A metadata row has the root of a tree, a directory of pages, or the items themselves."""
+    """Return the bytes in the pages of one paged list, from its fields in the metadata row.
+
+    The fields have the root of a tree, a directory of pages, or the items themselves, which gives 0.
+    """
     if len(fields) == 5:
         return sum(_decode_redis_root(fields[4])[2])
     return sum([size for _, _, size, _ in _decode_redis_directory(fields[2])]) if len(fields) == 3 else 0
@@ -208,12 +214,15 @@ def layout_of(table: str, delimiter: bytes = b"") -> Layout:
 
 
 def is_redis_key(key: bytes, first: bytes) -> bool:
-    """Whether a row of a Redis database is that of a key. `first`: the first byte of its value."""
+    """Whether a row of a Redis database is the metadata row of a Redis key, and not a marker for an absent one.
+
+    `first` is the first byte of the row's value.
+    """
     return key.startswith(b"h", _REDIS_KIND_AT) and first != b"w"
 
 
 def is_redis_string(key: bytes, first: bytes) -> bool:
-    """Whether a row of a Redis database is that of a string. `first`: the first byte of its value."""
+    """Whether a row of a Redis database is the metadata row of a string. `first` is the first byte of its value."""
     return key.startswith(b"h", _REDIS_KIND_AT) and first == b"s"
 
 

@@ -40,17 +40,17 @@ class RateLimiter:
 
     @property
     def can_send_priority(self) -> bool:
-        """Whether priority data may be sent now, whatever the streams have used."""
+        """Whether rows of a merge may be sent now. They have their own bucket, whatever the snapshots have used."""
         return not self.bytes_per_s or self._priority_left > 0
 
     def spend_priority(self, size: int) -> None:
-        """Deduct bytes of priority data."""
+        """Deduct sent rows of a merge from their own bucket, from that of the snapshots, and from the turn's limit."""
         self.spend(size)
         if self.bytes_per_s:
             self._priority_left -= size
 
     def spend(self, size: int) -> None:
-        """Deduct bytes of a snapshot."""
+        """Deduct sent bytes of a snapshot from the bucket and from the turn's limit."""
         self.spend_turn(size)
         if self.bytes_per_s:
             self._left -= size

@@ -93,7 +93,7 @@ class SnapshotReceiver:
         return offer.stream != current.stream and (offer.term, offer.index) >= (current.term, current.index)
 
     def compare(self, digest: SnapshotDigest, rows: KvReader) -> list[EngineRange] | None:
-        """Compare a digest with the partial snapshot.
+        """Compare a digest with the partial snapshot, and note which rows the sender must send.
 
         Return the ranges to delete in this turn, before `credit(digest.number)` is sent. None: send no reply, or the
         stream `is_corrupt`.
@@ -114,7 +114,10 @@ class SnapshotReceiver:
         return None if self.is_corrupt else result.excess
 
     def receive(self, chunk: SnapshotChunk, rows: KvReader) -> WriteBatch | None:
-        """Return the rows to write, if this chunk is the next one or was requested. None: it is ignored, or corrupt."""
+        """Accept the next chunk, or one that was requested after a digest, and return the rows to write.
+
+        The last chunk sets `complete`. None: the chunk is ignored, or it is corrupt and has set `is_corrupt`.
+        """
         if chunk.stream != self.offer.stream or self._has_ended:
             return None
         compared = self._compared.get(chunk.number)
@@ -139,7 +142,7 @@ class SnapshotReceiver:
         return changes
 
     def _to_stored_rows(self, chunk: SnapshotChunk) -> WriteBatch | None:
-        """Return the rows as stored here, or None if the stream cannot contain their kind."""
+        """Return the chunk's rows under their engine keys in the new spaces. None: a row has an unexpected kind."""
         if {kind for kind, _, _ in chunk.rows} == {DATA}:
             space = row_key(self.space, b"")
             return {space + key: value for _, key, value in chunk.rows}
@@ -167,7 +170,7 @@ class SnapshotReceiver:
         return None
 
     def _receive_missing(self, compared: _Compared, chunk: SnapshotChunk, rows: KvReader) -> WriteBatch | None:
-        """Handle the rows that were requested after a digest."""
+        """Return the writes for the rows that were requested after a digest. None: a duplicate, or it is corrupt."""
         if not compared.wanted:
             return None
         changes = apply_difference(rows, self.space, compared.digest, compared.wanted, chunk)
@@ -246,7 +249,7 @@ class SnapshotReceiver:
         return self.credit(min((number for number, compared in self._compared.items() if compared.wanted), default=-1))
 
     def expired(self, now_ms: int) -> bool:
-        """Return whether the sender has been silent for GIVE_UP_MS: drop the space and the stream."""
+        """Whether an incomplete stream has made no progress for GIVE_UP_MS, so that the caller must end it."""
         return not self.complete and now_ms - self._progress_ms >= GIVE_UP_MS
 
 

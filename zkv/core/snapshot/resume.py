@@ -36,7 +36,7 @@ class DigestComparison(NamedTuple):
 
 
 def next_key(key: bytes) -> bytes:
-    """Return the smallest key that is greater."""
+    """Return the smallest key above `key`, by appending a zero byte."""
     return key + b"\0"
 
 
@@ -47,7 +47,10 @@ def last_stored_key(rows: KvReader, space: int) -> bytes | None:
 
 
 def digest_rows(rows: Sequence[SnapshotRow], end: bytes | None) -> tuple[RowDigest, ...]:
-    """Return the digests of a chunk. `end`: the last digest covers the keys up to there, with or without a row."""
+    """Divide the rows of a chunk into runs, and return the last key, the size and the hash of each run.
+
+    With `end`, the last digest covers the keys up to that key, whether or not a row has it.
+    """
     digests: list[RowDigest] = []
     pending: list[tuple[bytes, ...]] = []
     size, digest_bytes_max = 0, limits.SNAPSHOT_CHUNK_BYTES // limits.SNAPSHOT_DIGESTS_PER_CHUNK
@@ -71,13 +74,13 @@ def chained_digests(checksum: int, digests: Sequence[RowDigest]) -> int:
 
 
 def is_ordered(digest: SnapshotDigest) -> bool:
-    """Return whether the digests are in order, so that they can be compared."""
+    """Whether the message has digests, and their last keys rise from its `start` on, so that they can be compared."""
     ends = [end for end, _, _ in digest.digests]
     return bool(ends) and digest.start <= ends[0] and all(one < other for one, other in pairwise(ends))
 
 
 def compare(rows: KvReader, space: int, digest: SnapshotDigest) -> DigestComparison:
-    """Compare the digests with the rows of the partial snapshot."""
+    """Return which of the digests differ from the rows of the partial snapshot in `space`. Nothing is changed."""
     different: list[int] = []
     excess: list[EngineRange] = []
     kept_bytes = 0
@@ -93,7 +96,10 @@ def compare(rows: KvReader, space: int, digest: SnapshotDigest) -> DigestCompari
 
 
 def wanted_rows(digest: SnapshotDigest, rows: Iterable[SnapshotRow], wanted: Iterable[int]) -> list[SnapshotRow]:
-    """Return the rows of these positions, out of the chunk that the digests describe. Unknown positions are ignored."""
+    """Return those of a chunk's rows that the digests at the `wanted` positions cover.
+
+    Unknown positions are ignored.
+    """
     positions = {position for position in wanted if 0 <= position < len(digest.digests)}
     return [row for position, row in _with_positions(digest, rows) if position in positions]
 
@@ -101,7 +107,10 @@ def wanted_rows(digest: SnapshotDigest, rows: Iterable[SnapshotRow], wanted: Ite
 def apply_difference(
     rows: KvReader, space: int, digest: SnapshotDigest, wanted: Sequence[int], chunk: SnapshotChunk
 ) -> WriteBatch | None:
-    """Return the changes that make these ranges equal to the sender's. None: the chunk does not match the digests."""
+    """Return the writes that replace the stored rows under the `wanted` digests by the rows of the chunk.
+
+    None: the chunk does not match its checksum or the digests.
+    """
     if chunk.checksum != chained(0, chunk.rows):
         return None
     received: dict[int, list[SnapshotRow]] = {position: [] for position in wanted}

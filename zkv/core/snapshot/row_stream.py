@@ -78,12 +78,12 @@ class PinnedRows:
 
 
 def row_size(row: SnapshotRow) -> int:
-    """Return the size of the row as counted in limits."""
+    """Return the bytes of the row's key and value plus ROW_OVERHEAD_BYTES, as chunks and rate limits count them."""
     return len(row[1]) + len(row[2]) + ROW_OVERHEAD_BYTES
 
 
 def size_of(rows: tuple[SnapshotRow, ...]) -> int:
-    """Return the size of all rows as counted in limits."""
+    """Return the sum of `row_size` over the rows."""
     return sum([len(key) + len(value) for _, key, value in rows]) + ROW_OVERHEAD_BYTES * len(rows)
 
 

@@ -84,13 +84,16 @@ class SnapshotSender:
         self._sent_ms = now_ms
 
     def start(self) -> SnapshotOffer:
-        """Return the first message of the stream."""
+        """Return the offer, which the caller sends as the first message of the stream."""
         return self.offer
 
     def receive(
         self, message: SnapshotCredit | ResumeCredit | SnapshotInstalled
     ) -> list[SnapshotChunk | SnapshotDigest]:
-        """Handle a message of the member and return the chunks to send now. Messages of other streams are ignored."""
+        """Handle a credit of the member, and return the chunks or digests to send now.
+
+        A SnapshotInstalled ends the stream. Messages of other streams are ignored.
+        """
         if message.stream != self.offer.stream or self.state is not SenderState.STREAMING:
             return []
         if isinstance(message, SnapshotInstalled):
@@ -122,7 +125,7 @@ class SnapshotSender:
         return [chunk]
 
     def _send_allowed(self) -> list[SnapshotChunk | SnapshotDigest]:
-        """Return the chunks that the member's credit and the rate limit allow now."""
+        """Cut and return the next chunks or digests, as far as the member's credit and the rate limit allow."""
         chunks: list[SnapshotChunk | SnapshotDigest] = []
         while self._accepts_next():
             if not self._pace.can_send:
@@ -143,7 +146,10 @@ class SnapshotSender:
         return chunks
 
     def _accepts_next(self) -> bool:
-        """Return whether the member accepts the next chunk now. Other chunks wait until all digests are settled."""
+        """Whether there is another chunk or digest, and the member's credit allows it now.
+
+        The first chunk after the digests waits until all digests are credited.
+        """
         if self._next >= self._limit or self._has_cut_all:
             return False
         if self._partial_end is not None:
@@ -151,7 +157,10 @@ class SnapshotSender:
         return all(pending.digest is None for pending in self._pending_chunks.values())
 
     def tick(self, now_ms: int) -> list[SnapshotOffer | SnapshotChunk | SnapshotDigest]:
-        """Return the messages due now: delayed chunks, else resent chunks or the resent offer."""
+        """Return the messages due now: delayed chunks, or after RESEND_MS the uncredited chunks or the offer again.
+
+        After GIVE_UP_MS without progress, the stream ends as FAILED.
+        """
         self._now_ms = now_ms
         if self.state is not SenderState.STREAMING:
             return []
@@ -169,7 +178,7 @@ class SnapshotSender:
         return [pending.message for pending in self._pending_chunks.values()]
 
     def close(self) -> None:
-        """End the stream. Called when the leadership or the member is lost."""
+        """End a running stream as FAILED and close its rows, because the leadership or the member is lost."""
         if self.state is SenderState.STREAMING:
             self._end(SenderState.FAILED)
 
@@ -189,7 +198,7 @@ class SnapshotSender:
             self._progress_ms = self._now_ms
 
     def _cut(self) -> _PendingChunk:
-        """Return the next chunk."""
+        """Take the next rows from the stream, and return them as a chunk with the chained checksum."""
         rows, size = self._take_rows(None)
         self._has_cut_all = self._next_row is None
         self._checksum = chained(self._checksum, rows)

@@ -75,8 +75,8 @@ class FirstVersions:
     def of_new_table(self, changeset: Changeset, name: str, nodes: Sequence[NodeInfo]) -> int | None:
         """Return the first row version of a new table: 1, or above the floor if the name may have been used.
 
-        None: the caller must wait, because one of `nodes` has not registered, or has sent no heartbeat with its highest
-        version to the leader of a recovered map.
+        None: the caller must wait, because one of `nodes` has not registered. If the map was ever recovered, each of
+        them must also have sent a heartbeat, which carries its highest version.
         """
         if changeset.version_floor is None or not self._may_have_existed(name):
             return 1

@@ -134,7 +134,7 @@ class WriteConflict(DocumentError, Conflict):
 
 
 class Changed(Conflict):
-    """Another write has changed the row with this key, or the range that begins there."""
+    """The conflict of a transaction whose read is outdated: another write changed the row or range at `key`."""
 
     def __init__(self, key: bytes) -> None:
         super().__init__("a row that the transaction has read was changed")
@@ -167,5 +167,5 @@ def after_writes(error: BaseException, has_written: bool) -> None:
 
 
 def no_javascript(code: int = 31264) -> DocumentError:
-    """The error of a MongoDB server that runs with `--noscripting`."""
+    """Return the error for an operator that needs JavaScript, in the words of a MongoDB with `--noscripting`."""
     return DocumentError("Cannot run server-side javascript without the javascript engine enabled", code)

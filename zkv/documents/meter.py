@@ -51,7 +51,10 @@ class Meter:
     _hold: "Hold | None" = None
 
     def pause(self) -> None:
-        """Let others run, and begin a new slice. Raises ZkvError if the operation must end."""
+        """Let other operations run, and begin a new time slice. Raises ZkvError if the operation must end.
+
+        This base class does nothing.
+        """
 
     def must_end(self) -> bool:
         """Whether the runner would refuse the next request of the operation, for example because of its time limit."""
@@ -69,7 +72,10 @@ class Meter:
         return executor.submit(function).result()
 
     def grow(self, size: int) -> None:
-        """Count bytes that the evaluation allocates. Raises DocumentError."""
+        """Add `size` to the memory of the running evaluation, and charge it to the process in coarse steps.
+
+        Raises DocumentError above EXPRESSION_BYTES_MAX, or if the memory budget of the process is used up.
+        """
         self.used += size
         if self.used > self._covered:
             if self.used > limits.EXPRESSION_BYTES_MAX:
@@ -80,7 +86,7 @@ class Meter:
             self._covered = self._hold.size
 
     def shrink_to(self, used: int) -> None:
-        """Note that the evaluation uses no more than this."""
+        """Lower the evaluation's memory count to `used` bytes, and give the surplus back to the process's budget."""
         self.used = used
         if self._hold is not None and used + _GRAIN_BYTES < self._covered:
             self._covered = used + _GRAIN_BYTES
@@ -105,7 +111,7 @@ class Hold:
             self.add(size)
 
     def add(self, size: int) -> None:
-        """Count further bytes, or fewer. Raises DocumentError."""
+        """Charge `size` more bytes, or release some if it is negative. Raises DocumentError above the budget."""
         if size > 0:
             meter = CURRENT.get()
             meter.grown += size
@@ -120,7 +126,7 @@ class Hold:
 
 
 def held_bytes() -> int:
-    """Return the memory that all operations and cursors of the process count."""
+    """Return how many bytes are currently charged to the memory budget of the process."""
     return Hold.process.size
 
 
@@ -130,7 +136,10 @@ def can_pause() -> bool:
 
 
 def tick() -> None:
-    """Count a step of work. Other operations can run meanwhile. Raises ZkvError if the operation must end."""
+    """Count a step of work, and if the time slice is over, pause so that other operations can run.
+
+    Raises ZkvError if the operation must end.
+    """
     meter = CURRENT.get()
     meter.steps -= 1
     if meter.steps < 0 or meter.clock() > meter.end_s:
@@ -138,7 +147,7 @@ def tick() -> None:
 
 
 def grow(size: int) -> None:
-    """Count bytes that the evaluation is about to allocate. Raises DocumentError."""
+    """Count bytes that the evaluation is about to allocate. Raises DocumentError if they exceed a memory limit."""
     CURRENT.get().grow(size)
 
 
@@ -167,7 +176,7 @@ def ticking(function: Callable[[Any], T]) -> Callable[[Any], T]:
 
 
 def ordered(items: Collection[T], key: Callable[[T], Any] | None = None, *, reverse: bool = False) -> list[T]:
-    """Return what `sorted` returns, with ticks."""
+    """Return the items as a stably sorted list, like `sorted`, but tick meanwhile so that a long sort can pause."""
     values = list(items)
     keys: list[Any] = values if key is None else list(map(key, each(values)))
     key_at = keys.__getitem__

@@ -103,7 +103,7 @@ class CollectionMethods:
     def update(
         self, filter: Spec, update: Spec | Sequence[Spec], *, multi: bool, upsert: bool, array_filters: Sequence[Spec]
     ) -> Steps[UpdateResult]:
-        """Change the first document that matches, or all."""
+        """Update the first matching document, or all with `multi`. This implements `update_one` and `update_many`."""
         _require_fields("filter", filter)
         if isinstance(update, str) or not isinstance(update, Sequence):
             _require_fields("update", update)
@@ -129,7 +129,7 @@ class CollectionMethods:
         return self.delete(filter, limit=0)
 
     def delete(self, filter: Spec, *, limit: int) -> Steps[DeleteResult]:
-        """Delete the first document that matches, or with `limit` 0 all."""
+        """Delete the first matching document if `limit` is 1, or all if it is 0, and return the count."""
         _require_fields("filter", filter)
         answer = yield from self._store.delete(self._namespace, [{"q": filter, "limit": limit}])
         _raise_write_error(answer)
@@ -155,7 +155,7 @@ class CollectionMethods:
         return self._find_and_modify(filter, sort, remove=True)
 
     def _find_and_modify(self, filter: Spec, sort: SortSpec | None, **command: Any) -> Steps[Document | None]:
-        """Change or delete the first document that matches, and return it."""
+        """Run `findAndModify` with the options in `command`, and return its old or new document, or None."""
         _require_fields("filter", filter)
         command = {"query": filter, "sort": sort_fields(sort), **command}
         found: Document | None = (yield from self._store.find_and_modify(self._namespace, command))["value"]
@@ -164,7 +164,7 @@ class CollectionMethods:
     def find(
         self, filter: Spec | None, projection: Any, sort: SortSpec | None, *, limit: int = 0, **options: Any
     ) -> Steps[Cursor]:
-        """Begin a query. As with pymongo, a `limit` below 0 is the same as one above."""
+        """Begin a query and return its cursor. A `limit` of 0 means none, and as in pymongo its sign is ignored."""
         _require_fields("filter", filter or {})
         _require_count("skip", options.get("skip", 0))
         _require_count("limit", -limit if isinstance(limit, int) and limit < 0 else limit)
@@ -190,7 +190,10 @@ class CollectionMethods:
         return None
 
     def count_documents(self, filter: Spec, *, skip: int = 0, limit: int = 0) -> Steps[int]:
-        """Return the number of documents that match, after `skip` and up to `limit`. An empty filter reads none."""
+        """Return the number of documents that match, after `skip` and up to `limit`.
+
+        An empty filter needs no scan of the documents.
+        """
         _require_fields("filter", filter)
         _require_count("skip", skip)
         _require_count("limit", limit)
@@ -204,7 +207,7 @@ class CollectionMethods:
         return as_decoded((yield from self._store.distinct(self._namespace, key, filter or {})))
 
     def aggregate(self, pipeline: Sequence[Spec]) -> Steps[Cursor]:
-        """Begin a pipeline."""
+        """Begin a pipeline and return its cursor. After `$out`, also delete the data that it has replaced."""
         cursor = yield from self._store.aggregate(self._namespace, pipeline)
         if pipeline and "$out" in pipeline[-1]:
             yield from _tidy(self._store.collect_garbage())
@@ -263,7 +266,7 @@ class _Query:
 
 
 class QueryBuilder:
-    """The options of a query. After its first document was read, they raise InvalidRequest."""
+    """The chainable `sort`, `skip` and `limit` of a cursor. Once the query has begun, they raise InvalidRequest."""
 
     def __init__(self, methods: CollectionMethods, query: Sequence[Any], options: Mapping[str, Any]) -> None:
         self._query = _Query(methods, query, options)
@@ -314,11 +317,11 @@ class CursorReader:
         return None if self._cursor.is_exhausted else self._read(self._cursor)
 
     def take(self) -> Document | None:
-        """The next document; None: there is none left."""
+        """Remove and return the next buffered document. After `next_read` has returned None, None means the end."""
         return decode(self._batch.popleft()) if self._batch else None
 
     def close(self) -> None:
-        """Return no further document."""
+        """Drop the buffered documents and stop reading, so that `take` returns None from now on."""
         self._is_closed = True
         self._batch.clear()
 

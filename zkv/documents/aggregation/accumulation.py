@@ -8,13 +8,13 @@ from zkv.documents.expressions import Evaluate
 
 
 class Accumulator(Protocol):
-    """The state of one field of one group."""
+    """Computes one output field of one `$group` result, such as a sum, from values that are added one by one."""
 
     def add(self, value: Any) -> None:
         """Take the value from one more document of the group."""
 
     def result(self) -> Any:
-        """Return the field of the group."""
+        """Return the value of the output field, computed from all values that were added."""
 
 
 class Field(NamedTuple):

@@ -76,7 +76,7 @@ def by_key(values: Collection[Any]) -> Values:
 
 
 def elements(document: Mapping[str, Any], path: str) -> list[Any]:
-    """Return the values at a path. Each element of an array counts."""
+    """Return the values at a dotted path of the document, with each array replaced by its elements."""
     found: list[Any] = []
     for value in lookup(document, path):
         check_array_size("$lookup", len(found) + (len(value) if isinstance(value, list) else 1))
@@ -160,7 +160,7 @@ class _Asked:
             yield number, [values[key] for key in keys]
 
     def first(self, keys: Collection[Any]) -> int | None:
-        """Return the number of the first query that has searched for one of the keys."""
+        """Return the number of the first query that has searched for one of the keys, or None if no query has."""
         return min([self.numbers[key] for key in each(keys) if key in self.numbers], default=None)
 
 
@@ -182,9 +182,10 @@ class Joined:
         self._searched = 0
 
     def all_if_cheaper(self, values: Values) -> Generator[Wait, None, Table | None]:
-        """Return a table of the whole collection if that is cheaper than searching for these values.
+        """Return a table of the whole collection if reading it once is cheaper than searching for these values.
 
-        If this returns None, the caller searches with `some` or `stream`.
+        Later calls return the same table. The result is None if searching is cheaper or the collection does not fit.
+        The caller then searches with `some` or `stream`.
         """
         if self._all is None and not self._is_too_large and (yield from self._needs_all(values)):
             table = Table(self._disk)
@@ -224,7 +225,7 @@ class Joined:
         return table
 
     def stream(self, values: Values) -> Iterator[Item]:
-        """Yield the documents for the values, and keep none."""
+        """Query the other collection, and yield each document that matches one of the values, without storing it."""
         return (item if isinstance(item, Wait) else item[0] for item in self._read(values, _Asked()))
 
     def _read(self, values: Values, asked: _Asked) -> Iterator[tuple[Document, Collection[Any]] | Wait]:

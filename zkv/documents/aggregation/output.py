@@ -36,7 +36,8 @@ class Output(NamedTuple):
     def result_for(self, old: Document | None, new: Document, environment: Environment) -> Document | None:
         """Return what to store for the result `new`, or None to leave the collection as it is.
 
-        `old` is the stored document with the same values at `on`.
+        `old` is the stored document with the same values at `on`, or None. Raises DocumentError if the mode for this
+        case, matched or not matched, is "fail".
         """
         if old is not None:
             return self.combine(old, new, environment)
@@ -47,7 +48,10 @@ class Output(NamedTuple):
 
 
 def compile_output(name: str, spec: Any, variables: frozenset[str]) -> Output:
-    """Return the target of a pipeline that ends with `$out` or `$merge`."""
+    """Check the `$out` or `$merge` stage `name`, and return where and how it writes the results.
+
+    `variables` are the names that the expressions in the `let` of a `$merge` may use.
+    """
     return _compile_out(spec) if name == "$out" else _compile_merge(spec, variables)
 
 

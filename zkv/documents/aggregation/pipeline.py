@@ -65,13 +65,16 @@ class Pipeline(NamedTuple):
     def run(
         self, items: Iterable[Item], foreign: Collections, environment: Environment, disk: Disk | None
     ) -> Iterator[Item]:
-        """Return the results for the documents that `pushed` finds."""
+        """Pass `items`, the documents that the query `pushed` has found, through the remaining stages, lazily."""
         return self.stages(Context(foreign, variables_of(environment, self.constants), disk, {})).run(items)
 
     def run_count(
         self, count: int, foreign: Collections, environment: Environment, disk: Disk | None
     ) -> Iterator[Item]:
-        """Return the results if `pushed` finds `count` documents."""
+        """Return the results of the pipeline from only the `count` of the documents that `pushed` matches.
+
+        The stage `counting` is computed from that number, and the later stages run as usual.
+        """
         assert self.counting is not None
         return self._replace(stages=self.stages.after(1)).run(self.counting.of(count), foreign, environment, disk)
 
@@ -97,7 +100,10 @@ def compile_pipeline(stages: Any, let: Mapping[str, Any] | None = None, variable
 
 
 def only_reads(stages: Any) -> bool:
-    """Return whether the pipeline starts from its collection's documents and writes nothing. It may be invalid."""
+    """Return whether a pipeline, which need not be valid, only transforms the documents of its collection.
+
+    That is false if it begins with a special source such as `$collStats` or `$geoNear`, or ends in `$out` or `$merge`.
+    """
     ends = [*stages[:1], *stages[-1:]] if isinstance(stages, list) else [None]
     return all(isinstance(stage, Mapping) and _FIRST_ONLY.union(_OUTPUTS).isdisjoint(stage) for stage in ends)
 

@@ -18,7 +18,7 @@ _Tree = dict[str, Any]
 
 
 def compile_project(spec: Any, compile_value: Compile) -> Shape:
-    """Return the shape that `$project` means."""
+    """Check a `$project` specification, and return the Shape that keeps, removes or computes its fields."""
     if not isinstance(spec, Mapping):
         raise DocumentError("$project specification must be an object", 15969)
     if not spec:
@@ -83,7 +83,7 @@ def _fate_or_expression(value: Any, compile_value: Compile) -> Fate | Evaluate:
 
 
 def compile_add_fields(name: str, spec: Any, compile_value: Compile) -> Shape:
-    """Return the shape that `$addFields` and `$set` mean."""
+    """Check an `$addFields` or `$set` specification, and return a Shape that sets its fields and keeps all others."""
     if not isinstance(spec, Mapping):
         raise DocumentError(f"{name} specification stage must be an object, got {type_name(spec)}", 40272)
     tree: _Tree = {}
@@ -111,7 +111,7 @@ def _new_fields(value: Any, spec: Mapping[str, Any]) -> Iterator[tuple[list[str]
 
 
 def compile_unset(spec: Any) -> Shape:
-    """Return the shape that `$unset` means."""
+    """Check an `$unset` specification, and return a Shape that removes its paths and keeps all other fields."""
     if not (is_string(spec) or isinstance(spec, list)):
         raise DocumentError("$unset specification must be a string or an array", 31002)
     paths = [spec] if is_string(spec) else spec

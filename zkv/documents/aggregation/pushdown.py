@@ -129,7 +129,7 @@ class Count(NamedTuple):
     factors: Mapping[str, Number]
 
     def of(self, count: int) -> list[dict[str, Any]]:
-        """Return the results of the stage for so many documents."""
+        """Return the stage's one result document for `count` input documents, or an empty list if `count` is 0."""
         fields = {name: numbers.multiply(factor, count) for name, factor in self.factors.items()}
         return [{**self.constants, **fields}] if count else []
 

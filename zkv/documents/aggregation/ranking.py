@@ -31,7 +31,7 @@ class _Chosen:
         self._holds: list[Kept | None] = []  # for the values that have replaced others
 
     def add(self, value: Any) -> None:
-        """Count a value. Only those that stay need memory."""
+        """Add a candidate value. Once there are over twice as many as `limit`, drop those that `choose` rejects."""
         value = None if value is MISSING else value
         self._values.append(value)
         if len(self._values) > 2 * self._limit + _SPARE:
@@ -44,7 +44,7 @@ class _Chosen:
             self._memory.add(value.output if type(value) is _Ranked else value)
 
     def result(self) -> Any:
-        """Return the values that stay."""
+        """Return the at most `limit` values that `choose` selects from the candidates."""
         return self._choose(self._values)
 
 

@@ -36,7 +36,7 @@ class Shape(NamedTuple):
 
 
 def shaping(shape: Shape) -> Callable[[Mapping[str, Any], Variables], dict[str, Any]]:
-    """Return the function that gives a document this shape."""
+    """Return a function of a document and variables that applies the projection `shape` and returns a new document."""
 
     def transform(document: Mapping[str, Any], variables: Variables) -> dict[str, Any]:
         return _shape_document(shape, document, document, variables)

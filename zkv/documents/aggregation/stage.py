@@ -108,7 +108,7 @@ def waiting(steps: Steps[T], *, is_of_source: bool = False) -> Generator[Wait, N
 
 
 class Find(NamedTuple):
-    """A query. `limit` is 0 if there is none."""
+    """A query for the documents of a collection: filter, sort order, skip and limit. A `limit` of 0 means none."""
 
     filter: Mapping[str, Any]
     sort: Mapping[str, Any] = {}
@@ -120,7 +120,7 @@ class Collections(Protocol):
     """The interface through which stages read other collections of the database."""
 
     def find(self, name: str, query: Find) -> Iterator[Item]:
-        """Yield the documents of a query."""
+        """Yield the documents of the collection `name` that the query finds, and a Wait wherever a read is needed."""
 
     def has_index(self, name: str, filter: Mapping[str, Any], path: str) -> Steps[bool]:
         """Return whether an index can find given values of `path` among the documents that match `filter`."""
@@ -192,7 +192,7 @@ class Chain(Step):
 
     @property
     def is_full(self) -> bool:  # type: ignore[override]  # computed here
-        """Return whether a step needs no more documents."""
+        """Whether any step, such as a satisfied `$limit`, needs no more documents, so that the input can stop."""
         return self._is_full(0)
 
     def feed(self, documents: Iterable[Document]) -> Iterable[Item]:
@@ -200,7 +200,7 @@ class Chain(Step):
         return self._feed(documents, 0)
 
     def finish(self) -> Iterator[Item]:
-        """Finish all steps in order."""
+        """Finish the steps in order, pass the last output of each through the later steps, and yield the results."""
         for place, step in enumerate(each(self._steps), 1):
             if step.waits:
                 yield from self._feed_between_waits(step.finish(), place)
@@ -244,11 +244,11 @@ class Stages(NamedTuple):
     stages: Sequence[Stage]
 
     def __call__(self, context: Context) -> Chain:
-        """Begin a run."""
+        """Return a Chain with a new Step for each stage, for one run of the pipeline."""
         return Chain([stage(context) for stage in each(self.stages)])
 
     def after(self, count: int) -> "Stages":
-        """Return the pipeline without its first stages."""
+        """Return the pipeline without its first `count` stages."""
         return Stages(self.parsed[count:], self.stages[count:])
 
 
@@ -263,13 +263,16 @@ class Scope(NamedTuple):
     following: tuple[str, Any] = ("", None)  # the next stage, which is not checked yet
 
     def compile(self, spec: Any) -> Evaluate:
-        """Return the compiled expression."""
+        """Compile an expression that may use the variables of this scope."""
         return compile_expression(spec, self.names)
 
     def compile_pipeline(
         self, stages: Any, within: str, names: Iterable[str] = (), collection: str | None = None
     ) -> Stages:
-        """Return a pipeline inside the stage `within`. It may use the variables `names`, too."""
+        """Compile the pipeline nested in the stage `within`, such as `$lookup`, with the further variables `names`.
+
+        `collection` names the collection that the nested pipeline reads from its start, if any.
+        """
         return self.compile_stages(
             stages, self._replace(names=self.names.union(names), within=within, collection=collection)
         )
@@ -329,9 +332,9 @@ class Kept:
 
 
 class Batch(list[Document]):
-    """The next documents of an iterator: at most `count`, and about as many bytes as one result may have.
+    """A list of the next documents of an iterator, whose memory counts for the process while the list exists.
 
-    Their memory counts for the process while the batch exists.
+    It ends at `count` documents, once they use more than RESULT_BYTES_MAX, or when `is_enough` returns true.
     """
 
     def __init__(self, documents: Iterator[Document], count: int, is_enough: Callable[[], bool] = bool) -> None:
@@ -350,7 +353,7 @@ def check_length(stages: list[Any]) -> None:
 
 
 def parse_stage(stage: Any) -> tuple[str, Any]:
-    """Return the name and the specification of a stage."""
+    """Split `{name: specification}` into its two parts. Raises DocumentError for another form or an unknown name."""
     if not isinstance(stage, Mapping):
         raise DocumentError("Each element of the 'pipeline' array must be an object", Code.TypeMismatch)
     if len(stage) != 1:

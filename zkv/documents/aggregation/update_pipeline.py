@@ -13,7 +13,10 @@ from zkv.documents.meter import tick
 
 
 def compile_transformation(stages: list[Any], names: Iterable[str] = ()) -> Callable[[Document, Variables], Document]:
-    """Return the stages as one function. `names` are the variables that they may use."""
+    """Compile the stages of an update pipeline into one function from a document to its new form.
+
+    `names` are the variables that they may use. A stage that updates do not allow raises DocumentError.
+    """
     compile_value = functools.partial(compile_expression, names=frozenset(names))
     check_length(stages)
     transforms = []

@@ -32,7 +32,7 @@ class Partition(NamedTuple):
     hold: Hold
 
     def values(self, evaluate: Evaluate, context: Context) -> list[Any]:
-        """Return the value of an expression for each document."""
+        """Return the value of an expression for each document, and charge the memory of the values to `hold`."""
         found = []
         for document in self.documents:
             found.append(evaluate(document, context.variables))
@@ -53,7 +53,7 @@ class Bounds(NamedTuple):
     unit: str | None = None
 
     def window(self, partition: Partition) -> Window:
-        """Return the window of each document in the partition."""
+        """Return a function from a document's index in the partition to the start and exclusive end of its window."""
         if self.sort_path is not None:
             return self._by_value(partition.documents, self.sort_path)
         count = len(partition.documents)
@@ -99,7 +99,7 @@ def _point(value: Any, unit: str | None) -> float:
 
 
 def compile_bounds(spec: Any, sort: Mapping[str, Any]) -> Bounds:
-    """Return the bounds that a `window` means."""
+    """Check the `window` option of an output field against the `sortBy` in `sort`, and return its Bounds."""
     if not isinstance(spec, Mapping):
         raise DocumentError("'window' field must be an object", Code.FailedToParse)
     if not spec:

@@ -52,7 +52,7 @@ PIECE_CHARACTERS = 16 * 1024  # of a long text, between two ticks
 
 
 def approximate_key(text: str, collation: Collation) -> str:
-    """Return the key of a string."""
+    """Return the collation key that releases 0.2.0 and 0.3.0 stored for this string in an index."""
     accents = ""
     if not text.isascii():
         text, accents = _apart(composed(text), is_spanish=collation.order == "es")

@@ -60,7 +60,7 @@ def _austrian_phonebook(root: Weights) -> Weights:
 
 
 def _posix(root: Weights) -> Weights:
-    """The printable ASCII characters and DEL follow the letter A, in the order of their codes."""
+    """Return the weights for en_US_POSIX: printable ASCII and DEL sort by their codes, after the letter A."""
     first = _levels(root, "a")[0] + AFTER
     own = {chr(code): SEPARATOR.join((first + chr(code), COMMON, COMMON)) for code in range(0x20, 0x80)}
     dot = root["l\xb7"].split(SEPARATOR)  # after an L, the middle dot is an accent

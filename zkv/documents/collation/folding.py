@@ -14,7 +14,7 @@ from zkv.documents.values.order import unwrapped
 
 
 def fold(value: Any, collation: Collation) -> Any:
-    """Return the value with a key in place of each string. The names of fields stay."""
+    """Return the value with a collation key in place of each string, at any depth. The names of fields stay."""
     value = unwrapped(value)
     if isinstance(value, str):
         return _key(value, collation)
@@ -46,5 +46,5 @@ def has_string(value: Any) -> bool:
 
 
 def without_strings(spec: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the conditions of a filter that mean the same in each collation."""
+    """Return the filter's conditions on fields that contain no string or pattern, so no collation affects them."""
     return {path: value for path, value in spec.items() if not path.startswith("$") and not has_string(value)}

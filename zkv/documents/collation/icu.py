@@ -34,7 +34,7 @@ def version() -> str:
 
 
 def defaults(locale: str) -> dict[str, Any]:
-    """Return the options that the locale has by itself. Raises DocumentError."""
+    """Return ICU's default options for the locale, such as `strength`, by MongoDB's names. Raises DocumentError."""
     icu, collator = _library(), _collator((("locale", locale),))
     found = {}
     for name, (attribute, values) in _ATTRIBUTES.items():
@@ -44,7 +44,10 @@ def defaults(locale: str) -> dict[str, Any]:
 
 
 def icu_key(text: str, options: Options) -> str:
-    """Return the key of a string. Raises DocumentError."""
+    """Return ICU's sort key for the text under these options, with one character for each byte.
+
+    Raises DocumentError if ICU is not installed or the text would take too long.
+    """
     require_bounded(text)
     key: bytes = _collator(options).getSortKey(text)
     return key.rstrip(b"\0").decode("latin-1")

@@ -31,7 +31,7 @@ class CostlyText(DocumentError):
 
 
 def require_bounded(text: str) -> None:
-    """Raise CostlyText if the text is above limits.ICU_CHARACTERS_MAX."""
+    """Raise CostlyText if the text exceeds limits.ICU_CHARACTERS_MAX, unless `permitting` has exempted it."""
     if len(text) <= _SHORT_CHARACTERS:
         return
     tick()

@@ -29,7 +29,7 @@ _BARRIER: Final = "\0"  # has no weight, and ends each contraction
 
 
 def collation_key(text: str, collation: Collation) -> str:
-    """Return the key of a string. Raises DocumentError."""
+    """Return a string that sorts by code points as `text` does in this built-in collation. Raises DocumentError."""
     order = _order(collation.order)
     if text.isascii() and len(text) <= PIECE_CHARACTERS and not collation.is_numeric:
         primary, *others = (text.translate(level) for level in order.levels[: collation.strength])
@@ -148,14 +148,14 @@ def _pieces(text: str) -> Iterator[str]:
 
 
 def _numbers(digits: str) -> Iterator[Iterable[str]]:
-    """Yield the levels of a number. Its length comes before its digits, so the longer one is greater."""
+    """Yield the three levels of weights for a run of digits. The length comes first, so longer numbers are greater."""
     for found in re.finditer(f"0*([0-9]{{1,{_NUMBER_DIGITS}}})", digits):
         tick()
         yield _NUMBERS + chr(ord(COMMON) + len(found[1])) + found[1], COMMON, COMMON
 
 
 def _any_of(characters: Iterable[str]) -> str:
-    """The pattern of one of these characters. Ranges keep it fast for those above U+FFFF."""
+    """Return a regex character class of these characters. Ranges keep it fast for those above U+FFFF."""
     codes = set(map(ord, characters))
     firsts = sorted(code for code in codes if code - 1 not in codes)
     lasts = sorted(code for code in codes if code + 1 not in codes)

@@ -13,12 +13,15 @@ _PIECE_CHARACTERS: Final = 512
 
 
 def composed(text: str) -> str:
-    """Return the form NFC. The library needs only linear time for accents that are in order."""
+    """Return the text in Unicode's normal form NFC.
+
+    A long text is first decomposed in pieces, because composing takes only linear time once the accents are in order.
+    """
     return normalize("NFC", text if len(text) <= _PIECE_CHARACTERS else decomposed("NFD", text))
 
 
 def decomposed(form: Literal["NFD", "NFKD"], text: str) -> str:
-    """Return what `normalize` returns, with ticks."""
+    """Return the text in the normal form NFD or NFKD. A long text is normalized in pieces, with ticks between them."""
     if len(text) <= _PIECE_CHARACTERS:
         return normalize(form, text)
     parts: list[str] = []

@@ -55,7 +55,7 @@ class Collation(NamedTuple):
     is_approximate: bool = False
 
     def document(self, locale: str) -> dict[str, Any]:
-        """All options, as `listIndexes` returns them."""
+        """Return the collation as a document with all its options and this locale, as `listIndexes` shows it."""
         own = {"strength": self.strength, "numericOrdering": self.is_numeric, "normalization": self.normalizes}
         return {"locale": locale, **_DEFAULTS, **own, **dict(self.of_icu), "version": _VERSION}
 
@@ -72,12 +72,18 @@ def given_collation(given: object) -> Collation | None:
 
 
 def effective(given: Collation | None, default: Collation | None) -> Collation | None:
-    """Return the collation in which a command works on a collection; None: strings compare by their bytes."""
+    """Return the collation that a command uses: its own `given` one, or else the collection's `default`.
+
+    None means that strings compare by their bytes, as it does when `given` is SIMPLE.
+    """
     return default if given is None else None if given == SIMPLE else given
 
 
 def parse_collation(given: object) -> Collation | None:
-    """Return the collation; None: strings compare by their bytes. Raises DocumentError."""
+    """Check a client's collation document, and return its Collation. Raises DocumentError.
+
+    The result is None, for comparison by bytes, if `given` is None, empty or has the locale "simple".
+    """
     if given is None or given == {}:
         return None
     if not isinstance(given, Mapping):

@@ -14,7 +14,7 @@ T = TypeVar("T")
 
 
 def run_in(collation: Collation | None, function: Callable[..., T], *arguments: Any) -> T:
-    """Call a pure function in the collation."""
+    """Return `function(*arguments)`, with strings compared under `collation` during the call. None means by bytes."""
     token = FOLD.set(_fold_of(collation))
     try:
         return function(*arguments)

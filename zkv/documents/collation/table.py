@@ -45,7 +45,7 @@ class Table(NamedTuple):
     digits: dict[str, str]
 
     def weights_of(self, text: str) -> str:
-        """Return the levels of a contraction, or of any character in the form NFD.
+        """Return the three levels of weights, joined by SEPARATOR, of a contraction or a character in the form NFD.
 
         A character that the table does not know equals only itself, as the Unicode collation algorithm defines.
         """
@@ -64,7 +64,7 @@ def ideograph_weight(place: int) -> str:
 
 @cache
 def root_table() -> Table:
-    """Return the table."""
+    """Return the weights of the root order, which the first call loads from the package's data file."""
     content = json.loads(gzip.decompress(resources.files(__package__).joinpath(FILE).read_bytes()))
     runs = zip(content["ideographs"][::2], content["ideographs"][1::2], strict=True)
     ideographs = "".join("".join(map(chr, range(first, first + length))) for first, length in runs)

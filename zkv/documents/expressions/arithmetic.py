@@ -18,7 +18,7 @@ from zkv.documents.scalars.types import type_name
 
 
 def add_all(*values: Any) -> Any:
-    """`$add`: the sum of numbers, or a date and milliseconds."""
+    """Compute `$add`: the sum of numbers, or a date plus milliseconds. A null or missing operand gives null."""
     total: Number = 0
     dates = 0
     for value in values if len(values) < 8 else each(values):
@@ -38,7 +38,7 @@ def add_all(*values: Any) -> Any:
 
 
 def _whole_ms(value: Number) -> int:
-    """Return a number as whole milliseconds."""
+    """Round a number to whole milliseconds. Raises DocumentError for NaN or infinity."""
     exact = numbers.to_decimal(value)
     if not exact.is_finite():
         raise DocumentError("date overflow", Code.Overflow)

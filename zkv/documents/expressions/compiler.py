@@ -128,7 +128,7 @@ def _compile_object(spec: Mapping[str, Any], scope: Scope) -> Evaluate:
 
 
 def check_field(name: str) -> str:
-    """Return the name of a field that an expression creates. It has no dots and no `$` at its beginning."""
+    """Return a field name unchanged. Raises DocumentError if it is empty, has a dot, or begins with `$`."""
     if not name:
         raise DocumentError("FieldPath field names may not be empty strings.", 15998)
     if name.startswith("$"):
@@ -139,7 +139,10 @@ def check_field(name: str) -> str:
 
 
 def check_path(path: str) -> list[str]:
-    """Return the parts of a field path."""
+    """Split a dotted field path into its parts.
+
+    Raises DocumentError if a part is empty, or begins with `$` and is not a field of a DBRef.
+    """
     if path.endswith("."):
         raise DocumentError("FieldPath must not end with a '.'.", 40353)
     parts = split(path)

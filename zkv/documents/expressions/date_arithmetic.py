@@ -68,14 +68,14 @@ def _part(name: str, value: Any) -> int:
 
 
 def _first_of_month(months: int) -> datetime.datetime:
-    """Return the first day of a month, which is counted from the year 0."""
+    """Return the first day of the month that begins `months` months after January of the year 0."""
     if not 12 <= months < 120_000:
         raise DocumentError("the date is outside the years 1 to 9999", 31034)
     return datetime.datetime(months // 12, months % 12 + 1, 1)
 
 
 def time_unit(name: str, value: Any) -> str:
-    """Return the `unit` of an operator."""
+    """Check that `value` is a time unit such as "day", and return it. `name` is the operator, for error messages."""
     if not is_string(value):
         raise DocumentError(f"{name} requires 'unit' to be a string, but got {type_name(value)}", 5439013)
     if value not in _EXACT_MS and value not in _DAYS and value not in _MONTHS:
@@ -115,7 +115,7 @@ def add_units(value_ms: int, unit: str, count: int, zone: datetime.tzinfo) -> in
 
 
 def _weekday(name: str, value: Any) -> int:
-    """Return the first day of the week, 0 for Monday."""
+    """Parse the operand `startOfWeek` into a number, with 0 for Monday. If it is absent, the result is 6, Sunday."""
     if value is MISSING:
         return 6
     if not is_string(value):
@@ -145,7 +145,10 @@ def _difference(start: Any, end: Any, unit: Any, zone: Any, first_day: Any) -> A
 
 
 def _count(value_ms: int, unit: str, zone: datetime.tzinfo, weekday: int) -> int:
-    """Return how many units have begun since some fixed time."""
+    """Return the number of the hour, day or other unit that contains this time, counted from a fixed origin.
+
+    `$dateDiff` subtracts two such numbers. Weeks begin on `weekday`.
+    """
     if unit in _EXACT_MS:
         shift_ms = offset_minutes(local_time(value_ms, zone)) % 60 * 60_000  # some zones differ by half an hour
         return (value_ms + shift_ms) // _EXACT_MS[unit]

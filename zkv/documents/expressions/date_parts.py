@@ -26,7 +26,7 @@ def zone_of(value: Any) -> str | None:
 
 
 def time_of(value: Any) -> int:
-    """Return the time of a date, a timestamp or an ObjectId."""
+    """Return the time of a date, timestamp or ObjectId in milliseconds since 1970. Others raise DocumentError."""
     found = date_ms(value)
     if found is None:
         raise DocumentError(f"can't convert from BSON type {type_name(value)} to Date", 16006)

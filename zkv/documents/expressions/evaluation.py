@@ -27,7 +27,7 @@ RANDOM = "$random"  # the variable with the source of random numbers; no express
 
 
 def variables_of(environment: Environment, named: Variables | None = None) -> dict[str, Any]:
-    """Return the variables of an operation: `$$NOW`, and those that the command defines with `let`."""
+    """Return the variables of an operation: `$$NOW`, the random source for `$rand`, and those in `named`."""
     return {"NOW": to_date(environment.now_ms), RANDOM: environment.random, **(named or {})}
 
 
@@ -54,7 +54,7 @@ class Constant:
         self.value = value
 
     def __call__(self, document: Any, variables: Variables) -> Any:
-        """Return the value."""
+        """Return the constant value, whatever the document and the variables are."""
         return self.value
 
 
@@ -65,11 +65,11 @@ class Scope(NamedTuple):
     compile_in: Callable[[Any, Any], Evaluate]  # (expression, Scope)
 
     def compile(self, spec: Any) -> Evaluate:
-        """Return the compiled operand."""
+        """Compile an expression that may use the variables of this scope."""
         return self.compile_in(spec, self)
 
     def defining(self, *names: str) -> "Scope":
-        """Return the scope inside an expression that defines variables. Their names begin with a lowercase letter."""
+        """Return this scope with the further variables `names`. Raises DocumentError if a name is not allowed."""
         for name in names:
             check_variable_name(name)
         return self._replace(names=self.names | set(names))
@@ -113,7 +113,10 @@ class Named(NamedTuple):
 
 
 def compile_function(name: str, function: Function, argument: Any, scope: Scope) -> Evaluate:
-    """Return the call of a function with one operand, or with an array of them."""
+    """Compile a use of the operator `name`, whose `argument` is one operand or an array of operands.
+
+    Raises DocumentError if the operator does not take that many.
+    """
     specs = argument if isinstance(argument, list) else [argument]
     least, most = function.least, function.most
     if least == most != len(specs):
@@ -126,7 +129,7 @@ def compile_function(name: str, function: Function, argument: Any, scope: Scope)
 
 
 def compile_named(name: str, function: Named, argument: Any, scope: Scope) -> Evaluate:
-    """Return the call of a function with operands by name."""
+    """Compile a use of the operator `name`, whose `argument` is an object of named operands, and check the names."""
     check_names(name, argument, function.parameters, function.not_object, function.unknown)
     return call(function.call, [named_operand(argument, key, scope) for key in function.parameters])
 
@@ -137,7 +140,7 @@ def named_operand(argument: Mapping[str, Any], name: str, scope: Scope) -> Evalu
 
 
 def _or_null(operand: Evaluate) -> Evaluate:
-    """Return the operand with null for a missing value, which differs from an absent operand."""
+    """Wrap a compiled operand so that a missing field gives null. MISSING then means that the operand was left out."""
     if isinstance(operand, Constant):
         return Constant(None) if operand.value is MISSING else operand
 
@@ -149,7 +152,11 @@ def _or_null(operand: Evaluate) -> Evaluate:
 
 
 def check_names(name: str, argument: Any, parameters: Mapping[str, int], not_object: int, unknown: int) -> None:
-    """Refuse an argument that is no object, has an unknown field, or lacks one."""
+    """Raise DocumentError if an operator's argument is no object, has an unknown field, or lacks a required one.
+
+    `parameters` maps each field to the error code for its absence, or to 0 if it is optional. `not_object` and
+    `unknown` are the codes of the other two errors.
+    """
     if not isinstance(argument, Mapping):
         raise DocumentError(f"{name} only supports an object as an argument, found {type_name(argument)}", not_object)
     for key in argument:
@@ -186,9 +193,9 @@ def deferred_errors() -> Iterator[None]:
 
 
 def folded(operands: Iterable[Evaluate], evaluate: Evaluate) -> Evaluate:
-    """Evaluate an expression now if all its operands are constants, and return it as a Constant.
+    """Return a Constant with the result of `evaluate` if all its operands are constants, and else `evaluate` itself.
 
-    A large result is not kept, because compiled expressions stay in caches.
+    A large result is not folded either, because compiled expressions stay in caches.
     """
     if not all(isinstance(operand, Constant) for operand in operands):
         return evaluate

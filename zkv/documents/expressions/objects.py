@@ -26,7 +26,7 @@ from zkv.documents.values.paths import as_document
 
 
 def merge(*values: Any) -> dict[str, Any]:
-    """`$mergeObjects`: one document with the fields of all. Later ones win."""
+    """Compute `$mergeObjects`: a new document with the fields of all values. Later ones win, and nulls are ignored."""
     result: dict[str, Any] = {}
     for value in each(values):
         document = as_document(value)

@@ -21,7 +21,7 @@ _FLAGS: Final = {"i": re.I, "m": re.M, "s": re.S, "x": re.X, "u": re.U}
 
 
 def _pattern(name: str, regex: Any, options: Any) -> Pattern | None:
-    """Return the pattern, or None if it is null."""
+    """Check and compile the operands `regex` and `options` of the operator `name`. Returns None if `regex` is null."""
     regex = unwrapped(regex)
     letters = "" if options is MISSING or options is None else options
     if not is_string(letters):

@@ -137,7 +137,10 @@ def _index(name: str, codes: tuple[int, int], in_bytes: bool) -> Function:
 
 
 def index_bound(name: str, which: str, value: Any) -> int:
-    """Return where a search starts or ends."""
+    """Return the start or end index of a search such as `$indexOfCP` as an int.
+
+    Raises DocumentError unless it is an integer from 0 on. `name` and `which` only go into the message.
+    """
     number = to_integer(value)
     if number is None:
         message = f"{name} requires an integral {which} index, found a value of type: {type_name(value)}"

@@ -17,7 +17,7 @@ _MARGIN_RADIANS: Final = 2e-8  # 13 cm: more than rounding, and than the distanc
 
 
 class Box(NamedTuple):
-    """The points from the lowest x and y to the highest, with the border."""
+    """A rectangle of coordinates, including its border, with x from `west` to `east` and y from `south` to `north`."""
 
     west: float
     south: float
@@ -30,13 +30,13 @@ class Box(NamedTuple):
         return is_across and self.south <= other.north and other.south <= self.north
 
     def flat_distances(self, point: Point) -> tuple[float, float]:
-        """Return the distances of the nearest and of the farthest point in the plane."""
+        """Return the least and the greatest distance in the plane between `point` and the points of this box."""
         x, y = point
         nearest = hypot(max(self.west - x, x - self.east, 0), max(self.south - y, y - self.north, 0))
         return nearest, hypot(max(x - self.west, self.east - x), max(y - self.south, self.north - y))
 
     def least_angle(self, point: Point) -> float:
-        """Return slightly less than the distance of the nearest point on the sphere, in radians."""
+        """Return a close lower bound for the distance on the sphere from `point` to this box, in radians."""
         south, north = (min(max(one, -90.0), 90.0) for one in (self.south, self.north))
         if (point[0] - self.west) % 360 <= self.east - self.west:
             return max(radians(max(south - point[1], point[1] - north)) - _MARGIN_RADIANS, 0.0)

@@ -38,12 +38,12 @@ class Cell(NamedTuple):
 
     @property
     def parent(self) -> "Cell":
-        """The cell of the level before."""
+        """The cell of the next coarser level that contains this cell."""
         return Cell(self.tree, self.level - 1, self.x >> 1, self.y >> 1)
 
     @property
     def quarters(self) -> "list[Cell]":
-        """The cells of the next level."""
+        """The four cells of the next finer level into which this cell divides."""
         return [Cell(self.tree, self.level + 1, 2 * self.x + x, 2 * self.y + y) for x in (0, 1) for y in (0, 1)]
 
     @property
@@ -63,14 +63,14 @@ def cell_named(name: bytes) -> Cell:
 
 
 class Grid(NamedTuple):
-    """The coordinates from `low` to `high` on both axes. Points have cells of the level `levels`."""
+    """Maps coordinates from `low` to `high` on both axes to the cells of a quadtree. Points get the level `levels`."""
 
     low: float = -180.0
     high: float = 180.0
     levels: int = LEVELS
 
     def cell_of(self, point: Point) -> Cell:
-        """Return the cell of a point."""
+        """Return the cell of the finest level that contains the point. A point outside the grid gets a border cell."""
         return Cell(POINTS, self.levels, self._column(point[0]), self._column(point[1]))
 
     def cover(self, tree: bytes, box: Box, across: int) -> list[Cell]:

@@ -45,7 +45,7 @@ class Near(NamedTuple):
         return min(found, key=lambda one: one[0], default=(inf, None))
 
     def distance(self, value: Any) -> float:
-        """Return the distance of the value of a field; inf: it has no location."""
+        """Return the distance from the center to the nearest location in a field's value, or inf if it has none."""
         return self.nearest([value])[0]
 
     def bound(self, box: Box) -> float | None:

@@ -58,14 +58,14 @@ def is_on_sphere(point: Point) -> bool:
 
 
 def on_sphere(point: Point) -> Point:
-    """Return the point. Raises InvalidGeometry unless it has a longitude and a latitude."""
+    """Return the point unchanged. Raises InvalidGeometry if its longitude or latitude is out of range."""
     if not is_on_sphere(point):
         raise InvalidGeometry(f"Longitude/latitude is out of bounds, lng: {point[0]:g} lat: {point[1]:g}")
     return point
 
 
 def distance_of(value: Any, name: str) -> float:
-    """Return a radius or a distance. Raises InvalidGeometry."""
+    """Return the radius or distance `name` as a float. Raises InvalidGeometry unless it is a number from 0 on."""
     if not is_number(value):
         raise InvalidGeometry(f"{name} must be a number")
     if not as_float(value) >= 0:

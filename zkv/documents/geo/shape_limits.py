@@ -34,7 +34,7 @@ def too_complex(what: str) -> DocumentError:
 
 
 def crowds_of(rings: Rings) -> Crowds:
-    """Return the places with many edges of about one length."""
+    """Return the edge counts of the places where the rings have many edges of about one length, by level and cube."""
     crowds: Crowds = {}
     counts = Counter((level, _cube(middle, level)) for level, middle in _edges(rings))
     for (level, cube), count in each(counts.items()):

@@ -45,7 +45,7 @@ def _parts(value: Any, *, is_query: bool) -> list[Part]:
 
 
 def stored_parts(value: Any) -> list[Part]:
-    """Return the parts of a value in a document; none if it is no geometry."""
+    """Parse a document's value into points, lines and polygons. The list is empty if it is no valid geometry."""
     try:
         return parts_of(value) if isinstance(value, list | Mapping) else []
     except InvalidGeometry:

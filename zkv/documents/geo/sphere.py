@@ -46,7 +46,7 @@ class Spot:
         return _s2().S2Cell(_vertex(self.point))
 
     def distance(self, point: Point) -> float:
-        """Return the distance in radians."""
+        """Return the distance on the sphere between this point and `point`, in radians."""
         return angle(self.point, point)
 
 
@@ -70,7 +70,7 @@ class Shape:
         return self._build()
 
     def check(self) -> None:
-        """Raise as `region` does."""
+        """Build the S2 object now, so that an invalid or too complex shape raises its error here."""
         _ = self.region
 
     def _build(self) -> Any:
@@ -108,16 +108,16 @@ class Line(Shape):
             yield _polyline(self.points[start : start + edges + 1])
 
     def distance(self, point: Point) -> float:
-        """Return the distance of the nearest point in radians."""
+        """Return the distance in radians from `point` to the nearest point of this line."""
         vertex = _vertex(point)
         return float(_s2().S1Angle(vertex, self.region.Project(vertex)[0]).radians())
 
 
 class Polygon(Shape):
-    """The smaller area within the first ring, without the other rings. Raises InvalidGeometry.
+    """An area on the sphere: the smaller side of the first ring, with the other rings as holes.
 
-    `is_directed`: the area is that to the left of the only ring, so it can be larger than a hemisphere. After `check`,
-    `is_large` says whether it is.
+    With `is_directed`, the area is that to the left of the only ring, so it can be larger than a hemisphere. After
+    `check`, `is_large` says whether it is. Invalid rings raise InvalidGeometry.
     """
 
     is_large = False
@@ -167,7 +167,7 @@ class Polygon(Shape):
         return region
 
     def distance(self, point: Point) -> float:
-        """Return the distance of the nearest point in radians; 0 inside."""
+        """Return the distance in radians from `point` to the nearest point of this polygon, or 0 if it is inside."""
         return float(self.region.GetDistance(_vertex(point)).radians())
 
     def contains(self, part: "Part") -> bool:

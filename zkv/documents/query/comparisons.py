@@ -49,7 +49,10 @@ def _equals_number(operand: object, value: object) -> bool:
 
 
 def in_range(name: str, operand: object) -> Predicate:
-    """Return the condition that a value of the operand's type compares with it as the operator says."""
+    """Return a predicate for the comparison `name`, such as `$gt`, with the operand.
+
+    Values of another type never match, unless the operand is MinKey or MaxKey.
+    """
     compare = RANGES[name]
     key = sort_key(operand)
     rank, limit = key

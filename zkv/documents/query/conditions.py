@@ -112,7 +112,7 @@ def _near(near: Any) -> list[Part]:
 
 
 def _simple(path: str, name: str, value: Any, operators: Mapping[str, Any]) -> Condition:
-    """Compile an operator that has no other conditions in it."""
+    """Compile `$regex`, `$type`, `$size`, `$mod`, a bit test or a region. Any other operator raises DocumentError."""
     if name == "$regex":
         return Condition(pattern_matches(regex_of(value, operators)))
     if name == "$type":

@@ -110,7 +110,7 @@ def _filter(spec: Mapping[str, Any], scope: _Scope) -> Filter:
 
 
 def _top_level(name: str, value: Any, scope: _Scope) -> list[Filter]:
-    """Compile an operator that takes the place of a field."""
+    """Compile a top-level operator of a filter, such as `$or` or `$expr`. The list is empty for `$comment`."""
     if name in ("$and", "$or", "$nor"):
         filters = [_filter(item, scope.inner()) for item in _filters(name, value)]
         return [_COMBINE[name](filters)]

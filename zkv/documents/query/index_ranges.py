@@ -69,7 +69,7 @@ def requires_field(path: str, condition: Any) -> bool:
 
 
 def negated(name: str, operand: Any) -> Any:
-    """Return the condition that one of NEGATIONS denies."""
+    """Return the condition that `$ne`, `$nin` or `$not` negates, such as `{$eq: 5}` for `$ne` with the operand 5."""
     return operand if name == "$not" else {"$eq" if name == "$ne" else "$in": operand}
 
 
@@ -206,7 +206,7 @@ def _compared(name: str, operand: Any) -> list[Interval] | None:
 
 
 def _matching(regex: Regex[Any]) -> list[Interval]:
-    """Return the strings that can match, and the regular expression itself."""
+    """Return the index intervals for a pattern: the strings with its literal prefix, and the stored pattern itself."""
     prefix = literal_prefix(regex)
     strings = OF_TYPE[STRING]
     if prefix:

@@ -37,7 +37,7 @@ def truncated(value: Any) -> int | None:
 
 
 def integer(value: Any) -> int | None:
-    """Return an integer of any numeric type, or None for every other value."""
+    """Return a whole number of any numeric type as an int, or None for all other values and those beyond int64."""
     whole = truncated(value)
     return whole if whole is not None and whole == _plain(value) else None
 
@@ -77,7 +77,10 @@ def _divisor_and_remainder(operand: Any) -> tuple[int, int]:
 
 
 def bits(path: str, name: str, operand: Any) -> Predicate:
-    """Return a condition on the bits of integers and binary values."""
+    """Return a predicate for the bit test `name`, such as `$bitsAllSet`. Only integers and binary values can match.
+
+    The operand is a mask or a list of bit positions. `path` only goes into error messages.
+    """
     mask = _mask(path, name, operand)
     test = BIT_TESTS[name]
     held = Hold(mask.bit_length() // 8)

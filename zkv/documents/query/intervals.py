@@ -14,7 +14,7 @@ _AFTER = b"\xff"  # more than any byte that follows an encoded value in a key
 
 
 class Interval(NamedTuple):
-    """The values from `low` to `high`."""
+    """The BSON values from `low` to `high` in MongoDB's order. Each end is included unless its flag is false."""
 
     low: Any
     high: Any
@@ -81,7 +81,7 @@ def union(intervals: Iterable[Interval]) -> list[Interval]:
 
 
 def intersection(some: list[Interval], others: list[Interval]) -> list[Interval]:
-    """Return the values that are in both lists of intervals."""
+    """Return the sorted, disjoint intervals of the values that both lists contain."""
     found = []
     for one, other in _overlapping(some, others):
         lowest, highest = max(one, other, key=_low), min(one, other, key=_high)
@@ -92,7 +92,7 @@ def intersection(some: list[Interval], others: list[Interval]) -> list[Interval]
 
 
 def complement(intervals: Iterable[Interval]) -> list[Interval]:
-    """Return the values that are in none of the intervals."""
+    """Return the intervals of all BSON values that none of the given intervals contains."""
     found, rest = [], ALL_VALUES
     for one in union(intervals):
         found.append(rest._replace(high=one.low, includes_high=not one.includes_low))

@@ -88,7 +88,7 @@ def _first(test: Predicate | None, values: list[Any]) -> int | None:
 
 
 def _steps(parts: list[str], condition: Condition) -> list[_Step]:
-    """Return the search from each part on. They are built from the last part to the first."""
+    """Return for each part of the path the predicates that test the condition on the rest of the path from there."""
     missing = condition.holds(MISSING)
     in_document = _last_field(parts[-1], condition)
     at_place = condition.holds
@@ -134,7 +134,7 @@ def _field(name: str, further: Predicate) -> Predicate:
 
 
 def _further(step: _Step, *, otherwise: bool) -> Predicate:
-    """Return the search of a value in the middle of the path. `otherwise` is the result if it has no fields."""
+    """Return a predicate that applies `step` to a document or array, and gives `otherwise` for other values."""
     in_document, in_array = step.in_document, step.in_array
 
     def find(value: Any) -> bool:

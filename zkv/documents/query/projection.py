@@ -42,7 +42,7 @@ def compile_projection(spec: Mapping[str, Any], filter: Filter, variables: Mappi
 
 
 def _selection(fields: Mapping[str, Any], variables: Mapping[str, Any]) -> Project:
-    """Return what the stage $project does with these fields."""
+    """Return a function that keeps, removes and computes these fields of a document, as the stage `$project` does."""
     from zkv.documents.aggregation.projection import compile_project  # not above: aggregation imports filters
     from zkv.documents.aggregation.shape import shaping
 
@@ -83,7 +83,10 @@ def _changed(value: object, path: list[str], change: Callable[[object], object])
 
 
 def _element_matcher(name: str, wanted: Mapping[str, Any]) -> Callable[[Mapping[str, Any], Document], None]:
-    """Keep the first element that matches. Without one the field is left out."""
+    """Return the step for `$elemMatch`, which keeps only the first element of the array `name` that matches `wanted`.
+
+    If no element matches, the step removes the field from the result.
+    """
     find = compile_filter({name: {"$elemMatch": wanted}}).position
 
     def keep_one(document: Mapping[str, Any], result: Document) -> None:
@@ -97,7 +100,7 @@ def _element_matcher(name: str, wanted: Mapping[str, Any]) -> Callable[[Mapping[
 
 
 def _positional(path: list[str], filter: Filter) -> Callable[[Mapping[str, Any], Document], None]:
-    """Keep one element of the first array on the path: the one by which the filter found the document."""
+    """Return the step for `.$`, which cuts the first array on the path down to the element that the filter matched."""
 
     def keep_one(document: Mapping[str, Any], result: Document) -> None:
         for depth, name in enumerate(path):

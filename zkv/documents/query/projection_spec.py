@@ -13,7 +13,10 @@ from zkv.documents.query.integers import truncated
 
 
 class Slice(NamedTuple):
-    """Some elements of the array at a path. A negative `skip` counts from the end."""
+    """A parsed `$slice`, which keeps `limit` elements of the array at `path`, from the index `skip` on.
+
+    A negative `skip` counts from the end.
+    """
 
     path: str
     skip: int
@@ -30,7 +33,7 @@ class Projection(NamedTuple):
 
 
 def parse(spec: Mapping[str, Any]) -> Projection:
-    """Check a projection and sort its parts. Raises `DocumentError`."""
+    """Split a projection into ordinary fields, `$slice`, `$elemMatch` and `$`. Raises DocumentError."""
     reader = _Reader()
     for path, value in _flattened(spec, ""):
         tick()
@@ -48,7 +51,9 @@ class _Reader:
         self.positional: str | None = None
 
     def read(self, path: str, value: Any) -> None:
-        """Add one path with its value."""
+        """Record one path of the projection as an ordinary field, `$slice`, `$elemMatch` or `$`, or raise
+        DocumentError.
+        """
         operator = next(iter(value)) if isinstance(value, Mapping) else ""
         if path.endswith(".$"):
             self._read_positional(path.removesuffix(".$"), value)
@@ -81,7 +86,7 @@ class _Reader:
                 raise DocumentError(f"Path collision at {path}", code or 31250)
 
     def result(self) -> Projection:
-        """Return the parts. The fields of operators are added to those that an inclusion keeps."""
+        """Return the Projection. An inclusion also gets the paths of `$slice` and `$elemMatch` as fields."""
         if self._is_inclusion():
             for wanted in self.slices:
                 self._add_field(wanted.path, True)

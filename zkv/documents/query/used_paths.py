@@ -19,7 +19,7 @@ _OF_OPERANDS: Final = frozenset(("$and", "$or", "$cond", "$ifNull", "$switch", "
 
 
 def united(parts: Iterable[Paths]) -> Paths:
-    """Return the paths of all parts together."""
+    """Return the union of the sets of paths, or None (the whole document) if any of them is None."""
     found: set[str] = set()
     for part in parts:
         if part is None:
@@ -29,18 +29,18 @@ def united(parts: Iterable[Paths]) -> Paths:
 
 
 def filter_paths(spec: Mapping[str, Any]) -> Paths:
-    """Return the paths that a filter tests."""
+    """Return the paths that a filter tests, or None if it may depend on the whole document."""
     return united(_condition_paths(name, value) for name, value in each(spec.items()))
 
 
 def sort_paths(spec: Mapping[str, Any]) -> Paths:
-    """Return the paths of a sort order."""
+    """Return the paths by which an order sorts, or None if it uses `$natural` or `$meta`."""
     is_plain = not any(path.startswith("$") or isinstance(direction, Mapping) for path, direction in spec.items())
     return frozenset(spec) if is_plain else None
 
 
 def expression_paths(spec: Any) -> Paths:
-    """Return the field paths of an expression."""
+    """Return the field paths that an expression reads, or None if it may depend on the whole document."""
     if isinstance(spec, list):
         return united(map(expression_paths, each(spec)))
     if isinstance(spec, Mapping):

@@ -19,7 +19,7 @@ def has_type(path: str, operand: object) -> Predicate:
 
 
 def type_names(operand: object) -> frozenset[str]:
-    """Return the types that the operand names."""
+    """Return the names of the BSON types in the operand of `$type`. "number" stands for all four numeric types."""
     return frozenset[str]().union(*map(_names, operand if isinstance(operand, list) else [operand]))
 
 

@@ -9,7 +9,7 @@ class _NoVariables(dict[str, Any]):
     """An empty dict of variables that raises DocumentError if an expression asks for `$$NOW` or `$rand`."""
 
     def get(self, name: str, default: Any = None) -> Any:
-        """Return the default."""
+        """Return `default`, since no variable is defined. Asking for `NOW` raises DocumentError."""
         if name == "NOW":
             raise DocumentError("$$NOW is not supported here", Code.NotImplemented)
         return default

@@ -29,21 +29,21 @@ class IrregularError(Exception):
 
 
 class _Read(NamedTuple):
-    """Read one character and go on at `following`."""
+    """A part of the automaton that consumes one character of the set `source`, and continues at part `following`."""
 
     source: str
     following: int
 
 
 class _Check(NamedTuple):
-    """Go on at `following` if the assertion holds here."""
+    """A part of the automaton that continues at part `following` if the assertion `kind` holds here."""
 
     kind: str
     following: int
 
 
 class _Split(NamedTuple):
-    """Go on at each of these."""
+    """A part of the automaton that consumes nothing, and continues at all parts in `following` at once."""
 
     following: tuple[int, ...]
 

@@ -35,7 +35,7 @@ _REPEATS_MAX = 10  # of a part with several ways; above this, their product is e
 
 
 def cost_of(node: Node) -> Cost:
-    """Return the cost of a part. A repetition of something that can match in two ways is endless."""
+    """Return the worst-case backtracking cost of a node. It is infinite if an ambiguous part repeats many times."""
     match node:
         case Character() | Assertion():
             return _ONE
@@ -54,7 +54,7 @@ def cost_of(node: Node) -> Cost:
 
 
 def _in_sequence(costs: list[Cost]) -> Cost:
-    """Each way to match a part leads to an attempt to match the next one."""
+    """Return the cost of parts in a row. Each way to match one part tries the next, so the ways multiply."""
     degree = work = 0
     for cost in costs:
         work = max(work, degree + cost.work)
@@ -107,7 +107,7 @@ def repeated_sets(node: Node) -> set[str]:
 
 
 def required_text(node: Node) -> str:
-    """Return a text that is in every match, the longest one found."""
+    """Return the longest literal text that this analysis finds in every match of the node, or "" if it finds none."""
     match node:
         case Character(_, only):
             return only

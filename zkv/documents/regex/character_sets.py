@@ -43,7 +43,7 @@ def invalid(what: str) -> DocumentError:
 
 
 def unsupported(what: str) -> DocumentError:
-    """Return the error for a part of PCRE that is missing."""
+    """Return the error for a feature of PCRE that zkv does not implement."""
     return DocumentError(f"{what} is not supported in regular expressions", Code.NotImplemented)
 
 
@@ -84,7 +84,7 @@ def escaped_set(pattern: str, position: int) -> tuple[Ranges, int] | None:
 
 
 def parse_class(pattern: str, position: int, *, ignores_case: bool) -> tuple[Ranges, int]:
-    """Return a class such as [a-z], and the position after it. `position` is that of the bracket."""
+    """Parse the class, such as [a-z], whose bracket is at `position`. Return its ranges and the position after it."""
     if _NAMED_SET.match(pattern, position):
         raise invalid("POSIX named classes are supported only within a class")
     is_negated = pattern.startswith("^", position + 1)
@@ -118,7 +118,7 @@ def _class_set(pattern: str, position: int, *, ignores_case: bool) -> tuple[Rang
 
 
 def _class_range(pattern: str, position: int) -> tuple[str, str, int]:
-    """Parse a character or a range of characters."""
+    """Parse a character or range within a class, and return its first and last character and the position after it."""
     first, position = _class_character(pattern, position)
     if not _RANGE.match(pattern, position):
         return first, first, position

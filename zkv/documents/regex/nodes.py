@@ -4,9 +4,9 @@ from typing import NamedTuple
 
 
 class Character(NamedTuple):
-    """Matches one character of a set.
+    """A node that matches one character of a set.
 
-    `source` is the set in the syntax of `re`, and `only` its single member, if so.
+    `source` is the set in the syntax of `re`. `only` is the character if the node is a case-sensitive literal, else "".
     """
 
     source: str
@@ -24,26 +24,26 @@ class Assertion(NamedTuple):
 
 
 class Sequence(NamedTuple):
-    """Parts one after the other."""
+    """A node whose items must match one after the other."""
 
     items: "list[Node]"
 
 
 class Choice(NamedTuple):
-    """One of several parts. Only a group contains it."""
+    """A node for the alternatives of `a|b`: one of its items must match."""
 
     items: "list[Node]"
 
 
 class Group(NamedTuple):
-    """A part in parentheses, which `opening` begins."""
+    """A node in parentheses. `opening` is their beginning in the syntax of `re`, such as `(` or `(?:`."""
 
     opening: str
     item: "Node"
 
 
 class Repeat(NamedTuple):
-    """A part that repeats, without a limit if `most` is None. `suffix` makes it lazy."""
+    """A node that matches `item` from `least` to `most` times (None: no limit). A `suffix` "?" makes it lazy."""
 
     item: "Node"
     least: int
@@ -52,7 +52,10 @@ class Repeat(NamedTuple):
 
 
 class Backtracking(NamedTuple):
-    """A part that no automaton can find. Only `re` can: a back reference, or what looks ahead or behind."""
+    """A node that only `re` can match: a back reference, a lookaround, an atomic group or a possessive repetition.
+
+    `source` is its text in the syntax of `re`, and `item` the node inside it, if any.
+    """
 
     source: str
     item: "Node | None" = None
@@ -72,7 +75,7 @@ _ASSERTIONS = {
 
 
 def python_source(node: Node) -> str:
-    """Return the regular expression as Python's `re` has it."""
+    """Translate a parsed regular expression to the syntax of Python's `re`."""
     match node:
         case Character(source, _):
             return source

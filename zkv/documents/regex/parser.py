@@ -44,12 +44,12 @@ def parse(pattern: str, options: str) -> Node:
 
 
 def _quoted(text: str) -> str:
-    """Return characters that mean themselves, whatever is before them."""
+    """Return the text with each character as a hexadecimal escape, so that it matches literally in any context."""
     return "".join(f"\\x{{{ord(character):x}}}" for character in text)
 
 
 class _Parser:
-    """Reads the pattern from the left to the right."""
+    """A recursive-descent parser that builds the nodes of a PCRE pattern. `position` is the next character to read."""
 
     def __init__(self, pattern: str, flags: frozenset[str]) -> None:
         self.pattern = pattern
@@ -89,7 +89,9 @@ class _Parser:
         return self.position
 
     def _repeated(self, part: Node) -> Node:
-        """Parse what repeats the part."""
+        """Consume a quantifier such as `*` or `{2,5}`, and return the repeated part. Without one, return the part
+        itself.
+        """
         found = _REPEAT.match(self.pattern, self._skip())
         if found is None:
             return part
@@ -160,7 +162,7 @@ class _Parser:
         raise unsupported(rest[:3])
 
     def _content(self, opening: int) -> Node:
-        """Parse the inside of a group whose opening has so many characters."""
+        """Skip the `opening` characters that begin a group, parse its content, and consume the closing parenthesis."""
         self.position += opening
         item = self.alternatives()
         self._close(self.position if self.pattern.startswith(")", self.position) else -1)
@@ -172,7 +174,7 @@ class _Parser:
         self.position = position + 1
 
     def _flags(self, found: re.Match[str]) -> Node | None:
-        """Set flags for the rest of the group, or for a group of their own."""
+        """Apply `(?i)` to the rest of the current group and return None, or parse `(?i:...)` and return that group."""
         outer = self.flags
         self.flags = (outer | set(found[1])) - set(found[2] or "")
         if found[3] == ")":

@@ -51,7 +51,7 @@ class Pattern:
         self._length_max = self._longest_text()
 
     def matches(self, text: str) -> bool:
-        """Return whether the expression matches somewhere in the text."""
+        """Return whether the expression matches anywhere in the text. Raises DocumentError if it is too costly."""
         if len(text) < self._length_max:
             return self._expression.search(text) is not None
         return self.searcher()(text)
@@ -117,7 +117,7 @@ class Pattern:
 
 
 class _Search:
-    """An automaton that frees its memory when its query ends."""
+    """Wraps an automaton, and drops its cached states when this object is deleted at the end of its query."""
 
     def __init__(self, automaton: Automaton) -> None:
         self._automaton = automaton

@@ -32,7 +32,7 @@ def joined(ranges: Iterable[tuple[int, int]]) -> Ranges:
 
 
 def complement(ranges: Ranges) -> Ranges:
-    """Return all other characters."""
+    """Return the ranges of all code points that the given ranges do not contain."""
     gaps = zip([0, *(last + 1 for _, last in ranges)], [*(first - 1 for first, _ in ranges), LAST], strict=True)
     return [(first, last) for first, last in gaps if first <= last]
 
@@ -61,7 +61,7 @@ def _cases() -> tuple[list[int], dict[int, list[int]]]:
 
 @functools.cache
 def categories() -> dict[str, Ranges]:
-    """Return Unicode's general categories by their names in lower case, such as "lu" and "l"."""
+    """Return the ranges of each general category of Unicode, by its lower-case name, such as "lu" or "l"."""
     found: dict[str, Ranges] = {}
     start, current = 0, unicodedata.category("\0")
     for code in each(range(LAST + 2)):

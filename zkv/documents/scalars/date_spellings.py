@@ -115,7 +115,7 @@ _COMMA_IN_SECONDS: Final = re.compile(r"(:\d\d:\d\d),(\d{1,3}|\d{5,})(?=$|[Z+-]|
 
 
 def read_date(text: str) -> WrittenDate:
-    """Return the parts of the date. Raises DocumentError."""
+    """Parse a date in any known spelling into its parts. Raises DocumentError if it is unreadable or unsupported."""
     if len(text) > limits.DATE_CHARACTERS_MAX:
         raise unsupported(text, f"more than {limits.DATE_CHARACTERS_MAX} characters")
     pieces = list(_pieces(text))
@@ -200,7 +200,9 @@ class _Reader:
         self.date.weekday = [day[:3] for day in WEEKDAYS].index(name[:3].lower())
 
     def _completed(self, parts: dict[str, str]) -> dict[str, str]:
-        """The parts as `WrittenDate` takes them."""
+        """Convert the matched groups for `WrittenDate.add`: add the century, apply AM or PM, and fill in an implied
+        day.
+        """
         if (year := parts.pop("y", None)) is not None:
             number = int(year)
             parts["Y"] = year if len(year) == 4 or number >= 100 else str(number + (2000 if number < 70 else 1900))

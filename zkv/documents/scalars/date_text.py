@@ -67,7 +67,10 @@ def _offset_text(minutes: int) -> str:
 
 
 def _parts(text: str, known: dict[str, Any]) -> list[str]:
-    """Return the format as literal text and, at each odd place, the letter after a `%`."""
+    """Split a date format into literal texts at the even indexes, and the letters after `%` at the odd ones.
+
+    Raises DocumentError if the format is too long or has a letter that is not in `known`.
+    """
     if len(text) > limits.DATE_FORMAT_CHARACTERS_MAX:
         raise DocumentError(f"a format can have at most {limits.DATE_FORMAT_CHARACTERS_MAX} characters")
     parts = re.split(r"%(.?)", text, flags=re.DOTALL)
@@ -80,7 +83,7 @@ def _parts(text: str, known: dict[str, Any]) -> list[str]:
 
 
 def format_date(value_ms: int, text: str | None, zone: str | None) -> str:
-    """Return the date in the format. Without one it is ISO 8601, with a `Z` in UTC."""
+    """Format a time as local time in `zone`, by the `%` format `text`. The defaults are UTC and ISO 8601."""
     date = local_time(value_ms, time_zone(zone or "UTC"))
     if text is None:
         text = _ISO_FORMAT + ("Z" if date.tzinfo == datetime.UTC and zone != "GMT" else "")
@@ -89,7 +92,10 @@ def format_date(value_ms: int, text: str | None, zone: str | None) -> str:
 
 
 def parse_date(text: str, zone: str | None, pattern: str | None = None) -> int:
-    """Return the date in milliseconds since 1970. `pattern` is its format; without one the usual formats count."""
+    """Parse a date by the `%` format `pattern`, or in any known spelling, into milliseconds since 1970.
+
+    `zone` applies if the text has no zone of its own. Raises DocumentError if the text cannot be read.
+    """
     return (read_date(text) if pattern is None else _read_format(text, pattern)).moment_ms(zone)
 
 

@@ -14,7 +14,7 @@ _MS_MAX = (datetime.datetime.max - EPOCH) // MILLISECOND
 
 
 def to_date(value_ms: int) -> datetime.datetime | DatetimeMS:
-    """Return the date. Outside the years 1 to 9999 it is a `DatetimeMS`."""
+    """Convert milliseconds since 1970 to a naive datetime in UTC, or to a `DatetimeMS` outside the years 1 to 9999."""
     if _MS_MIN <= value_ms <= _MS_MAX:
         return EPOCH + datetime.timedelta(milliseconds=value_ms)
     return DatetimeMS(value_ms)
@@ -26,7 +26,7 @@ def is_date(value: object) -> bool:
 
 
 def date_ms(value: Any) -> int | None:
-    """Return the time that a date, a timestamp or an ObjectId has, or None for any other value."""
+    """Return the time of a date, timestamp or ObjectId in milliseconds since 1970, or None for any other value."""
     if isinstance(value, datetime.datetime | DatetimeMS):
         return milliseconds(value)
     if isinstance(value, Timestamp):

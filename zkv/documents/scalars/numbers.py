@@ -46,7 +46,7 @@ def is_number(value: object) -> bool:
 
 
 def width(value: Number) -> Width:
-    """Return the type of a number."""
+    """Return the BSON type of a number. A plain `int` is an int32 if it fits, and else an int64."""
     if type(value) is int:
         return Width.INT if INT_MIN <= value <= INT_MAX else Width.LONG
     return _WIDTHS.get(type(value)) or (Width.DOUBLE if isinstance(value, float) else Width.LONG)
@@ -60,7 +60,7 @@ def whole(value: int, kind: Width = Width.INT) -> int | float:
 
 
 def to_decimal(value: Number) -> Decimal:
-    """Return the number for decimal arithmetic. Of a double, 15 digits count."""
+    """Convert a BSON number to a Python Decimal. A double is rounded to 15 significant digits."""
     if isinstance(value, Decimal128):
         return decimal_of(value)
     if isinstance(value, int):
@@ -97,17 +97,17 @@ def _combine(
 
 
 def add(one: Number, other: Number) -> Number:
-    """Return the sum."""
+    """Return the sum in the wider type of the two. An int32 that overflows becomes an int64, and an int64 a double."""
     return _combine(one, other, operator.add, DECIMAL_CONTEXT.add)
 
 
 def subtract(one: Number, other: Number) -> Number:
-    """Return the difference."""
+    """Return `one - other` in the wider type of the two, or a still wider type if an integer overflows."""
     return _combine(one, other, operator.sub, DECIMAL_CONTEXT.subtract)
 
 
 def multiply(one: Number, other: Number) -> Number:
-    """Return the product."""
+    """Return the product in the wider type of the two, or a still wider type if an integer overflows."""
     return _combine(one, other, operator.mul, DECIMAL_CONTEXT.multiply)
 
 

@@ -68,7 +68,7 @@ def size_of(value: Any, *, most: float = inf, most_in_memory: float = inf) -> Si
 
 
 def _own_size(items: Any, below: list[Any]) -> tuple[int, int]:
-    """Return the size of an object or array without those in it, which are added to `below`."""
+    """Return the BSON bytes and memory bytes of one level of an object or array. Nested ones go into `below`."""
     count = len(items)
     if type(items) is dict:
         names = sum(map(len, items))
@@ -97,7 +97,7 @@ def _text_bytes(text: str | bytes) -> int:
 
 
 def _parts(value: Any) -> Any:
-    """Return what a value of a rare type contains."""
+    """Return the contents of a DBRef, Regex or other rare type as a container to measure, or None if it has none."""
     if isinstance(value, DBRef):
         value = value.as_doc()
     if isinstance(value, Mapping):
@@ -112,7 +112,7 @@ def _parts(value: Any) -> Any:
 
 
 def check_result(document: T) -> T:
-    """Return a computed document. Raises DocumentError if it is too large to encode."""
+    """Return a computed document unchanged. Raises DocumentError if its BSON would exceed RESULT_BYTES_MAX."""
     if size_of(document, most=limits.RESULT_BYTES_MAX).encoded > limits.RESULT_BYTES_MAX:
         what = f"the resulting document is larger than {limits.RESULT_BYTES_MAX} bytes"
         raise DocumentError(what, Code.BSONObjectTooLarge)
@@ -183,7 +183,7 @@ class Loop:
 
 
 def _at_most(value: Any, allocated: int) -> int:
-    """Return how many of the allocated bytes the value can use."""
+    """Return the memory of the value, capped at `allocated`. A value of a small, fixed size counts as 0."""
     return 0 if type(value) in _ENCODED_BYTES else min(allocated, size_of(value, most_in_memory=allocated).in_memory)
 
 

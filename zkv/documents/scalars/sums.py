@@ -30,7 +30,7 @@ class Sum:
         self._width = Width.INT
 
     def add(self, value: object) -> None:
-        """Count a value."""
+        """Add a number to the sum and to `count`. A value of any other type is ignored."""
         if type(value) is int and INT_MIN <= value <= INT_MAX:
             self._whole += value
             width = _INT
@@ -77,7 +77,7 @@ class Deviation:
         self._squares = 0.0
 
     def add(self, value: object) -> None:
-        """Count a value."""
+        """Include a number in the running mean and variance. A value of any other type is ignored."""
         if not is_number(value):
             return
         number = numbers.to_double(value)  # type: ignore[arg-type]  # a number
@@ -87,7 +87,7 @@ class Deviation:
         self._squares += distance * (number - self._mean)
 
     def result(self, *, is_sample: bool) -> float | None:
-        """Return the deviation of the values, or of the population of which they are a sample."""
+        """Return the population standard deviation, or with `is_sample` the sample one. None means too few numbers."""
         count = self._count - is_sample
         if count <= 0:
             return None

@@ -31,7 +31,7 @@ def time_zone(name: str) -> datetime.tzinfo:
 
 
 def local_time(value_ms: int, zone: datetime.tzinfo) -> datetime.datetime:
-    """Return what clocks in the zone show, with the zone."""
+    """Convert milliseconds since 1970 to a datetime in the zone. Raises DocumentError outside the years 1 to 9999."""
     try:
         return (EPOCH + datetime.timedelta(milliseconds=value_ms)).replace(tzinfo=datetime.UTC).astimezone(zone)
     except OverflowError:
@@ -39,13 +39,13 @@ def local_time(value_ms: int, zone: datetime.tzinfo) -> datetime.datetime:
 
 
 def utc_ms(local: datetime.datetime) -> int:
-    """Return the time at which clocks show `local`, which has a zone."""
+    """Convert a datetime to milliseconds since 1970. One without a zone counts as UTC."""
     offset = local.utcoffset() or datetime.timedelta()
     return (local.replace(tzinfo=None) - EPOCH - offset) // MILLISECOND
 
 
 def last_utc_ms(local: datetime.datetime) -> int:
-    """Return the time at which clocks show `local`. If they show it twice at the end of summer time, the later one."""
+    """Convert a datetime to milliseconds since 1970. If summer time makes it ambiguous, take the later one."""
     return max(utc_ms(local), utc_ms(local.replace(fold=1)))
 
 

@@ -70,7 +70,7 @@ def unreadable(text: str, reason: str) -> DocumentError:
 
 
 def unsupported(text: str, what: str) -> DocumentError:
-    """Return the error for a text that can be a date in MongoDB."""
+    """Return the error for a date that MongoDB may accept, but that has the feature `what`, which zkv lacks."""
     return DocumentError(f"the date '{text[:_SHOWN_CHARACTERS]}' is not supported: it has {what}", Code.NotImplemented)
 
 

@@ -98,7 +98,7 @@ class Sorter(Generic[T]):
         self._runs: list[Run] = []
 
     def add(self, key: Any, item: T) -> None:
-        """Add an item. Raises DocumentError."""
+        """Add an item with its sort key. If memory is full, spill to the disk, or without one raise DocumentError."""
         self.count += 1
         if self.bound is not None and not key < self.bound:
             return
@@ -112,7 +112,7 @@ class Sorter(Generic[T]):
             self._trim()
 
     def items(self) -> Iterator[T]:
-        """Yield the items, once. Then their memory and their file are free."""
+        """Yield the items in the order of their keys, at most `most`. This works only once, since it frees them."""
         for entry in islice(self._sorted(), self._most):
             tick()
             yield entry[2]

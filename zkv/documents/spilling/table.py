@@ -34,7 +34,7 @@ class Table:
         return self._file is None
 
     def add(self, value: Any, keys: Collection[Any]) -> bool:
-        """Add a value with its different sort keys. False: it does not fit, and there is no disk."""
+        """Store a value under each of its distinct keys. Return False if memory is exceeded and there is no disk."""
         if self._file is not None:
             self._write(self._file, value, keys)
             return True
@@ -52,7 +52,7 @@ class Table:
         return True
 
     def find(self, keys: Collection[Any]) -> Iterable[Any]:
-        """Return the ids of the values that have one of these different keys, in order."""
+        """Return the ids, for `value`, of the values that have one of these distinct keys, in the order of `add`."""
         if len(keys) == 1:
             return self._find(next(iter(keys)))
         return ordered({one for key in each(keys) for one in self._find(key)})

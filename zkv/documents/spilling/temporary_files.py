@@ -16,13 +16,13 @@ class File(Protocol):
     """A file without a name, which only this process can use. Its methods raise OSError."""
 
     def seek(self, offset: int, /) -> int:
-        """Set the position."""
+        """Move the position for the next read or write to `offset` bytes from the start."""
 
     def write(self, content: bytes, /) -> int:
         """Write some of the bytes, and return their number."""
 
     def read(self, size: int, /) -> bytes:
-        """Read bytes that were written."""
+        """Read `size` bytes from the current position."""
 
     def close(self) -> None:
         """Delete the file."""
@@ -48,7 +48,7 @@ class SpillFile:
             raise _failure(error) from None
 
     def write(self, value: object) -> Place:
-        """Append a value."""
+        """Append a value, and return its offset and size for `read`. It fails above SPILL_FILE_BYTES_MAX."""
         assert self._file is not None
         tick()
         content = pickle.dumps(value, pickle.HIGHEST_PROTOCOL)
@@ -66,7 +66,7 @@ class SpillFile:
         return place
 
     def read(self, place: Place) -> Any:
-        """Return a copy of the value."""
+        """Read the value that `write` has stored at this place, and return it as a new object."""
         assert self._file is not None
         tick()
         try:

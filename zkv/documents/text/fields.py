@@ -16,7 +16,7 @@ _WHOLE_TEXT_FACTOR: Final = 1.1  # for a term that is the whole string
 
 
 class Text(NamedTuple):
-    """An indexed string."""
+    """A string that a text index covers, with the language for its stemming and the weight of its field."""
 
     content: str
     language: str

@@ -31,13 +31,16 @@ _ALGORITHMS: Final = {"dutch": "dutch_porter"}  # MongoDB has the Dutch stemmer 
 
 
 def language_named(name: str) -> str | None:
-    """Return the language with this name or code."""
+    """Return the full name of the language with this name or code, in any case, or None if it is not supported."""
     return _LANGUAGES.get(name.lower())
 
 
 @cache
 def stop_words(language: str) -> frozenset[str]:
-    """Return the words that have no entries. Stored entries depend on them, so the lists must not change."""
+    """Return the common words of the language that a text index leaves out.
+
+    Stored entries depend on these lists, so they must not change.
+    """
     lines = resources.files(__package__).joinpath("stop_words.txt").read_text("utf-8").splitlines()
     return frozenset(word for line in lines if line.startswith(f"{language}:") for word in line.split()[1:])
 

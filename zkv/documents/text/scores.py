@@ -21,7 +21,10 @@ def uses_score(spec: Any) -> bool:
 
 
 def scored_sort(sort: Spec, filter: Spec, compile_sort: Callable[[Spec], Callable[[Spec], T]]) -> Callable[[Spec], T]:
-    """Compile an order that uses the score. `filter` is a result of `with_search`. Raises DocumentError."""
+    """Return the key function for a sort order that uses the text score of each document.
+
+    `filter` is a result of `with_search`. Raises DocumentError if it has no `$text`.
+    """
     search, key = _required(search_of(filter)), compile_sort(_SCORE.sort(sort))
     return lambda document: key({**document, SCORE_FIELD: search.score(document)})
 
@@ -51,7 +54,10 @@ def scored_projection(
 
 
 def scored_stages(stages: list[tuple[str, Any]]) -> list[tuple[str, Any]]:
-    """Return the stages of a pipeline with a TextSearch for `$text`, and a field for `$meta`. Raises DocumentError."""
+    """Parse the `$text` of a pipeline into a TextSearch, and rewrite uses of the score to read a hidden field.
+
+    Raises DocumentError if `$text` comes after a stage other than `$match`, or if the score is used without `$text`.
+    """
     search = None
     for place, (name, spec) in enumerate(each(stages)):
         if name == "$match" and isinstance(spec, Mapping) and search_of(filter := with_search(spec)) is not None:

@@ -86,7 +86,10 @@ def not_allowed() -> DocumentError:
 
 
 def with_search(spec: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Return the filter of a query with a TextSearch as the operand of its `$text`. Raises DocumentError."""
+    """Return the filter with the operand of its `$text` parsed into a TextSearch, or unchanged without `$text`.
+
+    Raises DocumentError if the operand is invalid or there are several.
+    """
     found = list(_operands(spec))
     if len(found) > 1:
         raise DocumentError("Too many text expressions")
@@ -94,7 +97,7 @@ def with_search(spec: Mapping[str, Any]) -> Mapping[str, Any]:
 
 
 def search_of(spec: Mapping[str, Any]) -> TextSearch | None:
-    """Return the search in a result of `with_search`."""
+    """Return the TextSearch in a filter that `with_search` has prepared, or None if the filter has no `$text`."""
     return next((one for one in _operands(spec) if isinstance(one, TextSearch)), None)
 
 

@@ -21,7 +21,7 @@ _LOGICAL = ("$and", "$or", "$nor")
 
 
 def compile_array_filters(specs: Sequence[Mapping[str, Any]]) -> ArrayFilters:
-    """Return a condition for each name that the filters define."""
+    """Compile `arrayFilters` into a test of an array element for each name that `$[name]` can use."""
     filters: ArrayFilters = {}
     if not isinstance(specs, list | tuple):
         message = (
@@ -65,7 +65,7 @@ def _compile(name: str, spec: Mapping[str, Any]) -> Callable[[Any], bool]:
 
 
 def check_names(paths: Iterable[Path], filters: ArrayFilters, update: Mapping[str, Any]) -> None:
-    """Refuse a path with an unknown name, and a filter without a path."""
+    """Raise DocumentError if a path has a `$[name]` without an array filter, or if no path uses one of the filters."""
     used = set()
     for path in paths:
         for part in filter(is_array_filter, path):
@@ -80,7 +80,10 @@ def check_names(paths: Iterable[Path], filters: ArrayFilters, update: Mapping[st
 
 
 def resolve(path: Path, document: Mapping[str, Any], position: int | None, filters: ArrayFilters) -> list[Path]:
-    """Return the paths of all elements that the path means in the document. `position` takes the place of `$`."""
+    """Expand `$`, `$[]` and `$[name]` in a path to array indexes of this document, and return all resulting paths.
+
+    `position` is the index that `$` stands for.
+    """
     found: list[tuple[Path, Any]] = [((), document)]
     for part in path:
         found = [step for start, value in each(found) for step in _steps(start, value, part, position, filters)]

@@ -18,7 +18,7 @@ class Situation(NamedTuple):
 
     @property
     def name(self) -> str:
-        """Return what messages call the document."""
+        """The document's `_id` as error messages show it, such as `{_id: 1}`, or `{no id}`."""
         return f"{{_id: {shown(self.document['_id'])}}}" if "_id" in self.document else "{no id}"
 
 
@@ -27,7 +27,7 @@ class Rewritten(dict[str, Any]):
 
 
 class Obstacle(Enum):
-    """What happens if a part of the path is neither an object nor an array."""
+    """How an operator reacts if its path leads through a value that cannot have the next field, such as a number."""
 
     CREATES = "creates"  # refused: the field cannot be created
     TRAVERSES = "traverses"  # refused: the path cannot be followed

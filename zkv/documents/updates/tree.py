@@ -64,7 +64,10 @@ def _sorted(branch: Branch) -> Branch:
 
 
 def apply_tree(branch: Branch, value: Any, situation: Situation, path: str = "") -> Any:
-    """Return the value with all changes of the branch, or MISSING if there is none and nothing creates it."""
+    """Return the value with all modifiers of the branch applied, without changing the original.
+
+    A MISSING value stays MISSING unless a modifier creates a field in it. `path` is where the value is in the document.
+    """
     if isinstance(value, dict):
         return _apply_to_object(branch, value, situation, path)
     if isinstance(value, list):

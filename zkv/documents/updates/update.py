@@ -61,7 +61,7 @@ class Update(Protocol):
 
     @property
     def is_replacement(self) -> bool:
-        """Return whether it replaces whole documents. This is refused for several documents at once."""
+        """Whether the update is a replacement document, which the store refuses to apply to several documents."""
 
     def apply(
         self,
@@ -78,7 +78,7 @@ class Update(Protocol):
         """
 
     def targets(self, document: dict[str, Any], position: int | None) -> Targets | None:
-        """Return where `apply` has changed the document. None: the update has no operators."""
+        """Return the paths of this document to which the operators apply, or None for a replacement or a pipeline."""
 
 
 def compile_update(
@@ -88,9 +88,10 @@ def compile_update(
     constants: Mapping[str, Any] | None = None,
     fills_timestamps: bool = True,
 ) -> Update:
-    """Return the update that the `u` of an update statement means. `constants` are variables of a pipeline (`c`).
+    """Compile an update, which is a document of operators, a replacement document, or a pipeline.
 
-    `fills_timestamps`: a replacement stores the time in place of `Timestamp(0, 0)`.
+    `constants` are the variables of a pipeline. With `fills_timestamps`, a replacement stores the current time in place
+    of `Timestamp(0, 0)`. Raises DocumentError if the update is invalid.
     """
     if isinstance(spec, list):
         if array_filters:

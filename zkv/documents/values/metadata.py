@@ -124,7 +124,7 @@ class Metadata:
 
 
 def is_inclusion(projection: Spec) -> bool:
-    """Return whether the projection names the fields that stay."""
+    """Return whether the projection is an inclusion, which lists the fields to keep instead of those to remove."""
     return any(_keeps(value) for path, value in projection.items() if path != "_id" or len(projection) == 1)
 
 
@@ -141,7 +141,7 @@ def _is_pipeline(stages: Any) -> bool:
 
 
 def _own_part(name: str, value: Any) -> Any:
-    """The value without a pipeline on another collection."""
+    """Return a stage's specification without the `pipeline` of `$lookup` or `$unionWith`. Others stay unchanged."""
     if name in _JOINS and isinstance(value, Mapping):
         return {option: part for option, part in value.items() if option != "pipeline"}
     return value

@@ -69,7 +69,7 @@ class Verbatim:
     content: bytes
 
     def __eq__(self, other: object) -> bool:
-        """A symbol equals its text, which filters compare with `==`."""
+        """Compare two Verbatim values by type and bytes. A symbol also equals the `str` with its text, for filters."""
         if isinstance(other, Verbatim):
             return (self.kind, self.content) == (other.kind, other.content)
         return self.kind == SYMBOL_TYPE and type(other) is str and self.decoded == other
@@ -112,7 +112,7 @@ def sort_key(value: object) -> SortKey:
 
 
 def is_string(value: object) -> TypeGuard[str]:
-    """Return whether the value is a string. JavaScript is none, though `bson` derives its class from `str`."""
+    """Return whether the value is a BSON string. JavaScript code is not, though its class derives from `str`."""
     return isinstance(value, str) and not isinstance(value, Code)
 
 
@@ -127,7 +127,7 @@ def unwrapped(value: Any) -> Any:
 
 
 def decimal_of(value: Decimal128) -> Decimal:
-    """Return the number. A signaling NaN, with which most operations of Python fail, becomes a quiet one."""
+    """Convert a Decimal128 to a Decimal. A signaling NaN, on which most operations fail, becomes a quiet NaN."""
     number = value.to_decimal()
     return Decimal("NaN") if number.is_snan() else number
 
@@ -143,7 +143,7 @@ def milliseconds(value: datetime.datetime | DatetimeMS) -> int:
 
 
 def regex_flags(flags: int) -> str:
-    """Return the options of a regular expression as BSON has them."""
+    """Convert flags of `re` to the option letters that BSON stores for a regular expression, such as "im"."""
     return "".join(letter for flag, letter in _REGEX_FLAGS if flags & flag)
 
 
@@ -180,7 +180,7 @@ def _of_container(value: Any) -> SortKey:
 
 
 def sort_keys(values: Collection[Any]) -> tuple[SortKey, ...]:
-    """Return the key of each value. They count for the evaluation in progress."""
+    """Return the `sort_key` of each value, and charge the memory of the keys to the running evaluation."""
     return _keys(values, CURRENT.get())
 
 

@@ -15,9 +15,10 @@ REFERENCE_FIELDS: Final = frozenset({"$ref", "$id", "$db"})  # of a DBRef: the o
 
 
 def lookup(document: Mapping[str, object], path: str) -> list[object]:
-    """Return the values at the path, of each document in each array on the way. A number is also a place in an array.
+    """Return all values at a dotted path. An array on the way contributes the values of each document in it.
 
-    An array at the end of the path is one value. Fields that are missing give no value.
+    A numeric part also selects the element with that index. An array at the end of the path is one value. Missing
+    fields give no value.
     """
     return [value for value in _values_at(document, split(path)) if value is not MISSING]
 
@@ -30,7 +31,7 @@ def as_document(value: object) -> Mapping[str, object] | None:
 
 
 def place(part: str) -> int | None:
-    """Return the place in an array that a part of a path names, or None."""
+    """Return a part of a path as an array index, or None unless it consists of digits without a leading zero."""
     return position(part) if part.isdecimal() and part.isascii() and (part == "0" or part[0] != "0") else None
 
 

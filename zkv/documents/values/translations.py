@@ -7,7 +7,7 @@ _CACHED_CHARACTERS: Final = 10_000
 
 
 class Translation(dict[int, str]):
-    """Gives `change(character)` for each code, and keeps the first results."""
+    """A table for `str.translate` that computes `change(character)` on demand, and caches the first 10,000 results."""
 
     def __init__(self, change: Callable[[str], str]) -> None:
         self._change = change

@@ -50,13 +50,13 @@ class GeoNear(NamedTuple):
     test: Matches | None
 
     def find(self, key: str, variables: Variables) -> Find:
-        """Return the query for the documents, by the locations at the path `key`."""
+        """Return the `$near` query on the path `key`, plus the conditions of `query` that have no `$expr`."""
         query = {name: value for name, value in self.spec.get("query", {}).items() if not has_expression({name: value})}
         near = {key: self._operators(variables)}
         return Find({"$and": [near, query]} if query else near)
 
     def results(self, documents: Iterable[Item], key: str, variables: Variables) -> Iterator[Item]:
-        """Yield the documents of `find` with their distances and nearest locations."""
+        """Yield the found documents that pass `test`, with their distance and nearest location added as asked."""
         near, factor = parse_near(self._operators(variables)), distance_of(self.spec.get("distanceMultiplier", 1), "")
         targets = [check_path(self.spec[name]) if name in self.spec else None for name in _TARGETS]
         for item in documents:
@@ -79,7 +79,7 @@ class GeoNear(NamedTuple):
 
 
 def parse_geo_near(spec: Any, scope: Scope) -> GeoNear:
-    """Check the stage. Raises DocumentError."""
+    """Check the options of `$geoNear`, and compile its operands and its query. Raises DocumentError."""
     if not isinstance(spec, Mapping):
         raise DocumentError("invalid parameter: expected an object ($geoNear)", 10065)
     if unknown := next((name for name in spec if name not in _FIELDS and name != _DISTANCE.field), None):

@@ -56,7 +56,7 @@ class Groups(Step):
         self._rows: Sorter[_Row] = Sorter(context.disk, GROUP_MEMORY)
 
     def feed(self, documents: Iterable[Document]) -> Iterable[Document]:
-        """Add the documents to their groups."""
+        """Add the documents to their groups, or to the external sort if memory is full. Only `finish` has output."""
         groups, variables, identify, held = self._groups, self._variables, self._identify, self._memory.held
         values = [field.value for field in self._fields.values()]
         values = [value.__call__ if type(value) is Constant else value for value in values]  # quicker to call
@@ -78,7 +78,7 @@ class Groups(Step):
         return ()
 
     def finish(self) -> Iterator[Document]:
-        """Return the groups. Without a spill, they have the order of their first documents."""
+        """Yield one result document for each group. Without a spill, they have the order of their first documents."""
         for key, rows in itertools.groupby(self._rows.items(), lambda row: sort_key(row[0])):
             self._memory.encoded, before = 0, self._memory.held.size  # the limit is that of one group
             yield self._completed(self._groups.pop(key, None), rows)
@@ -147,7 +147,7 @@ class _Counter(Step):
 
 
 def count_field(spec: Any) -> str:
-    """Return the name of the field that a `$count` creates."""
+    """Check and return the name of the field that a `$count` creates. Raises DocumentError."""
     if not is_string(spec):
         raise DocumentError("the count field must be a non-empty string", 40156)
     problems = (

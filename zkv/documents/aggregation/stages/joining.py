@@ -59,7 +59,7 @@ FACET_MEMORY = "$facet needs more than 104857600 bytes for its documents"
 
 
 def _name_of_collection(stage: str, name: Any, scope: Scope) -> str:
-    """Return the collection, and note that the pipeline reads it."""
+    """Check that `name` is a string, count it in `scope.foreign` as a collection that is read, and return it."""
     if isinstance(name, Mapping):
         message = f"{stage} with syntax {{from: {{db:<>, coll:<>}},..}} is not supported"
         raise DocumentError(f"{message} for {shown(name)}", Code.FailedToParse)
@@ -120,7 +120,7 @@ def _query_of(stages: Iterable[tuple[str, Any]]) -> tuple[Find, int]:
 
 
 def _compile_read(name: str | None, inner: Stages) -> Callable[[Context], Iterator[Item]]:
-    """Return what runs a pipeline on another collection, or on none."""
+    """Return a function that runs `inner` on the collection `name`, or without input if `name` is None."""
     query, done = _query_of(inner.parsed if name is not None else ())
 
     def read(context: Context) -> Iterator[Item]:
@@ -215,7 +215,11 @@ class _Lookup(NamedTuple):
 
 
 class _Graph(NamedTuple):
-    """A `$graphLookup`."""
+    """A compiled `$graphLookup`, which follows references between documents recursively.
+
+    The search starts with the values of `first`, and continues with those at the path `link` of each found document
+    that `matches`. The found documents go into an array at `target`.
+    """
 
     target: list[str]
     first: Evaluate
@@ -244,7 +248,7 @@ class _Graph(NamedTuple):
         yield with_value(wanted.document, self.target, found)
 
     def _reached(self, table: Table, values: Values, variables: Variables) -> Iterator[tuple[Document, int]]:
-        """Yield each document with the number of links on the shortest way."""
+        """Search the table breadth-first from `values`, and yield each matching document once, with its depth."""
         seen: set[Any] = set()
         depth = 0
         while values and (self.max_depth is None or depth <= self.max_depth):
@@ -393,7 +397,7 @@ def _compile_facet(spec: Any, scope: Scope) -> Stage:
 
 
 class _Facets(Step):
-    """Gives one document with the results of several pipelines."""
+    """Runs `$facet`: feeds the same input to several pipelines, and yields one document with their result arrays."""
 
     waits = True
 

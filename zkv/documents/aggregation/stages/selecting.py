@@ -33,7 +33,7 @@ def has_expression(spec: Any) -> bool:
 
 
 def compile_match(spec: Any, scope: Scope) -> Matches:
-    """Return a filter whose `$expr` may use the variables of the pipeline."""
+    """Compile a filter into a test of a document and variables. Its `$expr` may use the variables of `scope`."""
     if not isinstance(spec, Mapping):
         raise DocumentError("the match filter must be an expression in an object", 15959)
     plain = {name: value for name, value in spec.items() if not has_expression({name: value})}
@@ -63,7 +63,7 @@ def _compile_match_stage(spec: Any, scope: Scope) -> Stage:
 
 
 def check_sort(spec: Any) -> Mapping[str, Any]:
-    """Return the specification of a `$sort`."""
+    """Return the specification of a `$sort` unchanged. Raises DocumentError if it is empty, no object, or nested."""
     if not isinstance(spec, Mapping):
         raise DocumentError("the $sort key specification must be an object", 15973)
     if not spec:
@@ -82,13 +82,13 @@ class Sorted(Step):
         self._sorter: Sorter[Document] = Sorter(context.disk, SORT_MEMORY, most)
 
     def feed(self, documents: Iterable[Document]) -> Iterable[Document]:
-        """Keep the documents."""
+        """Add the documents to the sorter. There is no output before `finish`."""
         for document in documents:
             self._sorter.add(self._key(document), document)
         return ()
 
     def finish(self) -> Iterable[Document]:
-        """Return them in order."""
+        """Return the documents that were fed, in sorted order, and at most `most` of them."""
         return self._sorter.items()
 
 
@@ -97,13 +97,13 @@ def _compile_sort_stage(spec: Any, scope: Scope) -> Stage:
 
 
 def first_sorted(spec: Any, limit: int | None) -> Stage:
-    """Return a `$sort`. With a `$limit` after it, it keeps only that many documents."""
+    """Compile a `$sort` stage that outputs only its first `limit` documents, or all if `limit` is None."""
     key = compile_sort(check_sort(spec))
     return lambda context: Sorted(key, context, limit)
 
 
 def parse_limit(spec: Any) -> int:
-    """Return the number of a `$limit`."""
+    """Return the argument of `$limit` as an int. Raises DocumentError unless it is a positive integer."""
     limit = _parse_count("$limit", spec, 5107201)
     if limit == 0:
         raise DocumentError("the limit must be positive", 15958)
@@ -111,7 +111,7 @@ def parse_limit(spec: Any) -> int:
 
 
 def parse_skip(spec: Any) -> int:
-    """Return the number of a `$skip`."""
+    """Return the argument of `$skip` as an int. Raises DocumentError unless it is an integer from 0 on."""
     return _parse_count("$skip", spec, 5107200)
 
 
@@ -163,7 +163,7 @@ def _compile_skip(spec: Any, scope: Scope) -> Stage:
 
 
 def parse_sample(spec: Any) -> int:
-    """Return the size of a `$sample`."""
+    """Check the specification of `$sample`, and return its positive `size`. Raises DocumentError."""
     if not isinstance(spec, Mapping):
         raise DocumentError("the $sample stage specification must be an object", 28745)
     unknown = next((name for name in spec if name != "size"), None)

@@ -49,7 +49,7 @@ def _compile_replace_with(spec: Any, compile_value: Compile) -> Transform:
 
 
 def check_fields(stage: str, spec: Mapping[str, Any], known: set[str], required: set[str]) -> None:
-    """Refuse an unknown field of a stage, and a missing one."""
+    """Raise DocumentError if the stage's `spec` has a field that is not `known`, or lacks a `required` one."""
     unknown = next((name for name in spec if name not in known), None)
     if unknown is not None:
         raise DocumentError(f"BSON field '{stage}.{unknown}' is an unknown field.", 40415)
@@ -129,7 +129,7 @@ def _unwind_paths(spec: Mapping[str, Any]) -> tuple[list[str], list[str] | None]
 
 
 def _value_at(document: Mapping[str, Any], path: list[str]) -> Any:
-    """Return the value at the path, which leads through documents only."""
+    """Return the value at the path, or MISSING. The path is followed only through documents, not through arrays."""
     value: Any = document
     for part in path:
         found = as_document(value)
@@ -138,7 +138,10 @@ def _value_at(document: Mapping[str, Any], path: list[str]) -> Any:
 
 
 def _elements(value: Any, *, keeps_empty: bool) -> Iterator[tuple[Any, Int64 | None]]:
-    """Yield each element with its place. A value that is no array counts as one element, without a place."""
+    """Yield each element of an array with its index, for `$unwind`. Any other value is yielded once, with None.
+
+    Null, a missing value and an empty array yield nothing, unless `keeps_empty` is set.
+    """
     if isinstance(value, list) and value:
         yield from ((item, Int64(place)) for place, item in enumerate(value))
     elif not is_null(value) and value != []:
@@ -148,7 +151,7 @@ def _elements(value: Any, *, keeps_empty: bool) -> Iterator[tuple[Any, Int64 | N
 
 
 def with_value(document: Mapping[str, Any], path: list[str], value: Any) -> Document:
-    """Return the document with the value at the path, or without the field if it is MISSING."""
+    """Return a copy of the document with `value` at the path, or without that field if `value` is MISSING."""
     result = dict(document)
     name, *rest = path
     if rest:

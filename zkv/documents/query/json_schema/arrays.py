@@ -40,7 +40,10 @@ def has_unique_items(keyword: str, operand: Any, spec: Spec) -> Rule:
 
 
 def items_match(keyword: str, operand: Any, spec: Spec, compile_spec: Compile) -> Rule:
-    """`items`: a schema for all elements, or a list for the first ones. `additionalItems`: what the others must be."""
+    """Compile `items`, which is one schema for all elements of an array, or a list of schemas for its first ones.
+
+    With a list, the rule also enforces `additionalItems` on the remaining elements.
+    """
     first = [compile_spec(one) for one in operand] if isinstance(operand, list) else []
     others: Schema | None = compile_spec(operand) if isinstance(operand, dict) else None
     if others is None and not isinstance(operand, list):

@@ -42,7 +42,7 @@ def has_properties(keyword: str, operand: Any, spec: Spec) -> Rule:
 
 
 def properties_match(keyword: str, operand: Any, spec: Spec, compile_spec: Compile) -> Rule:
-    """`properties`: a schema for each field that the object has."""
+    """Compile `properties`: each listed field must match its schema if the object has that field."""
     schemas = {name: compile_spec(one) for name, one in typed(keyword, operand, dict, "an object").items()}
 
     def rule(value: Any) -> Document | None:
@@ -59,7 +59,7 @@ def properties_match(keyword: str, operand: Any, spec: Spec, compile_spec: Compi
 
 
 def patterns_match(keyword: str, operand: Any, spec: Spec, compile_spec: Compile) -> Rule:
-    """`patternProperties`: a schema for each field whose name matches."""
+    """Compile `patternProperties`: each field whose name matches a pattern must match the schema of that pattern."""
     patterns = _patterns(operand, compile_spec)
 
     def rule(value: Any) -> Document | None:
@@ -75,7 +75,10 @@ def patterns_match(keyword: str, operand: Any, spec: Spec, compile_spec: Compile
 
 
 def others_match(keyword: str, operand: Any, spec: Spec, compile_spec: Compile) -> Rule:
-    """`additionalProperties`: for the fields that neither `properties` nor `patternProperties` names."""
+    """Compile `additionalProperties`, for the fields that neither `properties` nor `patternProperties` covers.
+
+    True allows them, false forbids them, and a schema must match each of them.
+    """
     if not isinstance(operand, bool | dict):
         raise DocumentError(f"$jsonSchema keyword '{keyword}' must be either an object or a boolean", Code.TypeMismatch)
     named = spec.get("properties", {})
@@ -104,7 +107,7 @@ def others_match(keyword: str, operand: Any, spec: Spec, compile_spec: Compile) 
 
 
 def dependencies_match(keyword: str, operand: Any, spec: Spec, compile_spec: Compile) -> Rule:
-    """`dependencies`: what an object needs if it has a field."""
+    """Compile `dependencies`: an object with a listed field must also have certain fields, or match a schema."""
     parts: dict[str, Schema] = {}
     for name, one in typed(keyword, operand, dict, "an object").items():
         parts[name] = compile_spec(one if isinstance(one, dict) else {"required": one})

@@ -18,12 +18,12 @@ Compile = Callable[[Spec], Schema]
 
 
 def failure(keyword: str, operand: Any, reason: str, value: Any) -> Document:
-    """Describe a value that breaks a rule."""
+    """Return the document that tells a client, in MongoDB's form, which keyword a value has failed and why."""
     return {"operatorName": keyword, "specifiedAs": {keyword: operand}, "reason": reason, "consideredValue": value}
 
 
 def typed(keyword: str, operand: Any, kind: type[T], what: str) -> T:
-    """Return the operand. Raises DocumentError if it has another type."""
+    """Return a keyword's operand if it has the type `kind`. Else raise DocumentError: it must be `what`."""
     if not isinstance(operand, kind) or (kind is str and not is_string(operand)):
         found = f", but found an element of type {type_name(operand)}" if kind is list else ""
         raise DocumentError(f"$jsonSchema keyword '{keyword}' must be {what}{found}", Code.TypeMismatch)
@@ -38,7 +38,7 @@ def number(keyword: str, operand: Any) -> Any:
 
 
 def size(keyword: str, operand: Any) -> int:
-    """Return the operand as a number of elements. Raises DocumentError."""
+    """Return a keyword's operand as an int. Raises DocumentError unless it is a whole number from 0 on."""
     found = to_integer(number(keyword, operand))
     if found is None or found < 0:
         raise DocumentError(f"$jsonSchema keyword '{keyword}' must be a whole number from 0 on", Code.FailedToParse)

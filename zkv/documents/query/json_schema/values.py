@@ -48,7 +48,7 @@ def is_one_of(keyword: str, operand: Any, spec: Spec) -> Rule:
 
 
 def is_bounded(keyword: str, operand: Any, spec: Spec) -> Rule:
-    """`minimum` and `maximum`, with `exclusiveMinimum` and `exclusiveMaximum`."""
+    """Compile `minimum` or `maximum` for numbers. `exclusiveMinimum` or `exclusiveMaximum` makes it strict."""
     exclusive, inclusive_test, exclusive_test = _BOUNDS[keyword]
     is_exclusive = typed(exclusive, spec.get(exclusive, False), bool, "a boolean")
     holds = in_range(exclusive_test if is_exclusive else inclusive_test, number(keyword, operand))

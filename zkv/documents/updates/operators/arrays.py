@@ -43,7 +43,7 @@ class _Push(NamedTuple):
 
 
 def compile_push(path: str, argument: Any) -> Modifier:
-    """`$push`: adds elements, sorts them and cuts the array."""
+    """Compile `$push`, which adds elements to an array, and then applies any `$sort` and `$slice` to it."""
     push = _parse_push(argument)
     rewrites = push.sort is not None or (bool(push.values) and push.slice is not None)
 
@@ -134,7 +134,7 @@ def compile_add_to_set(path: str, argument: Any) -> Modifier:
 
 
 def compile_pop(path: str, argument: Any) -> Modifier:
-    """`$pop`: removes the last element, or with -1 the first."""
+    """Compile `$pop`, which removes the last element of an array for 1, or the first for -1."""
     if not is_number(argument):
         raise DocumentError(f"Expected a number in: {path}: {shown(argument)}", Code.FailedToParse)
     direction = to_integer(argument)
@@ -158,7 +158,7 @@ def compile_pull(path: str, argument: Any) -> Modifier:
 
 
 def compile_pull_all(path: str, argument: Any) -> Modifier:
-    """`$pullAll`: removes the elements that equal one of the argument's."""
+    """Compile `$pullAll`, which removes from an array each element that equals one of the listed values."""
     if not isinstance(argument, list):
         raise DocumentError(f"$pullAll requires an array argument but was given a {type_name(argument)}")
     removed = set(map(sort_key, each(argument)))

@@ -17,12 +17,12 @@ from zkv.documents.values.order import is_string
 
 
 def compile_set(path: str, argument: Any) -> Modifier:
-    """`$set`: the value becomes the argument."""
+    """Compile `$set`, which sets the field to the argument, and creates it if it is missing."""
     return Modifier(lambda value, situation, path: argument)
 
 
 def compile_set_on_insert(path: str, argument: Any) -> Modifier:
-    """`$setOnInsert`: as `$set`, if an upsert inserts the document."""
+    """Compile `$setOnInsert`, which sets the field only when an upsert inserts a new document."""
     return Modifier(
         lambda value, situation, path: argument if situation.is_insert else value,
         applies=lambda situation: situation.is_insert,
@@ -51,7 +51,7 @@ compile_max = _compile_extreme(lambda new, old: new > old)
 
 
 def compile_current_date(path: str, argument: Any) -> Modifier:
-    """`$currentDate`: the time of the operation, as a date or as a timestamp."""
+    """Compile `$currentDate`, which sets the field to the time of the operation, as a date or a timestamp."""
     if _is_timestamp(argument):
         return Modifier(lambda value, situation, path: Timestamp(situation.environment.now_ms // 1000, 1))
     return Modifier(lambda value, situation, path: to_date(situation.environment.now_ms))
@@ -76,7 +76,10 @@ def _is_timestamp(argument: Any) -> bool:
 
 
 def compile_rename(source: str, argument: Any) -> list[tuple[Path, Modifier]]:
-    """`$rename`: a removal at the source and an assignment at the target."""
+    """Compile `$rename` into two modifiers with their paths: one removes `source`, and one sets the target.
+
+    The target is left as it is if the document lacks the source.
+    """
     if not is_string(argument):
         raise DocumentError(f"The 'to' field for $rename must be a string: {source}: {shown(argument)}")
     start, end = parse_path(source), parse_path(argument)
@@ -109,7 +112,10 @@ def compile_rename(source: str, argument: Any) -> list[tuple[Path, Modifier]]:
 
 
 def _field_to_rename(situation: Situation, path: Path, role: str) -> Any:
-    """Return the value at the path, or MISSING. An existing value may not be in an array."""
+    """Return the value at the source or target path of `$rename`, or MISSING.
+
+    Raises DocumentError if the field is inside an array, or if the source path leads through a scalar.
+    """
     value: Any = situation.document
     array = ""
     for depth, part in enumerate(path):

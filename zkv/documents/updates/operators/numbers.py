@@ -19,13 +19,13 @@ _BITWISE: Final[dict[str, Callable[[int, int], int]]] = {
 
 
 def compile_inc(path: str, argument: Any) -> Modifier:
-    """`$inc`: the sum. A missing field counts as 0."""
+    """Compile `$inc`, which adds the argument to a number. A missing field counts as 0."""
     _check_argument(path, argument, "increment")
     return _calculation("$inc", argument, numbers.add)
 
 
 def compile_mul(path: str, argument: Any) -> Modifier:
-    """`$mul`: the product. A missing field becomes 0, of the type of the argument."""
+    """Compile `$mul`, which multiplies a number by the argument. A missing field becomes 0, of the argument's type."""
     _check_argument(path, argument, "multiply")
     return _calculation("$mul", argument, numbers.multiply)
 
@@ -56,7 +56,7 @@ def _calculation(name: str, argument: Number, calculate: Callable[[Number, Numbe
 
 
 def compile_bit(path: str, argument: Any) -> Modifier:
-    """`$bit`: the bitwise operations of the argument, one after the other. A missing field counts as 0."""
+    """Compile `$bit`, which applies `and`, `or` and `xor` to an integer in the given order. A missing field is 0."""
     usage = "{$bit: {field: {and/or/xor: #}}"
     if not isinstance(argument, Mapping):
         message = f"The $bit modifier is not compatible with a {type_name(argument)}."

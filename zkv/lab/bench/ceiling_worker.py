@@ -140,7 +140,7 @@ class _Log:
 
 
 def replica(folder: str) -> None:
-    """Store the rows of the primary and acknowledge their number."""
+    """Log and store the rows that the primary sends, and reply with the number of all rows received so far."""
     socket, log = _serve(), _Log(folder)
     stored: dict[bytes, bytes] = {}
     count = 0
@@ -220,7 +220,10 @@ def reader(keys: int, value_bytes: int) -> None:
 
 
 def client(port: str, kind: Kind, shape: Shape) -> Rate:
-    """Run a closed loop: each reply triggers the next request. The warm-up does not count."""
+    """Send requests in a closed loop, and return the throughput and latencies after the warm-up.
+
+    Each reply triggers the next request. The process exits if no reply comes for 5 seconds.
+    """
     sockets = [_connect(port) for _ in range(shape.clients)]
     sends = [socket.send for socket in sockets] * shape.outstanding  # by slot
     clock, reads = time.perf_counter, kind is Kind.get

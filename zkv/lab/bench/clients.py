@@ -21,7 +21,7 @@ _POLL_S = 0.01
 
 
 def async_loop(addresses: str, stream: Stream, plan: Plan, start: Start, clients: int) -> LatencyRecorder:
-    """Run `clients` asyncio clients on one event loop, each with `plan.outstanding` tasks."""
+    """Run `clients` asyncio clients on one event loop, each with `plan.outstanding` tasks. Return their latencies."""
     return asyncio.run(_tasks(addresses, stream, plan, start, clients))
 
 
@@ -37,7 +37,7 @@ def pin_to_one_processor() -> None:
 
 
 def sync_loop(addresses: str, stream: Stream, plan: Plan, start: Start, clients: int) -> LatencyRecorder:
-    """Run `clients` sync clients, each with `plan.outstanding` threads."""
+    """Run `clients` blocking clients, each with `plan.outstanding` threads, and return their latencies."""
     connected = [Client(addresses, timeout_s=TIMEOUT_S) for _ in range(clients)]
     recorder = start()
     slots = [

@@ -13,12 +13,12 @@ _READS = (Workload.b, Workload.c, Workload.get, Workload.mget, Workload.scan)
 
 
 def ceiling_of(workload: Workload) -> ceiling.Kind:
-    """Return the kind of ceiling for a workload."""
+    """Return the bare pyzmq benchmark to compare with: `get` for workloads that mostly read, otherwise `durable`."""
     return ceiling.Kind.get if workload in _READS else ceiling.Kind.durable
 
 
 def shape_of(plan: Plan) -> ceiling.Shape:
-    """Return the load for the ceiling that matches the plan."""
+    """Return a load for bare pyzmq with the plan's duration, keys, value size and requests in flight."""
     return ceiling.Shape(
         outstanding=plan.outstanding, seconds=plan.seconds, keys=plan.keys, value_bytes=plan.value_bytes
     )
@@ -30,7 +30,10 @@ def median_result(results: list[Result]) -> Result:
 
 
 def in_rounds(measure: Callable[[], Result], plan: Plan, rounds: int) -> tuple[Result, dict[str, object]]:
-    """Measure the ceiling and zkv once in each round. Returns the median result and the comparison."""
+    """Measure bare pyzmq (the ceiling) and zkv once in each round, and return zkv's median result.
+
+    The second value is a JSON object with the throughputs of both, and zkv's share of the ceiling.
+    """
     kind, shape = ceiling_of(plan.workload), shape_of(plan)
     results: list[Result] = []
     ceilings: list[int] = []

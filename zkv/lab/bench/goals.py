@@ -62,13 +62,13 @@ class Goal(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def reached(self) -> bool:
-        """Whether the goal is reached."""
+        """Whether the ratio, or else the measured value, is at least `wanted`; with `at_most`, at most `wanted`."""
         value = self.measured if self.share is None else self.share
         return value <= self.wanted if self.at_most else value >= self.wanted
 
 
 def share_of(figure: str, measured: list[float], over: list[float], wanted: float) -> Goal:
-    """Return the goal for the ratio of the medians."""
+    """Return a goal named `figure`: the median of `measured` must reach `wanted` times the median of `over`."""
     value, baseline = median(measured), median(over)
     share = round(value / baseline, 3) if baseline else 0.0
     return Goal(figure=figure, measured=round(value), over=round(baseline), share=share, wanted=wanted)
@@ -109,7 +109,7 @@ SCAN_ROWS_WANTED = 300_000
 
 
 def rates(addresses: str, effort: Effort, report: Report) -> Iterator[Goal]:
-    """Yield the throughput goals. Each round measures all of them and their ceilings."""
+    """Measure the throughput of each kind of request and its baseline in rounds, and yield a goal for each."""
     values = Rates()
     plan = _puts(effort)
     with loaded_table(addresses, plan) as hashed, loaded_table(addresses, _of(plan, Workload.scan)) as ranged:
@@ -137,7 +137,7 @@ def _one_round(plan: Plan, hashed: LoadedTable, ranged: LoadedTable, values: Rat
 
 
 def growth(addresses: str, effort: Effort, report: Report) -> Iterator[Goal]:
-    """Yield the goal for puts to a large table, compared with a small one."""
+    """Measure puts to a table with many keys and to one with few, and yield the goal for their ratio."""
     few = _puts(effort)
     many = msgspec.structs.replace(few, keys=effort.many_keys)
     report(f"growth: storing {effort.many_keys:,} keys")
@@ -152,7 +152,7 @@ def growth(addresses: str, effort: Effort, report: Report) -> Iterator[Goal]:
 
 
 def clients(addresses: str, effort: Effort, report: Report) -> Iterator[Goal]:
-    """Yield the goals for many clients with one request each, compared with one client with 64 requests."""
+    """Measure many clients with one request each against one client with 64. Yield a goal for puts and for gets."""
     for workload in (Workload.put, Workload.get):
         one = _of(_puts(effort), workload)
         many = msgspec.structs.replace(one, clients=effort.many_clients, outstanding=1)
@@ -162,7 +162,7 @@ def clients(addresses: str, effort: Effort, report: Report) -> Iterator[Goal]:
 
 
 def shards(addresses: str, effort: Effort, report: Report) -> Iterator[Goal]:
-    """Yield the goal for a table with many shards, compared with a table with few shards."""
+    """Measure puts to a table with many shards and to one with few, and yield the goal for their ratio."""
     few = _puts(effort, shards=FEW_SHARDS)
     many = msgspec.structs.replace(few, shards=effort.many_shards)
     report(f"{effort.many_shards} shards")
@@ -171,7 +171,7 @@ def shards(addresses: str, effort: Effort, report: Report) -> Iterator[Goal]:
 
 
 def sustained(addresses: str, effort: Effort, report: Report) -> Iterator[Goal]:
-    """Yield the goals for tail latency and constant throughput under a long open loop at half the maximum rate."""
+    """Send puts at half the maximum rate for a long time. Yield the goals for tail latency and steady throughput."""
     closed = _puts(effort, outstanding=256)
     maximum = run_load(addresses, closed).ops_per_s
     rate = max(1, maximum // 2)
@@ -198,7 +198,10 @@ def sustained(addresses: str, effort: Effort, report: Report) -> Iterator[Goal]:
 
 
 def _in_rounds(figure: str, addresses: str, plan: Plan, baseline: Plan, wanted: float, effort: Effort) -> Goal:
-    """Return the goal for the ratio of two plans. Each plan keeps its table for all rounds."""
+    """Measure `plan` and `baseline` in alternation, and return the goal for the ratio of their throughputs.
+
+    Each plan keeps its table for all rounds. `wanted` is the least ratio that reaches the goal.
+    """
     measured: list[float] = []
     over: list[float] = []
     with ExitStack() as stack:

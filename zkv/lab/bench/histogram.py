@@ -49,7 +49,7 @@ class Histogram:
 
     @property
     def maximum(self) -> float:
-        """The longest duration, with an error of at most 0.4 %."""
+        """The longest duration in seconds, with an error of at most 0.4 %, or 0.0 without durations."""
         return _middle(max(self.counts)) if self.counts else 0.0
 
 

@@ -20,7 +20,7 @@ _TIMEOUT_S = 120.0
 
 
 def idle(cluster: Cluster, effort: Effort, report: Report) -> Iterator[Goal]:
-    """Yield the goal for the CPU use of the busiest node, with many shards and without requests."""
+    """Create a table with many shards, leave it idle, and yield the goal for the CPU use of the busiest node."""
     report(f"idle with {effort.many_shards} shards")
     with cluster.client() as client:
         client.create_table("idle", shards=effort.many_shards, timeout_s=60.0)
@@ -36,7 +36,7 @@ def idle(cluster: Cluster, effort: Effort, report: Report) -> Iterator[Goal]:
 
 
 def restart(cluster: Cluster, effort: Effort, report: Report) -> Iterator[Goal]:
-    """Yield the goal for the time from the restart of a killed node until it serves a read from its own replica."""
+    """Fill a table, kill and restart a node, and yield the goal for the time until its own replica serves a read."""
     keys = _RESTART_KEYS * effort.many_keys // 2_000_000
     report(f"restart: storing {keys:,} keys")
     with cluster.client() as client:

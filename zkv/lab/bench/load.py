@@ -110,7 +110,7 @@ class LoadedTable:
         )
 
     def leaders(self) -> dict[str, int]:
-        """The number of shards that each node leads."""
+        """Return how many shards of this table each node leads. Nodes that lead none are left out."""
         shard_map = self._client.shard_map()
         number = next(info.table for info in shard_map.tables if info.name == self.name)
         counts: dict[str, int] = {}
@@ -144,13 +144,13 @@ def loaded_table(addresses: str, plan: Plan) -> Iterator[LoadedTable]:
 
 
 def run_load(addresses: str, plan: Plan) -> Result:
-    """Run one measurement on a new table."""
+    """Create and fill a table, run the plan's measurement on it, drop it, and return the result."""
     with loaded_table(addresses, plan) as table:
         return table.measure(plan)
 
 
 def fill(addresses: str, table: str, plan: Plan) -> None:
-    """Write each key once."""
+    """Write each of the plan's keys to the table, in batches. Raises the first error after all batches have ended."""
     failed: list[ZkvError] = []
     value = b"v" * plan.value_bytes
 

@@ -17,7 +17,7 @@ from zkv.net.keys import PROCESS_KEYS
 
 
 def run(task: Task) -> Outcome:
-    """Run the load of the task."""
+    """Run the task's load with the kind of client and loop that its plan selects, and return the statistics."""
     plan = task.plan
     if plan.shell is Shell.bound:
         pin_to_one_processor()  # before any thread starts, because threads inherit it
@@ -36,7 +36,10 @@ def run(task: Task) -> Outcome:
 
 
 def start() -> LatencyRecorder:
-    """Report that this process is ready, and wait for the start and end time."""
+    """Tell the parent that this process is ready, read the start and end time, and return a recorder for them.
+
+    It first freezes the existing objects, so that the garbage collector skips them during the measurement.
+    """
     gc.collect()
     gc.freeze()
     send_line("ready")

@@ -128,7 +128,7 @@ def open_slots(
     plan: Plan,
     recorder: LatencyRecorder,
 ) -> None:
-    """Send the first request of each of the `plan.outstanding` slots."""
+    """Start `plan.outstanding` slots: each sends a request now, and the next after each reply, until the end time."""
     clock, end = time.perf_counter, recorder.end
     latencies, errors = recorder.latencies, recorder.errors
     batched = plan.workload.operations > 1
@@ -156,7 +156,7 @@ def open_slots(
 
 
 def _callback(due_at: float, plan: Plan, recorder: LatencyRecorder) -> Done:
-    """Return the callback of a request that was due at `due_at`."""
+    """Return a callback that records a request's error, or its latency since the scheduled time `due_at`."""
 
     def on_reply(result: object) -> None:
         if due_at < recorder.begin:

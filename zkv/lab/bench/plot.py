@@ -7,7 +7,7 @@ from zkv.lab.bench.load import Result
 
 
 def draw(results: list[Result], path: Path) -> None:
-    """Write the plot. The suffix selects PNG, SVG or PDF."""
+    """Plot the latency percentiles and timelines of the results to `path`, whose suffix selects PNG, SVG or PDF."""
     # Imported here because it takes a second, and only plots need it.
     from matplotlib.backends.backend_agg import FigureCanvasAgg
     from matplotlib.figure import Figure

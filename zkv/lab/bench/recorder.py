@@ -33,7 +33,7 @@ class LatencyRecorder:
         self._cpu_s = 0.0
 
     def update(self, now: float) -> None:
-        """Count the new values if there are many, or if a second is over."""
+        """Move the new latencies and errors into the statistics if there are many, or if a second has ended."""
         if now >= self._due:
             self._next_second(now)
         elif len(self.latencies) >= _BULK or len(self.errors) >= _BULK:
@@ -46,7 +46,7 @@ class LatencyRecorder:
         self._cpu_s = time.process_time() - self._cpu_s
 
     def outcome(self) -> Outcome:
-        """Return the result. Call `stop` first."""
+        """Return the requests, errors, latencies and CPU time of the measurement. Call `stop` first."""
         self._count()
         self._total.merge(self._second)
         self._second = Histogram()

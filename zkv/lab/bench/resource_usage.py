@@ -45,7 +45,7 @@ class Usage(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def sample(client: Client) -> Sample:
-    """Read the counters of every process."""
+    """Ask all processes of the cluster for their status, and return the counters of those that answer."""
     counters = {
         name: msgspec.convert(status, ProcessCounters)
         for name, status in client.status().items()

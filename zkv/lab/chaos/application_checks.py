@@ -41,7 +41,7 @@ R = TypeVar("R", Transfer, Statement, Hold, ExpiringRow)
 
 
 def check_applications(records: Sequence[Record]) -> tuple[Verdict, ...]:
-    """The verdicts on transfers, locks and rows with a TTL."""
+    """Check the records, and return three verdicts: on transfers, on locks, and on rows with a TTL."""
     transfers, statements = _of_type(records, Transfer), _of_type(records, Statement)
     holds, rows = _of_type(records, Hold), _of_type(records, ExpiringRow)
     banks = [f"bank {transfer.bank}" for transfer in transfers if transfer.effect == "done"]
@@ -53,7 +53,7 @@ def check_applications(records: Sequence[Record]) -> tuple[Verdict, ...]:
 
 
 def outcomes(records: Iterable[Record]) -> dict[str, dict[str, int]]:
-    """The number of outcomes of each kind, by operation."""
+    """Count the records by operation (transfer, lock, expiring row) and by effect (done, none, unknown)."""
     counts: dict[str, Counter[str]] = {"transfer": Counter(), "lock": Counter(), "expiring row": Counter()}
     for record in records:
         if isinstance(record, Transfer):

@@ -40,7 +40,7 @@ _entries = msgspec.json.Decoder(dict[str, int])
 
 
 def accounts_of(tables: Sequence[str], bank: int) -> list[Account]:
-    """The accounts of a bank. The first bank is 0."""
+    """Return the table and key of each account of the bank with this number: four accounts in each table."""
     return [(table, prefix + b"-account-%05d" % bank) for table in tables for prefix in _ACCOUNTS]
 
 
@@ -72,7 +72,7 @@ class ApplicationLoad:
         self._names = 0
 
     def tasks(self) -> list[Coroutine[None, None, None]]:
-        """The coroutines of all tasks."""
+        """Return coroutines for the caller to run: one for transfers, one for locks, several for TTL rows."""
         steps = [self._use_bank, self._use_lock, *[self._use_row] * _ROWS]
         return [self._repeat(step) for step in steps]
 
@@ -178,7 +178,10 @@ async def _effect_of(call: Awaitable[int | None]) -> Effect:
 
 
 async def _confirm(hold: Hold, call: Awaitable[None]) -> None:
-    """Renew or release the lock. Both succeed only if the client still has it."""
+    """Await a renewal or release of the lock, and note in `hold` that the lock was still held, or was lost.
+
+    After any other error, `hold` stays unchanged.
+    """
     asked_ns = now_ns()
     try:
         await call
@@ -191,7 +194,7 @@ async def _confirm(hold: Hold, call: Awaitable[None]) -> None:
 
 
 def read_banks(client: zkv.Client, tables: Sequence[str], began_ns: int, path: Path) -> None:
-    """Read the accounts of all banks after the end of the load, and write the records. Raises ZkvError."""
+    """Read each bank's accounts in one transaction after the load, and write them to `path`. Raises ZkvError."""
     statements: list[Record] = []
     for bank in range((now_ns() - began_ns) // _BANK_NS + 1):
         keys = dict.fromkeys(key for _, key in accounts_of(tables, bank))
@@ -212,7 +215,7 @@ def write_records(records: Sequence[Record], path: Path) -> None:
 
 
 def records_of(folder: Path) -> list[Record]:
-    """The records of all processes of a run."""
+    """Read and return the records of transfers, locks and TTL rows that a run's processes wrote to `folder`."""
     return [
         _records.decode(line)
         for path in sorted(folder.glob("applications-*.jsonl"))

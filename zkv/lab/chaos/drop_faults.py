@@ -25,7 +25,7 @@ _WAIT_S: Final = 90.0
 
 
 def drop_table(context: FaultContext) -> None:
-    """The source is dropped right after a move was acknowledged."""
+    """Drop a table right after a transaction has moved one of its rows elsewhere, and check that no move is lost."""
     with _moving(context, target_replicas=3) as moves:
         moves.acknowledge_one()
         moves.try_drop()
@@ -95,7 +95,7 @@ class _Moves:
         self._persist(attempt, f"{table} is dropped")
 
     def try_drop(self) -> None:
-        """Begin to drop the source. The drop may have to wait for a node."""
+        """Try once to drop the source table. An error is only logged, because the drop may have to wait for a node."""
         try:
             self._client.drop_table(self.source, timeout_s=_DROP_S)
         except ZkvError as error:
@@ -104,7 +104,7 @@ class _Moves:
             self._context.log(f"dropped {self.source}")
 
     def acknowledge_one(self) -> None:
-        """Return as soon as a move of this thread is acknowledged."""
+        """Attempt moves in this thread until one is acknowledged."""
         self._persist(self._move, "a move is acknowledged")
 
     def repeat(self, stopping: threading.Event) -> None:
@@ -126,7 +126,7 @@ class _Moves:
         self._effects[row] = "done"
 
     def check(self) -> None:
-        """Raises ChaosFailed if a move is lost or incomplete."""
+        """Read both tables in one snapshot, and raise ChaosFailed if they contradict the reported effect of a move."""
         wrong: list[str] = []
 
         def compare() -> None:
@@ -149,7 +149,11 @@ class _Moves:
 
 @contextmanager
 def _moving(context: FaultContext, target_replicas: int) -> Iterator[_Moves]:
-    """Move rows during the block, which begins the drop. Then end the drop, create the source again, and check."""
+    """Create a source and a target table, and move rows between them in threads during the block.
+
+    The block begins the drop of the source. Afterwards this function finishes the drop, creates the source again,
+    checks all moves, and drops both tables.
+    """
     with zkv.connect(*context.target.addresses, timeout_s=_REQUEST_S) as client:
         moves, stopping = _Moves(context, client), threading.Event()
         moves.create(moves.source)

@@ -46,7 +46,7 @@ class RunLog:
         self._file = (directory / "events.log").open("w", buffering=1)
 
     def log(self, text: str, kind: str = "") -> None:
-        """Record an event."""
+        """Write a line to `events.log` and pass it to the listener. `kind` names the fault that it belongs to."""
         seconds = (now_ns() - self.began_ns) / 1e9
         self._file.write(f"{seconds:9.3f}  {kind:<18} {text}\n")
         self._listener.line(seconds, kind, text)
@@ -56,7 +56,7 @@ class RunLog:
         self._listener.tick((now_ns() - self.began_ns) / 1e9)
 
     def begin(self, kind: str) -> FaultInterval:
-        """Record the start of a fault."""
+        """Record that a fault starts now, and return its interval, in which the caller sets the later times."""
         span = FaultInterval(kind, now_ns())
         self.spans.append(span)
         return span

@@ -94,20 +94,20 @@ class FaultContext:
             self._interval = None
 
     def log(self, text: str) -> None:
-        """Record what the fault does."""
+        """Write a line to the run's event log, and attach it to the fault in progress, if there is one."""
         if self._interval is not None:
             self._interval.told.append(text)
         self._run_log.log(text, self._interval.kind if self._interval is not None else "")
 
     def sleep(self, least_s: float, most_s: float) -> None:
-        """Wait for a random time while the fault lasts, and watch for failures."""
+        """Sleep for a random time between the two bounds. Raises ChaosFailed if a process ends unexpectedly."""
         end = time.monotonic() + self.rng.uniform(least_s, most_s)
         while (left_s := end - time.monotonic()) > 0:
             self.check_processes()
             time.sleep(min(left_s, _POLL_S))
 
     def check_processes(self) -> None:
-        """Raises ChaosFailed if a process ended unexpectedly."""
+        """Raise ChaosFailed if a load or cluster process has ended unexpectedly. Also gives the listener a tick."""
         self._run_log.tick()
         self.load.check_processes()
         if self._cluster is not None:
@@ -117,7 +117,10 @@ class FaultContext:
                 raise ChaosFailed(f"{name} ended unexpectedly with exit status {status}:\n{log_end}")
 
     def wait_until_healthy(self) -> None:
-        """Block until every node is up and every shard has all its replicas, almost caught up."""
+        """Block until every node is up and every shard has all its replicas, almost caught up.
+
+        Raises ChaosFailed after 90 seconds, or if a process ends unexpectedly.
+        """
         end = time.monotonic() + _RECOVERY_S
         with zkv.connect(*self._addresses, timeout_s=5.0) as client:
             while reason := _unhealthy_reason(client):
@@ -149,7 +152,7 @@ class FaultContext:
 
     @contextmanager
     def exit_allowed(self, name: str, status: int) -> Iterator[None]:
-        """Allow this process to end with this exit status. If it did, it is restarted at the end."""
+        """Let the process `name` end with this exit status during the block, and restart it afterwards if it did."""
         self._allowed_exits[name] = status
         try:
             yield

@@ -23,7 +23,7 @@ def select_kinds(
 
 
 def fault_sequence(kinds: Sequence[str], rng: Random) -> Iterator[str]:
-    """An endless sequence of rounds. Each round contains all kinds in random order."""
+    """Yield the kinds of fault without end, in rounds that each contain all kinds in a new random order."""
     while True:
         round_kinds = list(kinds)
         rng.shuffle(round_kinds)

@@ -40,22 +40,22 @@ class Fault(NamedTuple):
 
 
 def kill_node(context: FaultContext) -> None:
-    """kill -9 of a random node."""
+    """Kill a random node with SIGKILL, and restart it within 4 seconds."""
     _kill(context, context.random_node())
 
 
 def kill_leader(context: FaultContext) -> None:
-    """kill -9 of a node that leads a shard of the load."""
+    """Kill the node that leads a random shard of the load with SIGKILL, and restart it within 4 seconds."""
     _kill(context, _shard_leader(context))
 
 
 def kill_coordinator(context: FaultContext) -> None:
-    """kill -9 of a coordinator."""
+    """Kill a coordinator with SIGKILL, and restart it within 4 seconds."""
     _kill(context, context.random_coordinator())
 
 
 def kill_all(context: FaultContext) -> None:
-    """kill -9 of all processes at once."""
+    """Kill all running processes of the cluster with SIGKILL, and restart them in random order."""
     names = context.cluster.running()
     context.log("kill -9 of all processes")
     for name in names:
@@ -66,44 +66,47 @@ def kill_all(context: FaultContext) -> None:
 
 
 def pause_node(context: FaultContext) -> None:
-    """SIGSTOP of a random node, for longer than a lease."""
+    """Stop a random node with SIGSTOP for longer than a lease, and then let it continue."""
     _pause(context, context.random_node())
 
 
 def pause_holder(context: FaultContext) -> None:
-    """SIGSTOP of a load process with a read cache, for longer than its leases."""
+    """Stop a load process that has a read cache with SIGSTOP for longer than its leases, then let it continue."""
     with context.load.holder_paused(context.rng) as name:
         context.log(f"SIGSTOP of the load process {name}")
         context.sleep(2 * _LEASE_S, 4 * _LEASE_S)
 
 
 def pause_leader(context: FaultContext) -> None:
-    """SIGSTOP of a node that leads a shard of the load, for longer than a lease."""
+    """Stop the leader of a random shard of the load with SIGSTOP for longer than a lease, then let it continue."""
     _pause(context, _shard_leader(context))
 
 
 def pause_coordinator(context: FaultContext) -> None:
-    """SIGSTOP of a coordinator, for longer than a lease."""
+    """Stop a coordinator with SIGSTOP for longer than a lease, and then let it continue."""
     _pause(context, context.random_coordinator())
 
 
 def kill_gateway(context: FaultContext) -> None:
-    """kill -9 of a gateway."""
+    """Kill a random gateway with SIGKILL, and restart it within 4 seconds."""
     _kill(context, context.random_gateway())
 
 
 def pause_gateway(context: FaultContext) -> None:
-    """SIGSTOP of a gateway. Its commands continue after their clients have sent them to another one."""
+    """Stop a random gateway with SIGSTOP for a while, and then let it continue.
+
+    It then resumes commands that their clients have meanwhile sent to another gateway.
+    """
     _pause(context, context.random_gateway())
 
 
 def restart_gateway(context: FaultContext) -> None:
-    """SIGTERM of a gateway, and a restart."""
+    """Stop a random gateway with SIGTERM, and restart it."""
     _restart(context, context.random_gateway())
 
 
 def restart(context: FaultContext) -> None:
-    """SIGTERM of a node or a coordinator, and a restart on the same data directory."""
+    """Stop a random node or coordinator with SIGTERM, and restart it on the same data directory."""
     _restart(context, context.rng.choice([*context.nodes(), context.random_coordinator()]))
 
 
@@ -117,7 +120,7 @@ def _restart(context: FaultContext, name: str) -> None:
 
 
 def torn_log(context: FaultContext) -> None:
-    """kill -9 of a node, and a torn tail in its log. It must restart without help."""
+    """Kill a random node, append a half-written record to its log, and restart it. It must recover without help."""
     name = context.random_node()
     context.cluster.kill(name)
     torn = log_damage.tear(context.cluster.folder_of(name) / "log", context.rng)
@@ -127,7 +130,10 @@ def torn_log(context: FaultContext) -> None:
 
 
 def flipped_log(context: FaultContext) -> None:
-    """kill -9 of a node and a flipped bit in its log. It must refuse to start, and then rejoins empty."""
+    """Kill a random node, flip a bit in its log, and raise ChaosFailed unless it then refuses to start.
+
+    Afterwards the node rejoins with an empty data directory.
+    """
     name = context.random_node()
     context.cluster.kill(name)
     flipped = log_damage.flip(context.cluster.folder_of(name) / "log", context.rng)
@@ -142,7 +148,7 @@ def flipped_log(context: FaultContext) -> None:
 
 
 def lost_disk(context: FaultContext) -> None:
-    """kill -9 of a node, which restarts with an empty data directory."""
+    """Kill a random node with SIGKILL, and restart it with an empty data directory."""
     name = context.random_node()
     context.cluster.kill(name)
     context.log(f"kill -9 of {name}, which loses its data directory")
@@ -152,7 +158,10 @@ def lost_disk(context: FaultContext) -> None:
 
 
 def full_disk(context: FaultContext) -> None:
-    """The disk of a node fills up, either to the threshold for refused writes or completely."""
+    """Fill a node's disk for a few seconds, either past the threshold for refused writes or completely.
+
+    The node must report the full disk, and later the free space. It may also exit, and is then restarted.
+    """
     disk = context.disk
     assert isinstance(disk, SmallDisk), "not scheduled without it"
     leave = context.rng.choice((0, limits.DISK_RESERVE_BYTES // 2))
@@ -165,7 +174,7 @@ def full_disk(context: FaultContext) -> None:
 
 
 def cut_node(context: FaultContext) -> None:
-    """A node is isolated from all processes, or from the cluster but not from clients."""
+    """Isolate a random node for a while: from all processes, or from the cluster but not from clients."""
     name, others = _node_and_others(context)
     if context.rng.random() < 0.5:
         others.remove(CLIENTS)
@@ -173,21 +182,21 @@ def cut_node(context: FaultContext) -> None:
 
 
 def cut_leader(context: FaultContext) -> None:
-    """A node that leads a shard is isolated from the cluster. Clients still reach it."""
+    """Isolate the leader of a random shard from the cluster for a while. Clients still reach it."""
     name = _shard_leader(context)
     others = [other for other in context.cluster.names if other != name]
     _cut(context, both_ways(name, others), f"{name} and {_describe(others)}")
 
 
 def cut_coordinator(context: FaultContext) -> None:
-    """A coordinator is isolated from all processes."""
+    """Isolate a coordinator from the cluster and from the clients for a while."""
     name = context.random_coordinator()
     others = [CLIENTS, *(other for other in context.cluster.names if other != name)]
     _cut(context, both_ways(name, others), f"{name} and all processes")
 
 
 def cut_one_way(context: FaultContext) -> None:
-    """All messages from a node are lost, or all messages to it."""
+    """Block either all messages from a random node or all messages to it, for a while."""
     name, others = _node_and_others(context)
     if context.rng.random() < 0.5:
         _cut(context, [(name, other) for other in others], f"all messages from {name}")
@@ -196,13 +205,13 @@ def cut_one_way(context: FaultContext) -> None:
 
 
 def cut_pair(context: FaultContext) -> None:
-    """Two processes of the cluster cannot reach each other. All other links work."""
+    """Cut the link between two random processes of the cluster for a while. All other links work."""
     one, other = context.rng.sample(context.cluster.names, 2)
     _cut(context, both_ways(one, [other]), f"{one} and {other}")
 
 
 def slow_link(context: FaultContext) -> None:
-    """All links of one node are slow."""
+    """Slow down all links of a random node for 2 to 5 seconds."""
     name, network = context.random_node(), _network(context)
     try:
         context.log(f"the links of {name} are slow: {network.slow(name)}")

@@ -56,7 +56,7 @@ class Garbage:
         context.term()
 
     def _send_raw(self, address: str) -> None:
-        """Send raw bytes on a new TCP connection."""
+        """Open a TCP connection to the address, send it garbage and count that. Connection errors are ignored."""
         host, _, port = address.rpartition(":")
         parts = self._parts()
         try:
@@ -71,7 +71,10 @@ class Garbage:
         self.bytes += sum(map(len, parts))
 
     def _parts(self) -> list[bytes]:
-        """The parts to send. After each part but the last, the peer's reply is read."""
+        """Return random garbage for one connection: noise, or a ZeroMQ handshake that is cut off or followed by noise.
+
+        The caller reads the peer's reply after each part but the last.
+        """
         rng = self._rng
         noise = rng.randbytes(rng.randint(1, 4_096))
         handshake = [_GREETING, _ready(rng.choice(_TYPES))]

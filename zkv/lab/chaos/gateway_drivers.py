@@ -71,7 +71,10 @@ class _Redis:
 
 
 def _with_errors(reply: Any) -> Any:
-    """The reply with the errors as the gateway has sent them. redis-py turns some codes into classes."""
+    """Return the reply with each exception of redis-py, also inside lists, replaced by an ErrorReply.
+
+    The codes LOADING and OOM, which redis-py turns into classes, are put back into the text.
+    """
     if isinstance(reply, list):
         return [*map(_with_errors, reply)]
     codes = {redis.exceptions.BusyLoadingError: "LOADING ", redis.exceptions.OutOfMemoryError: "OOM "}

@@ -44,7 +44,10 @@ class HistoryFile:
         return self._next
 
     def end(self, token: int, result: Receipt[object] | Outcome | ZkvError, *, stale: bool = False) -> None:
-        """Record the result or error. `stale`: the operation was a read from any replica."""
+        """Write the operation that `begin` gave this token to the file, with its result or error.
+
+        `stale` marks a read from any replica, whose staleness bound is then recorded too.
+        """
         ended_ns = now_ns()
         started = self._open.pop(token)
         outcome: Outcome | None = None

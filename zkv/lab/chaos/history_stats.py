@@ -18,12 +18,12 @@ def was_answered(call: Call) -> bool:
 
 
 def is_write(call: Call) -> bool:
-    """Whether the operation goes through the log."""
+    """Whether the operation can change data: anything but a get or a read of a set's members."""
     return call.op not in _READS
 
 
 def outcomes(calls: Iterable[Call]) -> dict[str, dict[str, int]]:
-    """The number of outcomes of each kind, by operation. Final reads are not counted."""
+    """Count the calls by operation and by outcome, such as "done" or "condition failed". Final reads are left out."""
     counts: dict[str, dict[str, int]] = {}
     for call in calls:
         if call.client == FINAL:
@@ -87,7 +87,7 @@ def longest_pauses(
 
 
 def pauses(writes: Sequence[Call]) -> Iterator[tuple[int, int]]:
-    """The intervals in which writes to one shard were requested and none completed.
+    """Yield the start and end, in ns, of each interval in which a shard's writes were requested and none succeeded.
 
     A write is requested while one is in progress, and between a failed write and its retry.
     """

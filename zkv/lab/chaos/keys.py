@@ -38,7 +38,7 @@ def keys_of(table: str, generation: int) -> Keys:
 
 
 def generation_at(now_ns: int, began_ns: int) -> int:
-    """The generation at the time `now_ns`."""
+    """Return the number of the generation of keys that is in use at `now_ns`, in a run that began at `began_ns`."""
     return max(0, now_ns - began_ns) // int(GENERATION_S * 1e9)
 
 

@@ -64,7 +64,10 @@ class Load:
         self._stopping = asyncio.Event()
 
     async def run(self) -> None:
-        """Run until stdin ends, then wait for the last reply of each task."""
+        """Run the tasks until stdin ends, and wait for the last reply of each.
+
+        Then write the application records and the number of cache hits to files beside the history.
+        """
         settings = self._settings
         applications = ApplicationLoad(
             settings.name,
@@ -146,7 +149,7 @@ class Load:
             self._history.end(tokens[key], result if isinstance(result, ZkvError) else _read_outcome(result))
 
     async def _batch(self, request: KeyRequest[object], tokens: Mapping[bytes, int]) -> Mapping[bytes, object]:
-        """Returns the result or error of each key."""
+        """Send a batch request with a random timeout, and return the result or error of each key in `tokens`."""
         try:
             results = await self._client.ask(request, timeout_s=self._rng.choice(self._settings.timeouts_s))
         except ZkvError as error:

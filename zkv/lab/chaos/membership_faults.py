@@ -101,7 +101,10 @@ def _terminate(context: FaultContext, name: str) -> None:
 
 
 def _change_node(context: FaultContext, name: str, action: str) -> None:
-    """Repeat the change while it is refused: a slow node can be marked down for a moment, and is then missing."""
+    """Ask the coordinator for `action` on the node, such as "drain", and repeat that while it is refused.
+
+    A slow node can be marked down for a moment, which causes a refusal. After the time limit, the refusal is raised.
+    """
     context.log(f"{action} {name}")
     end = time.monotonic() + _MOVED_S
     while refusal := _refusal(context, name, action):
@@ -112,7 +115,7 @@ def _change_node(context: FaultContext, name: str, action: str) -> None:
 
 
 def _refusal(context: FaultContext, name: str, action: str) -> NotPossible | None:
-    """Request the change. Returns the error if it was refused, and raises all others."""
+    """Ask for `action` on the node. Return None on success, or the error if it was refused; raise other errors."""
     try:
         context.ask(admin.change_node(name, action))
     except NotPossible as error:

@@ -42,13 +42,13 @@ class Namespaces:
         self.places = {name: self._place(name) for name in names}
 
     def cut(self, links: Iterable[Link]) -> None:
-        """Block these links."""
+        """Drop all packets on these links, each in its own direction only, until `heal`."""
         links = set(links)
         self._set_neighbours(links, lost=True)
         self._cut |= links
 
     def slow(self, name: str) -> str:
-        """Slow down the links of one process. Returns a description."""
+        """Slow down all traffic to and from the process `name` until `heal`. Return the `tc` settings as text."""
         self._slow.add(name)
         run("tc", "qdisc", "replace", "dev", self._bridge_device(name), "root", *self._slow_discipline)
         run(
@@ -64,7 +64,7 @@ class Namespaces:
         return " ".join(self._slow_discipline)
 
     def heal(self) -> None:
-        """Undo all changes."""
+        """Restore all links that were cut or slowed down."""
         cut, self._cut = self._cut, set()
         self._set_neighbours(cut, lost=False)
         for name in self._slow:

@@ -21,13 +21,13 @@ class Network(Protocol):
         """By process, the addresses and the command prefix that it needs to use this network."""
 
     def cut(self, links: Iterable[Link]) -> None:
-        """Block these links."""
+        """Block these links, each in its own direction only, until `heal`."""
 
     def slow(self, name: str) -> str:
-        """Slow down the links of one process. Returns a description."""
+        """Slow down the links of the process `name` until `heal`. Return a description of the slowdown for the log."""
 
     def heal(self) -> None:
-        """Undo all changes."""
+        """Restore all links that were cut or slowed down."""
 
     def close(self) -> None:
         """Remove the network."""

@@ -54,7 +54,7 @@ class Proxy:
         self._changed = asyncio.Event()
 
     async def run(self) -> None:
-        """Serve until stdin is closed."""
+        """Forward connections on all proxy ports, and apply each LinkState from stdin, until stdin closes."""
         for proxy_port in self._ports:
             host, _, port = proxy_port.listen.rpartition(":")
             await asyncio.start_server(partial(self._serve, proxy_port), host, int(port))
@@ -111,7 +111,7 @@ class Proxy:
         return CLIENTS
 
     def _name_of(self, process: Path) -> str:
-        """The name of the cluster process, or "" for other processes."""
+        """Return the name of the cluster process whose /proc folder this is, or "" for any other process."""
         try:
             arguments = (process / "cmdline").read_bytes().split(b"\0")
         except OSError:
@@ -127,7 +127,7 @@ class Proxy:
 
 
 def _inode_of(port: int) -> str:
-    """The inode of the connected socket with this local port on this machine."""
+    """Return the inode of the connected TCP socket with this local port, or "" if there is none."""
     wanted = f"{port:04X}"
     for line in SOCKETS.read_text().splitlines()[1:]:
         fields = line.split()

@@ -54,13 +54,13 @@ class Proxies:
         self._send_state()
 
     def slow(self, name: str) -> str:
-        """Slow down the links of one process. Returns a description."""
+        """Delay and throttle the links of the process `name` until `heal`. Return the delay and the rate as text."""
         self._slow.add(name)
         self._send_state()
         return SLOWNESS
 
     def heal(self) -> None:
-        """Undo all changes."""
+        """Restore all links that were cut or slowed down."""
         self._cut.clear()
         self._slow.clear()
         self._send_state()

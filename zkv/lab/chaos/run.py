@@ -70,7 +70,10 @@ class RunSettings(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def run(settings: RunSettings, listener: Listener) -> RunVerdict:
-    """Run all steps. Raises ZkvError if the run cannot start. Later failures are part of the verdict."""
+    """Run the load and the faults on a new or existing cluster, check the history, and return the verdict.
+
+    Raises ZkvError if the run cannot start. Later failures are part of the verdict.
+    """
     settings.folder.mkdir(parents=True, exist_ok=True)
     with ExitStack() as stack:
         return _Run(settings, listener, stack).run()
@@ -182,7 +185,7 @@ class _Run:
         return self._cluster.addresses()
 
     def _create_network(self, names: Sequence[str], data: Path) -> Network | None:
-        """The network that can cut links, or None if that is impossible."""
+        """Create a network that can cut links: namespaces if possible, else proxies. Return None if neither works."""
         network: Network
         if not self._settings.not_isolated:
             network = Namespaces(names)
@@ -196,7 +199,10 @@ class _Run:
 
     @contextmanager
     def _tables(self, client: zkv.Client) -> Iterator[list[str]]:
-        """The two tables of the load. On an existing cluster they have unique names, and are dropped at the end."""
+        """Create the hash table and the range table of the load, and yield their names.
+
+        On an existing cluster the names are unique, and the tables are dropped at the end of the block.
+        """
         tag = f"chaos-{os.urandom(4).hex()}-" if self._settings.address else ""
         tables = [tag + HASH, tag + RANGE]
         replicas = _REPLICAS if self._settings.address else min(_REPLICAS, self._settings.nodes)
@@ -308,7 +314,7 @@ def _shard_function(client: zkv.Client, tables: Sequence[str]) -> Callable[[Call
 
 
 def history_of(folder: Path) -> list[Call]:
-    """All operations of a run. An incomplete last line is ignored: its process was killed."""
+    """Read all operations from a run's history files. An incomplete last line, left by a kill, is ignored."""
     calls: list[Call] = []
     for path in sorted(folder.glob("history-*.jsonl")):
         with path.open("rb") as lines:

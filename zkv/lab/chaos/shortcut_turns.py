@@ -18,12 +18,12 @@ class ShortcutTurnCount:
         self._last: dict[str, int] = {}
 
     def read(self, client: zkv.Client) -> None:
-        """Read the counters of the nodes. If the cluster does not reply, a later reading includes these turns."""
+        """Fetch the nodes' status and add their new shortcut turns to `total`. Errors are ignored."""
         with suppress(ZkvError):
             self.add(client.status())
 
     def add(self, statuses: Mapping[str, Mapping[str, object] | None]) -> None:
-        """Add the turns since the last status of each node."""
+        """Add to `total` the shortcut turns that each node has made since its previous status."""
         for name, status in statuses.items():
             if status is not None and isinstance(count := status.get("steady_turns"), int):
                 last, self._last[name] = self._last.get(name, 0), count

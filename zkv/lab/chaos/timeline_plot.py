@@ -18,7 +18,7 @@ _PERCENTILES = ((0.5, "p50", "tab:green"), (0.99, "p99", "tab:orange"), (1.0, "s
 
 
 def draw(calls: Sequence[Call], intervals: Sequence[FaultInterval], began_ns: int, title: str, path: Path) -> None:
-    """Write the plot as a PNG file."""
+    """Plot the throughput and latency of the calls over time, with a bar for each fault, to the PNG file `path`."""
     import matplotlib  # takes a second to load, and is used only here
 
     matplotlib.use("Agg")

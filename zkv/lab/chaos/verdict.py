@@ -81,7 +81,10 @@ class RunData:
 
 
 def judge_run(calls: Sequence[Call], ran: RunData, shard_of: Callable[[Call], int]) -> RunVerdict:
-    """Check a history, and combine the result with the failures of the run."""
+    """Run all checkers on the history, and return the verdict with their findings and the run's own failures.
+
+    `shard_of` maps a call to its shard, for the longest time in which a shard completed no write.
+    """
     verdicts, operations = check_all(calls, drift=_CLOCK_TOLERANCE), history_stats.outcomes(calls)
     if ran.applications is not None:
         verdicts += application_checks.check_applications(ran.applications)

@@ -50,7 +50,7 @@ def _check_key(key: str, calls: list[Call]) -> Evidence | None:
 
 
 def _value(call: Call) -> str | None:
-    """The value that a linearizable call returned; None: none."""
+    """Return the value that a successful linearizable call has shown ("0" for no row), or None if it showed none."""
     if call.effect != "done" or call.outcome is None or call.stale_ms is not None:
         return None
     return "0" if call.outcome.found is False else call.outcome.value
@@ -98,7 +98,7 @@ def _falls(key: str, seen: list[_Seen]) -> Evidence | None:
 
 
 def _unread(key: str, increments: list[Call], seen: list[_Seen]) -> Evidence | None:
-    """Find acknowledged increments that neither returned a sum nor are followed by a read."""
+    """Return an UNKNOWN finding if acknowledged increments returned no sum and no later call shows it, else None."""
     last = max((call.invoked_ns for call, _ in seen), default=-1)
     unread = [call for call in increments if call.effect == "done" and _value(call) is None and ended_ns(call) >= last]
     if not unread:

@@ -64,7 +64,10 @@ def _unattempted(key: str, adds: list[Call], reads: list[_Read]) -> Evidence | N
 
 
 def _missing(key: str, adds: list[Call], reads: list[_Read]) -> Evidence | None:
-    """Find a read that lacks an element which was acknowledged, or returned by another read, before it began."""
+    """Return a violation if a linearizable read lacks an element that was acknowledged or read before it began.
+
+    Otherwise return an UNKNOWN finding if no such read follows an acknowledged add, or else None.
+    """
     acknowledged = [(ended_ns(call), (call, (call.args.value or "",))) for call in adds if call.effect == "done"]
     known = Timeline([*acknowledged, *((ended_ns(read), (read, members)) for read, members in reads)])
     required: dict[str, Call] = {}

@@ -56,7 +56,10 @@ class NotLinearizable:
 
 
 def check(calls: Iterable[Call], *, steps_max: int = STEPS_MAX) -> Verdict:
-    """Check a history. Every key must start without a row."""
+    """Check that each key's history is linearizable, apart from sets. Every key must start without a row.
+
+    The verdict is UNKNOWN if the search for a key exceeds `steps_max` and no key has a violation.
+    """
     registers = by_key(call for call in calls if call.op not in (Verb.ADD, Verb.MEMBERS))
     findings = [found for key, own in registers.items() if (found := _check_key(key, own, steps_max)) is not None]
     return verdict(CHECKER, registers, findings)
@@ -72,7 +75,10 @@ def _check_key(key: str, calls: list[Call], steps_max: int) -> Finding | None:
 def search(
     key: str, known: list[Known], unknown: list[Unknown], *, steps_max: int = STEPS_MAX
 ) -> NotLinearizable | None:
-    """Search all orders of a key's operations. Returns None if one is a linearization."""
+    """Search all orders of a key's operations, and return None if one is a linearization.
+
+    Otherwise return the furthest point reached, with the status VIOLATION, or UNKNOWN if `steps_max` ran out.
+    """
     search_state = _Search(known, unknown, steps_max)
     status = search_state.run()
     if status is Status.PASSED:
@@ -117,7 +123,7 @@ class _Search:
                 self._unconditional.setdefault(kind.step.value, []).append(kind)
 
     def run(self) -> Status:
-        """Find a linearization, or show that none exists."""
+        """Return PASSED if a linearization exists, VIOLATION if none does, or UNKNOWN if the step limit is reached."""
         path = [iter(self._options((0, 0, 0, EMPTY)))]
         points: list[_Point] = [(0, 0, 0, EMPTY)]
         visited: set[_Point] = set()
@@ -142,7 +148,10 @@ class _Search:
         return Status.VIOLATION
 
     def _options(self, point: _Point) -> list[_Option]:
-        """Return the operations that can be placed next at this point, with the most promising first."""
+        """Return the operations that can be placed next at this point, with the most promising first.
+
+        It also updates `furthest` if no earlier point had as many operations placed.
+        """
         base, mask, used, state = point
         waiting, first_end = self._window(base, mask)
         options: list[tuple[float, _Option]] = []
@@ -222,7 +231,10 @@ class _Search:
 
 
 def _take(kind: _UnknownKind, used: int, state: State, first_end: float) -> tuple[int, State] | None:
-    """Place the earliest unused operation of this kind, if it had begun by now and has an effect here."""
+    """Place the earliest unused operation of this kind, and return the new `used` bits and register state.
+
+    Return None if none is left, if it began after `first_end`, or if it is impossible in `state`.
+    """
     for start, bit in kind.members:
         if used & bit:
             continue

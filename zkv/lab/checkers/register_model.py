@@ -58,7 +58,10 @@ class Unknown(NamedTuple):
 
 
 def steps_of(calls: list[Call]) -> tuple[list[Known], list[Unknown]]:
-    """Convert one key's calls to steps, in the order of their starts."""
+    """Convert one key's calls to steps, and return those of known and of unknown outcome, each sorted by start.
+
+    Calls that say nothing about the register, such as stale reads, are left out.
+    """
     known: list[Known] = []
     unknown: list[Unknown] = []
     for call in sorted(calls, key=_START):
@@ -157,9 +160,10 @@ def _if_condition_holds(expects: int | None, state: State) -> State | None:
 
 
 def _rejected(step: Step, state: State) -> State | None:
-    """Apply a rejected write: its condition failed, or an increment found no integer or would overflow.
+    """Return the state after a rejected write, or None if the write could not have been rejected in `state`.
 
-    A rejection without a version is always accepted if the row's exact version is unknown.
+    A write is rejected if its condition fails, or if an increment finds no integer or would overflow. A rejection
+    without a version is always accepted if the row's exact version is unknown.
     """
     found = state if step.version is None else _with_version(state, step.version)
     if found is None:

@@ -151,7 +151,11 @@ class _Writes:
                 yield key, rows[key[1]].version if key[1] in rows else 0
 
     def _show(self, reader: Transaction, key: Key, row: ReadRow) -> Transaction | None:
-        """Record the version that a read has shown for a write, and return the transaction of that write."""
+        """Record the version in which `reader` saw a value, and return the transaction that wrote it, or None.
+
+        It adds to `errors` if no transaction wrote the value, if its writer reported no effect, or if the value was
+        seen in another version.
+        """
         if row.value is None:
             return None
         writer = self._writers.get((key, row.value))

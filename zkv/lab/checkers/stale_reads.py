@@ -88,7 +88,7 @@ def _never_written(key: str, calls: list[Call], reads: list[Call]) -> Evidence |
 
 
 def _value_after(call: Call) -> str | None:
-    """The value of the row after the call; None: unknown."""
+    """Return the value that the call has written or read, or None for a delete, a failed call or an unknown value."""
     outcome = _outcome(call)
     if call.op is Verb.DELETE or outcome.failed:
         return None

@@ -58,7 +58,10 @@ class Verdict:
 
 
 def verdict(checker: str, by_key: dict[str, list[Call]], findings: Sequence[Finding]) -> Verdict:
-    """Combine the findings of the checked keys."""
+    """Return a checker's verdict: the worst status of the findings, or PASSED if there are none.
+
+    `by_key` has the calls that were checked, which the verdict only counts.
+    """
     status = worst(found.status for found in findings)
     return Verdict(checker, status, sum(map(len, by_key.values())), len(by_key), tuple(findings))
 

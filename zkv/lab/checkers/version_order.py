@@ -44,7 +44,7 @@ def version_order_is_linearizable(known: list[Known], unknown: list[Unknown]) ->
 
 
 def find_contradiction(key: str, known: list[Known]) -> Evidence | None:
-    """Find two calls that contradict each other in every order.
+    """Return two calls that contradict each other in every order, or None if there is no such pair.
 
     Either they show one version with different content, or a version is older than one that was returned before.
     """
@@ -87,7 +87,10 @@ class _Order:
             (self._increments if is_increment else self._by_value.setdefault(op.step.value, deque())).append(op)
 
     def place(self, op: Known) -> bool:
-        """Place the next operation. Returns False if it cannot stand here."""
+        """Append the operation to the order and update the state. Return False if its result or time rules that out.
+
+        Operations of unknown outcome are placed before it if its result needs them.
+        """
         start, end, step, _ = op
         after = applied(step, self.state)
         if after is None:

@@ -12,7 +12,7 @@ from zkv.errors import NoSuchTable
 
 
 async def backup(client: AsyncClient, table: str) -> list[SavedRow]:
-    """Read all rows of the table. Raises ZkvError."""
+    """Return all rows of the table with their remaining TTLs; empty if it does not exist. Raises ZkvError."""
     rows: list[SavedRow] = []
     with suppress(NoSuchTable):
         for key in [key async for key, _ in client.scan(table=table)]:
@@ -22,7 +22,7 @@ async def backup(client: AsyncClient, table: str) -> list[SavedRow]:
 
 
 async def restore(client: AsyncClient, table: str, rows: Sequence[SavedRow]) -> None:
-    """Replace the table by these rows. Raises ZkvError; a request may then still take effect."""
+    """Drop the table, create it again and write these rows. After a ZkvError, a request may still take effect."""
     with suppress(NoSuchTable):
         await client.drop_table(table)
     await client.create_table(table, "range", delimiter=b"/", if_not_exists=True)

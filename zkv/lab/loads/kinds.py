@@ -49,7 +49,7 @@ REAL_LOADS: Final = {name: load for name, load in LOADS.items() if load not in _
 
 
 async def prepare(loads: Sequence[Load]) -> None:
-    """Create what the loads need. Raises WrongReply."""
+    """Run `prepare` of all loads at once, repeating each while it is unanswered. Raises WrongReply after 90 s."""
     await asyncio.gather(*[persist(load.prepare) for load in loads])
 
 
@@ -59,6 +59,6 @@ async def run(loads: Sequence[Load], stopping: asyncio.Event) -> None:
 
 
 async def finish(loads: Sequence[Load]) -> list[str]:
-    """Check all loads, after the last fault. Returns their failures."""
+    """Check and close all loads after the last fault, and return all failures that they have recorded."""
     await asyncio.gather(*[load.finish() for load in loads])
     return [failure for load in loads for failure in load.failures]

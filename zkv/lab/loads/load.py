@@ -94,7 +94,7 @@ class Load:
         return interval_s - asyncio.get_running_loop().time() % interval_s + spread_s
 
     def fail(self, *failures: str) -> None:
-        """Record failures."""
+        """Record these failures under the load's name, which stops its clients. A load keeps only its first five."""
         room = _FAILURES_MAX - len(self.failures)
         self.failures += [f"{self.name}: {failure[:_FAILURE_CHARACTERS]}" for failure in failures[:room]]
 
@@ -129,11 +129,11 @@ class Load:
                 raise result
 
     async def run(self, stopping: asyncio.Event) -> None:
-        """Repeat the steps until `stopping` is set."""
+        """Let each client repeat its step until `stopping` is set or the load has a failure."""
         await asyncio.gather(*[self._repeat(step, stopping) for step in self.steps()])
 
     async def finish(self) -> None:
-        """Run `check` and `close`."""
+        """Run `check`, record its WrongReply or Refused as a failure, and close the connections."""
         with self._failing():
             await self.check()
         await self.close()
@@ -165,13 +165,13 @@ def unpadded(value: str) -> str:
 
 
 def expect(found: object, wanted: object, what: object) -> None:
-    """Raise WrongReply unless both are equal."""
+    """Raise WrongReply unless `found` equals `wanted`. `what` names the command in the message."""
     if found != wanted:
         raise WrongReply(f"{what} returned {found!r}, not {wanted!r}")
 
 
 async def persist(call: Callable[[], Awaitable[T]]) -> T:
-    """Repeat a call until it has a result. Raises WrongReply if it has none for 90 seconds."""
+    """Return the call's result, repeating it after Unanswered or ZkvError. Raises WrongReply after 90 seconds."""
     loop = asyncio.get_running_loop()
     end_s = loop.time() + _PERSIST_S
     while loop.time() < end_s:

@@ -93,7 +93,7 @@ class Appends(MongoLoad):
             reads[key] = _elements(before)
 
     async def check(self) -> None:
-        """Read the final arrays, and check the history for strict serializability."""
+        """Read the final arrays, and record a failure for each violation of strict serializability."""
         final: dict[str, Elements] = {}
         for collection in ("plain", "spread"):
             documents = await persist(partial(self.read, {"find": collection}))

@@ -16,7 +16,7 @@ _NOT_FOUND, _DUPLICATE, _BUILD_ABORTED = 27, 11000, 276
 
 @contextmanager
 def allowed(*codes: int) -> Iterator[None]:
-    """Let errors with these codes end the block without a failure."""
+    """Ignore a Refused with one of these MongoDB error codes: it ends the block. Other errors are raised."""
     try:
         yield
     except Refused as error:

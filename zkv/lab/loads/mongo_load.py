@@ -28,7 +28,7 @@ class MongoLoad(Load):
             await session.close()
 
     async def command(self, command: Document) -> Document:
-        """Send a command once."""
+        """Send a command in a new session at a random gateway, without retries, and return its reply."""
         async with self.session() as session:
             return await session.command(command)
 
@@ -37,7 +37,10 @@ class MongoLoad(Load):
         await self.command({"shardCollection": f"{DATABASE}.{collection}", "key": {"_id": "hashed"}, "$db": "admin"})
 
     async def write(self, command: Document) -> Document:
-        """Send a retryable write."""
+        """Send a retryable write to a random gateway, and return its reply.
+
+        The share `hasty_share` of the writes have so short a timeout that a retry may overlap the first attempt.
+        """
         async with self.session(is_hasty=self.rng.random() < self.hasty_share) as session:
             return await session.write(command)
 
@@ -47,7 +50,10 @@ class MongoLoad(Load):
             return await all_of(session, await session.command(command))
 
     async def transact(self, run: Callable[[MongoSession], Awaitable[T]], repetitions: int = 0) -> T:
-        """Run a transaction. After a write conflict, repeat it up to `repetitions` times in its session."""
+        """Call `run` in a transaction at a random gateway, commit, and return its result.
+
+        After a write conflict, the transaction is repeated up to `repetitions` times in the same session.
+        """
         async with self.session(is_hasty=self.rng.random() < self.hasty_share / 2) as session:
             return await _repeated(session, run, repetitions)
 
@@ -88,7 +94,7 @@ async def all_of(session: MongoSession, reply: Document, *, batch: int = 4) -> l
 
 
 def update(collection: str, where: Document, change: Document, **options: Any) -> Document:
-    """Build the command for one update."""
+    """Build an update command that applies `change` to the filter `where`, with options such as `upsert`."""
     return {"update": collection, "updates": [{"q": where, "u": change, **options}]}
 
 

@@ -216,7 +216,10 @@ class Model(MongoLoad):
             await self._beside_cursor({"aggregate": self._collection, "pipeline": pipeline, "cursor": {}})
 
     async def _beside_cursor(self, command: Document) -> None:
-        """Remove a collection while a cursor on it is open. The cursor must return all documents, or fail."""
+        """Send a command that drops or replaces the collection while a cursor on it is open.
+
+        The cursor must then return all documents, or fail as killed.
+        """
         async with self.session() as session:
             opened = await session.command({"find": self._collection, "batchSize": 1})
             await self.command(command)

@@ -72,7 +72,7 @@ class Events(RedisLoad):
         self._subscribers.append(self._present[gateway])
 
     async def _receive(self, subscriber: _Subscriber) -> None:
-        """Take the events that have arrived."""
+        """Add the keyspace events that have arrived to the subscriber's record, or mark its connection as lost."""
         try:
             while subscriber.connection and (reply := await subscriber.connection.receive(0.001)) is not None:
                 subscriber.events.setdefault(reply[2].removeprefix(_PREFIX), []).append(reply[3])

@@ -58,7 +58,8 @@ class Fields(RedisLoad):
     async def call(self, *words: str | int) -> Any:
         """Send a command that must not fail, and return its reply.
 
-        A recovery of the shard map can switch TTLs of fields off again. Then finish the upgrade, as the error advises.
+        A recovery of the shard map can switch TTLs of fields off again. If the reply says so, this method finishes the
+        cluster's upgrade, as the error advises, and raises Unanswered.
         """
         reply = (await self.pipeline([words]))[0]
         if isinstance(reply, ErrorReply) and reply.text.endswith(NO_FIELD_TTLS):

@@ -22,7 +22,10 @@ def result_of(reply: Any) -> Any:
 
 
 def success_of(reply: Any, command: object) -> Any:
-    """Return the reply to a command that must not fail. Raises Unanswered or WrongReply."""
+    """Return the reply if it has no error. Raises Unanswered if the cluster is unavailable, else WrongReply.
+
+    `command` only names the command in the message.
+    """
     for one in result_of(reply) if isinstance(reply, list) else [result_of(reply)]:
         if isinstance(one, ErrorReply):
             raise WrongReply(f"{command} returned the error {one.text}")
@@ -45,12 +48,12 @@ class RedisLoad(Load):
         self._idle: dict[tuple[int, int], list[RedisConnection]] = defaultdict(list)
 
     def timeout_s(self) -> float:
-        """How long the client waits for the next reply."""
+        """Return the timeout for the next reply: a long one with `is_patient`, otherwise 0.3 to 5 s at random."""
         return PATIENT_S if self.is_patient else self.rng.choice(_TIMEOUTS_S)
 
     @asynccontextmanager
     async def connection(self) -> AsyncIterator[RedisConnection]:
-        """A connection to a random gateway. It is used again if the block raises no error."""
+        """Yield a pooled or new connection to a random gateway. An error in the block closes it; else it is reused."""
         gateway = self.gateway()
         idle = self._idle[gateway, self.database]
         connection = idle.pop() if idle else await self._connect(gateway, self.database)

@@ -188,7 +188,7 @@ class Channel(RedisLoad):
         self._subscribers.append(self._present[gateway])
 
     async def _receive(self, subscriber: _Subscriber) -> None:
-        """Take the messages that have arrived."""
+        """Add the messages that have arrived to the subscriber's record, or mark its connection as lost."""
         try:
             while subscriber.connection and (reply := await subscriber.connection.receive(0.001)) is not None:
                 subscriber.messages.append(unpadded(reply[2]))

@@ -70,9 +70,10 @@ class Model(RedisLoad):
         expect(sorted(reply) if words[0] == "KEYS" else reply, wanted, words)
 
     async def _apply(self, before: Value, words: Words, after: Value | None, reply: object) -> None:
-        """Send a command that expects a value of the type of `before`, and check its reply.
+        """Send a command that expects a value of the type of `before`, and require the reply `reply`.
 
-        `after` is the value that it leaves, or None if it changes nothing. A key of another type must cause WRONGTYPE.
+        The model then stores `after` as the key's value, unless that is None. A key of another type must cause
+        WRONGTYPE.
         """
         key = str(words[1])
         if type(self._values.get(key, before)) is not type(before):

@@ -136,7 +136,7 @@ def _tag(key: str | int) -> str:
 
 
 def _note_result(transaction: Transaction, words: Words, value: Any) -> None:
-    """Record a successful command. The writers count up, so the value of a key serves as its version."""
+    """Record in `transaction` what a successful GET read or SET wrote. A key's rising value serves as its version."""
     key = ("", str(words[1]).encode())
     if words[0] == "GET":
         transaction.reads[key] = ReadRow(int(value or 0), value and value.encode())

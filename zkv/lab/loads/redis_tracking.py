@@ -22,7 +22,7 @@ class _Cache:
     replies: dict[_Read, Any] = field(default_factory=dict)
 
     def takes(self, message: Any) -> bool:
-        """Apply the message if it is an invalidation."""
+        """Return whether the message is an invalidation. If so, drop the replies for its keys, or all replies."""
         if not isinstance(message, list):
             return False
         names = message[1]

@@ -139,7 +139,7 @@ class Trees(RedisLoad):
         expect((cursor, sorted(missed)), ("0", []), "the last cursor of ZSCAN, and the members that it has missed")
 
     async def _cut(self) -> None:
-        """Split the table at one of its rows, which is usually a page."""
+        """Split the database's table at a random row, usually a page of a tree. A run does so at most three times."""
         client, table = self.driver.client, table_name(self.database)
         keys = [key async for key, _ in client.scan(table=table)]
         if keys and self.counts["cuts"] < _CUTS_MAX:

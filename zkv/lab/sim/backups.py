@@ -165,9 +165,9 @@ class BackupLoad:
         return checked_segment(self.files.reading, points[-1])[0] if points else None
 
     def _until_killed(self, steps: Steps[Point]) -> Steps[Point]:
-        """Run the steps of a backup writer, and kill it at a random step.
+        """Run a backup writer's steps and return its point, unless a random kill stops it and raises Unavailable.
 
-        Its snapshots are then closed, because the connection of a killed writer would no longer renew them.
+        After a kill its snapshots are closed, because the connection of a killed writer would no longer renew them.
         """
         answer: Any = None
         snapshots: list[int] = []
@@ -196,7 +196,10 @@ class BackupLoad:
             raise InvariantViolation(f"the point {point.name.file} lacks the writes of {lost or markers - one}")
 
     def compare_last(self) -> Steps[str]:
-        """Take a point between two equal snapshots. Return how it differs from them, or "" if it is equal."""
+        """Take a point between two equal snapshots, and return how it differs from them, or "" if it is equal.
+
+        If no such point can be taken in 20 tries, the result says why.
+        """
         detail = "the rows keep changing"
         for _ in range(_FINAL_TRIES):
             try:

@@ -106,7 +106,7 @@ class _MoveHistory:
     back: int = 0
 
     def note(self, move: ReplicaMove, now_ms: int, cooling_ms: int) -> None:
-        """Record the start of a move."""
+        """Record the start of a move. Count it in `hot` if it is within the cooldown, and in `back` if it returns."""
         self.hot += now_ms - self.moved_ms.get(move.shard, -cooling_ms) < cooling_ms
         self.back += move.target in self.left.get(move.shard, ())
         self.moved_ms[move.shard] = now_ms
@@ -149,7 +149,7 @@ class BalanceSimulation:
         self.ask(self._loads)
 
     def step(self) -> None:
-        """Simulate a round: finish moves, report the shards' load, and let the balancer decide."""
+        """Simulate 10 seconds: finish due moves, report the load, and start the moves that the balancer decides."""
         self.now_ms += ROUND_MS
         self._finish()
         noise = self.day.noise
@@ -247,7 +247,7 @@ def _hour(world: BalanceSimulation, hour: int, load: str) -> HourStats:
 
 
 def outcome(world: BalanceSimulation, statistics: tuple[HourStats, ...]) -> Outcome:
-    """The result of a finished scenario."""
+    """Return the totals of a finished scenario, from its hourly statistics and the simulation's final state."""
     day = world.day
     rest_ms = int((day.still + day.moving) * _HOUR_MS)
     return Outcome(

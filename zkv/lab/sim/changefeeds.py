@@ -52,7 +52,7 @@ class Consumer:
         self._period += 1
 
     def read_rest(self, client: SimClient) -> None:
-        """Continue to read with another client until no change is left."""
+        """Stop the regular reads, and start to read the rest with `client`. `is_complete` shows the end."""
         self.stop()
         self.is_complete = False
         self._client, self._feed = client, self._continued(self._cursor)

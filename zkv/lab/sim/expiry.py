@@ -62,7 +62,10 @@ class ExpiryLoad:
         self.schedule = Schedule(world, self._rng, _PAUSE_US, self._next)
 
     def await_expiry(self, client: SimClient) -> None:
-        """After the last fault, use `client` to wait until each row has expired."""
+        """Start a script on `client` for each written row, which waits until the row has expired.
+
+        It returns at once; `running` counts the scripts that still wait.
+        """
         self._client = client
         for (table, key), row in self.rows.items():
             self._begin(self._await_end(table, key, row))
@@ -101,7 +104,10 @@ class ExpiryLoad:
         return 0 if self._clock_rate_max is None else int(ttl_ms / self._clock_rate_max)
 
     def _use_lock(self) -> Script:
-        """Take a lock with the requests of `client.lock`, or wait until it is free."""
+        """Take a lock with the requests of `client.lock`, write under it, and perhaps renew and release it.
+
+        If another client has the lock, only wait until its row changes.
+        """
         rng, table, ttl_ms = self._rng, self._rng.choice(_TABLES), self._rng.choice(_TTLS_MS)
         began_ns = self._client.moment_ns()
         token = yield self._step(op.put(_LOCK, self._client.name, table=table, if_absent=True, ttl_s=ttl_ms / 1_000))
@@ -134,7 +140,7 @@ class ExpiryLoad:
             hold.lost_ns = self._client.moment_ns()
 
     def _confirm(self, hold: Hold, request: object) -> Script:
-        """Renew or release the lock. Both succeed only if the client still has it."""
+        """Send a renewal or release of the lock, and note in `hold` that the lock was still held, or was lost."""
         asked_ns = self._client.moment_ns()
         result = yield self._step(request)
         if isinstance(result, ConditionFailed):
@@ -211,7 +217,7 @@ class ExpiryLoad:
         row.reads.append(RowRead(asked_ns, self._client.moment_ns(), is_found))
 
     def _wait(self, table: str, key: bytes, version: int, row: ExpiringRow) -> Script:
-        """Wait for a change. The only change of the row is its expiry."""
+        """Wait for a change of the row, which can only be its expiry, and record that as a read without a row."""
         asked_ns, request = self._client.moment_ns(), wait_for_row(table, key, version)
         has_changed = yield (request, _ENDLESS_MS) if self._rng.random() < _ENDLESS else self._step(request)
         if has_changed is True:

@@ -162,7 +162,11 @@ class LargeValueLoad:
 def check_large_values(
     world: World, loads: Sequence[LargeValueLoad], nodes: Sequence[SimNode], wait_us: int
 ) -> list[str]:
-    """Return the violations in the values that clients have read, and in the pieces that the nodes still store."""
+    """Wait until the requests have ended and unused pieces are deleted, and return the violations.
+
+    It checks the values that clients have read, and the pieces that the nodes store. A wait longer than `wait_us` is a
+    violation too.
+    """
     if not world.run(world.now_us + wait_us, lambda: not any(load.running for load in loads)):
         return ["requests for large values have not ended"]
     if not world.run(world.now_us + wait_us, lambda: not any(machine.uploads.unnamed for machine in _machines(nodes))):

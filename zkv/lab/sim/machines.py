@@ -35,12 +35,12 @@ class SharedMachines:
         self._used: dict[str, tuple[float, int, float]] = {}  # at the last reading: time, requests, CPU seconds
 
     def add(self, node: SimNode) -> None:
-        """Put the node on a machine."""
+        """Put the node on a random one of the machines, and let it read that machine's simulated CPU times."""
         self._machine_of[node.name] = int(self._rng.random() < self._second_share)
         node.cpu_times = lambda: self._times(node)
 
     def machine_of(self, name: str) -> int | None:
-        """Return the machine of a node."""
+        """Return the number of the node's machine, 0 or 1, or None for a node that was not added."""
         return self._machine_of.get(name)
 
     def _times(self, node: SimNode) -> CpuTimes:

@@ -52,7 +52,7 @@ class MixedTransactions:
         self.schedule = Schedule(world, self._rng, pause_us, self._next)
 
     def read_all(self) -> None:
-        """Read all rows in one transaction, after the last fault."""
+        """Start a transaction that reads all registers and ranges, for the final check. It does not wait for it."""
         self._begin(REGISTERS, RANGES, None, _FINAL_MS)
 
     def _next(self) -> None:

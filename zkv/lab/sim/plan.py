@@ -39,7 +39,10 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_default
 
 
 def for_caches(plan: Plan) -> Plan:
-    """Return the plan for `zkv sim --cache`. Its runs are short, so that a search covers many seeds."""
+    """Return a copy of the plan for `zkv sim --cache`: with read caches, at most 3 clients and 3 s a burst.
+
+    Its runs are short, so that a search covers many seeds.
+    """
     return msgspec.structs.replace(
         plan, cache=True, burst_ms=min(plan.burst_ms, _CACHE_BURST_MS), clients=min(plan.clients, 3)
     )

@@ -139,7 +139,7 @@ class QueueLoad:
             yield from job.release() if ending == "release" else job.fail("given")
 
     def claimed(self, queue: WorkQueue[str], job: HeldJob) -> tuple[str, Attempt]:
-        """Record a claim. Returns the name of the job, and the attempt."""
+        """Record a claim, and return the job's name and the attempt. Too many attempts raise InvariantViolation."""
         name, attempt = queue.value_of(job), Attempt(job.token, self._client.moment_ns(), self._exclusive_ns(job))
         if job.record.attempts > _ATTEMPTS_MAX:
             raise InvariantViolation(f"job {name} has attempt {job.record.attempts}")

@@ -56,7 +56,7 @@ class CacheLoad:
         self.schedule = Schedule(world, rng, _PAUSE_US, self._next)
 
     def begin_check(self, client: SimClient) -> None:
-        """Check the table with another client, after the last fault."""
+        """Start the final check of the table's size and refusals on `client`. `running` is 0 once it has ended."""
         self._client = client
         self._begin(self._check())
 
@@ -124,7 +124,10 @@ class CacheLoad:
         yield from self._check_refusal(next(iter(sizes)))
 
     def _settle(self, least: int) -> Generator[object, object, dict[bytes, int]]:
-        """Wait until the table is within its quota, and the coordinator has its exact size."""
+        """Wait until the table has between `least` bytes and its quota, and the coordinator knows its exact size.
+
+        Return the size of each row, by key.
+        """
         while True:
             sizes, answer = (yield from self._sizes()), (yield admin.quotas())
             if sizes is not None and isinstance(answer, QuotaAnswer):

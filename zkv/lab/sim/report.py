@@ -37,7 +37,7 @@ class Report:
     coverage: dict[str, dict[str, int]] = field(default_factory=dict)
 
     def fail(self, why: str) -> None:
-        """Add a failure."""
+        """Record this reason for a failure, and set the result to "failed"."""
         self.result = "failed"
         self.failures.append(why)
 

@@ -138,7 +138,10 @@ class Run:
         return node
 
     def _create_table(self, rng: Random) -> str:
-        """Create a table during faults. Clients use it at once, whether or not it exists yet."""
+        """Ask for a new table during faults, and return its name, or "" if the run has enough tables.
+
+        Clients use it at once, whether or not it exists yet.
+        """
         if len(self._tables) >= TABLES_MAX:
             return ""
         name = f"young{len(self._tables)}"
@@ -169,7 +172,10 @@ class Run:
             self.gateways.prepare()
 
     def go(self) -> None:
-        """Do the whole run. Raises InvariantViolation, or any error of the simulated processes."""
+        """Start the cluster, run the bursts of load and faults, and check the recovery and the history.
+
+        Failures go to the report. Raises InvariantViolation, or any error of the simulated processes.
+        """
         self.start()
         for number in range(self._plan.bursts):
             if number:
@@ -190,7 +196,7 @@ class Run:
                 self.gateways.end()
 
     def _burst(self) -> None:
-        """Run load and faults."""
+        """Run the loads and the faults for the plan's `burst_ms`. Then stop both, and repair the cluster."""
         until_us = self.world.now_us + self._plan.burst_ms * MS
         for load in self.loads:
             load.start()
@@ -284,7 +290,11 @@ class Run:
         self.world.log("the tables are ready")
 
     def _check_recovery(self) -> None:
-        """Check recovery: every request ends, every shard has a leader, and all replicas are equal."""
+        """Wait for the recovery: every request ends, every shard has a leader, and all replicas are equal.
+
+        If the cluster recovers in time, run the availability tests, the final reads, and the checks of the loads and
+        backups. All failures go to the report.
+        """
         began_us = self.world.now_us
         if self._plan.elastic:  # a node that joined last gets its fair share of replicas only after a stable period
             self.world.run(began_us + STABLE_MS * MS + SECOND)
@@ -319,7 +329,10 @@ class Run:
         return draw_tests(self.world.rng, self._plan.without, self._plan.trials) if is_tested else []
 
     def _test_availability(self, scenario: AvailabilityScenario, rng: Random) -> None:
-        """Stall disks or stop nodes once more. Without other faults, it is known which requests must succeed."""
+        """Let the cluster settle, run one availability test, report its failures, and wait for the recovery.
+
+        The test stalls disks or stops nodes. Without other faults, it is known which requests must succeed.
+        """
         self.world.run(self.world.now_us + STABLE_US)
         test = AvailabilityTest(self.cluster, self._testbed.admin_client(), rng, self._testbed.all_led)
         for failure in scenario(test, self._tables):

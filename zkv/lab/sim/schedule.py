@@ -17,7 +17,7 @@ class Schedule:
         self._period = 0  # counts starts and stops, so that calls scheduled in an earlier period are skipped
 
     def start(self) -> None:
-        """Call the action after each pause."""
+        """Begin to call the action after random pauses, until `stop`. This replaces the calls of an earlier start."""
         self._period += 1
         self._later()
 

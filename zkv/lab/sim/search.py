@@ -13,7 +13,10 @@ from zkv.lab.sim.run import simulate
 
 
 def search(first: int, runs: int, plan: Plan, jobs: int) -> Iterator[Report]:
-    """Yield the reports of the seeds first, first + 1, ... in order. Closing the generator stops the search."""
+    """Simulate `runs` seeds from `first` on, in `jobs` processes, and yield their reports in order.
+
+    Closing the generator stops the search.
+    """
     seeds = iter(range(first, first + runs))
     if jobs == 1:
         # no generator expression: compiled, it would run all seeds before it yields the first report

@@ -66,7 +66,7 @@ class Testbed:
             node.on_lifecycle_change(client.wake)
 
     def add_node(self) -> SimNode:
-        """Add a node, without starting it."""
+        """Add a node to the cluster, register it with the checkers, and return it without starting it."""
         node = self.cluster.add_node()
         self._register(node)
         return node
@@ -74,7 +74,10 @@ class Testbed:
     def new_client(
         self, name: str, addresses: tuple[str, ...], *, direct: bool, has_cache: bool, user: Credentials | None = None
     ) -> SimClient:
-        """Start a process with a client that knows these addresses."""
+        """Start and return a client process that knows these addresses at first.
+
+        With `has_cache`, it gets a read cache if the run has caches. The caller decides whether to add it to `clients`.
+        """
         self.cluster.clients.append(name)
         client = SimClient(
             self.world,
@@ -102,7 +105,7 @@ class Testbed:
         return self._processes[name]
 
     def usable_clients(self) -> list[SimClient]:
-        """Return the clients that know a remaining server. A client may know only one node, which is now removed."""
+        """Return the clients that were given the address of a server that is not removed, or all if none was."""
         gone = {node.address for node in self.cluster.removed_nodes}
         return [client for client in self.clients if set(client.router.endpoints.seed_addresses) - gone] or self.clients
 
@@ -115,7 +118,10 @@ class Testbed:
         self.admin_client().send_admin(request, _ORDER_MS, lambda result: None)
 
     def all_led(self) -> bool:
-        """Whether every shard has a leader that holds its lease or is hibernating."""
+        """Whether every shard has a leader that holds its lease or is hibernating. False if the map has no shards.
+
+        Shards that are being dropped, or can never be created, do not count.
+        """
         led = {
             hosted.shard
             for node in self.cluster.nodes
@@ -128,7 +134,10 @@ class Testbed:
         return bool(serving) and led >= serving - self.cluster.uncreatable_shards()
 
     def has_recovered(self) -> bool:
-        """Whether `recovery_errors` is empty. It makes the cheap checks first."""
+        """Whether all requests have ended, all shards have leaders, and all replicas and maps agree.
+
+        It equals `not recovery_errors()`, but makes the cheap checks first.
+        """
         if any(client.pending_calls for client in self.clients) or not self.all_led():
             return False
         if coordinator_group_errors(self.cluster) or self._map_differences() or replica_errors(self.cluster.nodes):
@@ -136,7 +145,11 @@ class Testbed:
         return next(leaked_bytes(self.cluster.alive()), None) is None
 
     def recovery_errors(self) -> list[str]:
-        """Requests that have not ended, shards without a leader, and replicas or maps that differ."""
+        """Describe what has not recovered: open requests, shards without a leader, and replicas or maps that differ.
+
+        Faults of the coordinator group and leaked counts of pending bytes are included. The list is empty after a full
+        recovery.
+        """
         waiting = {client.name: client.pending_calls for client in self.clients if client.pending_calls}
         errors = [f"requests have not ended: {waiting}"] if waiting else []
         errors += [] if self.all_led() else ["not every shard has a leader"]

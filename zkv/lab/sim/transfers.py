@@ -68,7 +68,7 @@ class Transfers:
                 self._read(accounts, deadline_ms, self._abandon if is_abandoned else self._transfer)
 
     def audit(self, deadline_ms: int) -> None:
-        """Read all accounts in one transaction, and check their sum."""
+        """Start a transaction that reads all accounts. If it commits, their sum must be 0."""
 
         def validate(rows: dict[Account, Receipt[bytes | None]], deadline_ms: int) -> None:
             total = sum(_balance(row) for row in rows.values())
@@ -85,7 +85,7 @@ class Transfers:
         self._read(ACCOUNTS, deadline_ms, validate)
 
     def read_snapshot(self, deadline_ms: int) -> None:
-        """Read all accounts and markers in a consistent snapshot, and check them."""
+        """Start to read all accounts and markers in a consistent snapshot, which must show only whole transfers."""
         self._open += 1
         rows: dict[Account, bytes] = {}
 

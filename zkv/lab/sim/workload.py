@@ -185,7 +185,7 @@ class ClientWorkload:
             self._client.try_cache(call)
 
     def _record_versions(self) -> None:
-        """Record the versions that recent replies have shown."""
+        """Remember each key's version from the recent replies of all clients, for later conditional writes."""
         calls = self._recorder.calls
         for call in calls[self._recorded :]:
             if call.outcome is not None and call.outcome.version:
@@ -312,7 +312,7 @@ def write(rng: Random, table: str, key: bytes, *, value: str, version: int) -> R
 
 
 def final_reads(tables: Sequence[str]) -> list[RecordedCall]:
-    """Linearizable reads of every key of these tables."""
+    """Return a linearizable get for each register and counter of these tables, for the caller to submit."""
     return [
         recorded_call(table, key, Verb.GET, Args(), op.get(key, table=table))
         for table in tables

@@ -66,7 +66,11 @@ class BackgroundLoad:
             self.requests.append(RequestRecord(end - self._started, end - begin, succeeded))
 
     def _request(self, verb: str, key: bytes) -> bool:
-        """Send one request. Returns whether it succeeded."""
+        """Send one get, put or increment, and return whether it ended without an error.
+
+        A get with a wrong value is noted in `wrong`. Increments are counted in `increments`, or in `unknown` if their
+        effect is unknown.
+        """
         try:
             match verb:
                 case "get":

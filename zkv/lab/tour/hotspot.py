@@ -83,7 +83,7 @@ class LoadSample(NamedTuple):
 
 
 def load_sample(shard_map: ShardMap, keys: Iterable[bytes], seconds: float) -> LoadSample:
-    """Return the load on the nodes that are up, from the keys that were read within `seconds`."""
+    """Return the reads per second by leader node and shard, given the keys that were read within `seconds`."""
     shards = shard_map.shards_of(shard_map.tables_by_name[TABLE].table)
     loads: Loads = {node: {} for node, info in sorted(shard_map.nodes.items()) if info.accepts_replicas}
     counts = Counter(shard for _, shard in placement_stats.shards_of(shard_map, TABLE, keys))
@@ -119,7 +119,11 @@ class HotSpot:
             self._client.mput({key: self._rows[key] for key in keys[first : first + _BATCH]}, table=TABLE)
 
     def heat(self, load_client: zkv.Client) -> tuple[LoadSample, LoadSample]:
-        """Read the hot keys until the load is balanced. Returns the first and the last sample of the load."""
+        """Read the hot keys until splits have balanced the load, or `TIMEOUT_S` has passed.
+
+        It lowers the cluster's threshold for splits by load, fills in `spread`, and returns the first and the last
+        sample of the load.
+        """
         self._client.ask(admin.set_load_split(HOT_REQUESTS, HOT_S)).result()
         hot_keys = list(self._rows)[ROWS // 2 :][:HOT_KEYS]
         with HotKeyLoad(load_client, TABLE, self._rows, hot_keys) as load:
@@ -166,7 +170,7 @@ class HotSpot:
         return load_sample(shard_map, load.answered(now - _WINDOW_S), _WINDOW_S)
 
     def _is_balanced(self, sample: LoadSample) -> bool:
-        """Whether no node has much more load than the mean, and no operator is running."""
+        """Whether the load is high, no node has much more than the mean, and the coordinator runs no operator."""
         try:
             has_operators = placement_stats.operators(self._client) > 0
         except ZkvError:

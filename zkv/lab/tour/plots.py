@@ -159,7 +159,7 @@ def _side_by_side(titles: Sequence[str], unit: str, highest: float, height: int)
 
 
 def _draw_scale(picture: Picture, panel: _Panel, unit: str) -> None:
-    """Draw the grid, and with a unit its labels."""
+    """Draw the panel's horizontal grid lines. If `unit` is not empty, also draw it and the value of each line."""
     for tick in _ticks(panel.maximum):
         picture.line([(panel.left, panel.y(tick)), (panel.left + panel.width, panel.y(tick))], _GRID if tick else INK)
         picture.text(panel.left - 6, panel.y(tick), f"{tick:,.10g}" if unit else "", 12, "end")

@@ -66,7 +66,11 @@ class Findings(msgspec.Struct):
 
 
 def run_tour(rows: int, folder: Path, report: Report, advance: Advance) -> Findings:
-    """Run all steps with this number of rows. Plots go to `folder`. Raises ZkvError if a step fails."""
+    """Start a cluster of three nodes, run all steps of the tour with `rows` rows, and return the findings.
+
+    Plots go to `folder`. `report` receives the lines to print, and `advance` the progress of the first writes. Raises
+    ZkvError if a step fails.
+    """
     folder.mkdir(parents=True, exist_ok=True)
     report("start", "starting a coordinator and three nodes, each a process with its own data directory")
     with Cluster(3) as cluster, cluster.client() as client:
@@ -111,7 +115,10 @@ class _Tour:
             self._report("write", f"{keys[0].decode()} read through {name}: same value")
 
     def show_placement(self) -> None:
-        """Report the number of rows by leader and by shard. On a busy machine, the first elections end unevenly."""
+        """Report and plot the number of rows by leader and by shard.
+
+        It first waits a while for evenly spread leaders, because on a busy machine the first elections end unevenly.
+        """
         with suppress(Timeout):  # then the report shows the leaders as they are
             self._wait_until(placement_stats.has_even_leaders, "the leaders are spread", _LEADERS_WAIT_S)
         shard_map = self._map()

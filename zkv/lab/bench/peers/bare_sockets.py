@@ -32,7 +32,7 @@ def bare_servers() -> Iterator[str]:
 
 
 def connected(address: str) -> zmq.Socket[bytes]:
-    """A socket for requests to a server."""
+    """Open a DEALER socket, connect it to the server at `address`, and return it."""
     context: zmq.Context[zmq.Socket[bytes]] = zmq.Context.instance()
     socket = context.socket(zmq.DEALER)
     socket.setsockopt(zmq.LINGER, 0)

@@ -53,7 +53,7 @@ class Callers:
         self._workers: list[Worker] = []
 
     def measure(self, calls: Calls, address: str, seconds: float, table: str = "") -> float:
-        """Return the median latency of one caller in µs, or the calls per second of several."""
+        """Run the calls for `seconds`. Return the median latency in µs for one process, else the calls per second."""
         while len(self._workers) < calls.processes:
             self._workers.append(self._stack.enter_context(Worker(__name__)))
         workers = self._workers[: calls.processes]
@@ -114,7 +114,11 @@ def _keys_of(calls: Calls) -> list[bytes]:
 
 
 def _prepare(job: Job, connection: _Connection) -> list[tuple[Callable[[bytes], object], bytes]]:
-    """Write the missing keys, read all into the caches, and draw the calls."""
+    """Return the calls that this process repeats, as pairs of function and key.
+
+    For a load with reads, it first writes this process's share of the keys if they are missing, and reads them once to
+    fill the caches.
+    """
     operation, rng = job.calls.operation, Random(job.part)
     keys = _keys_of(job.calls)
     if operation is Operation.increment:

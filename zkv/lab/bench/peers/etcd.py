@@ -19,7 +19,7 @@ _FILL: Final = 100  # rows of one transaction; etcd allows 128 operations
 
 @contextmanager
 def etcd_nodes() -> Iterator[PeerStore]:
-    """Run three etcd nodes."""
+    """Run three etcd nodes on loopback during the block, and yield the store for measurements."""
     nodes = StoreProcesses("etcd", 6)
     try:
         clients, peers = nodes.ports[:3], nodes.ports[3:]
@@ -38,7 +38,10 @@ def etcd_nodes() -> Iterator[PeerStore]:
 
 
 async def load(addresses: list[str], plan: Plan) -> Outcome:
-    """Run a task for each slot. The slots are spread over one channel to each node."""
+    """Fill etcd with the plan's keys, run the workload in `plan.outstanding` tasks, and return the statistics.
+
+    The tasks are spread over the nodes, with one gRPC channel to each node.
+    """
     import grpc.aio  # an optional extra
 
     channels = [grpc.aio.insecure_channel(address) for address in addresses]

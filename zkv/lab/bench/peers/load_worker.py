@@ -12,7 +12,7 @@ from zkv.lab.bench.plan import Outcome
 
 
 def run(task: PeerTask) -> Outcome:
-    """Run the load of the task."""
+    """Run the task's load against etcd or Redis, as its `protocol` says, and return the statistics."""
     if task.protocol == "etcd":
         return asyncio.run(etcd.load(task.addresses, task.plan))
     return redis_cluster.load(task.addresses, task.plan)

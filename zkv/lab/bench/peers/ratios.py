@@ -47,7 +47,7 @@ class RowResult(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def alternating(sides: Mapping[str, Callable[[], Figure]], rounds: int) -> dict[str, list[Figure]]:
-    """Measure all sides in each round, every second round in reverse order."""
+    """Call each side's measurement once a round, and return the figures by side. Every second round is reversed."""
     figures: dict[str, list[Figure]] = {name: [] for name in sides}
     for number in range(rounds):
         for name in list(sides)[:: -1 if number % 2 else 1]:
@@ -56,7 +56,7 @@ def alternating(sides: Mapping[str, Callable[[], Figure]], rounds: int) -> dict[
 
 
 def result_of(name: str, build: Build, figures: Mapping[str, list[Figure]]) -> RowResult:
-    """Summarize the rounds of a row for one build."""
+    """Return the result of the row `name` for one build. `figures` has the value of each round, by side."""
     row = ROWS[name]
     own, other, floor = ([figure.value for figure in figures.get(side, [])] for side in (build, OTHER, FLOOR))
     ratios = [a / b if row.unit is Unit.rate else b / a for a, b in zip(own, other, strict=False)]
@@ -80,7 +80,10 @@ def result_of(name: str, build: Build, figures: Mapping[str, list[Figure]]) -> R
 def measure(
     names: Sequence[str], builds: Sequence[Build], *, rounds: int, seconds: float, warmup_s: float
 ) -> Iterator[RowResult]:
-    """Yield the results row by row. The first row with a new number of requests in flight warms each cluster up."""
+    """Start a cluster for each build, measure the named rows, and yield a result for each row and build.
+
+    A row with more requests in flight than the row before it first warms each cluster up, for at most `warmup_s`.
+    """
     with ExitStack() as stack:
         others = _Others(stack, seconds)
         clusters = {

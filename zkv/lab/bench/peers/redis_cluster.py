@@ -75,10 +75,10 @@ def _replicate(nodes: StoreProcesses, primary: int, replicas: list[int]) -> None
 
 
 def load(addresses: list[str], plan: Plan) -> Outcome:
-    """Divide the slots of the load among the primaries. Each one gets its share in pipelines, from a thread.
+    """Run the plan's workload against the Redis primaries at `addresses`, and return the statistics.
 
-    Each command counts with the latency of its pipeline. These plain clients are faster than the cluster client of
-    redis-py.
+    Each primary gets an equal share of the requests in flight, as pipelines from a thread of its own. Each command
+    counts with the latency of its pipeline. A client for each primary is faster than the cluster client of redis-py.
     """
     keys = _keys_by_primary(plan, len(addresses))
     shares = [(plan.outstanding + later) // len(addresses) for later in reversed(range(len(addresses)))]

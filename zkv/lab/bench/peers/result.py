@@ -33,12 +33,12 @@ class Store(Protocol):
         ...
 
     def measure(self, plan: Plan) -> PeerResult:
-        """Run one measurement."""
+        """Run the plan's load against this store once, and return its throughput, latencies and CPU use."""
         ...
 
 
 def median_of(results: list[PeerResult]) -> PeerResult:
-    """Return the result with the median throughput, with the rates of all."""
+    """Return a copy of the result with the median throughput, whose `rates` lists the throughputs of all results."""
     ordered = sorted(results, key=lambda result: result.ops_per_s)
     middle = ordered[len(ordered) // 2]
     return msgspec.structs.replace(middle, rates=[result.ops_per_s for result in ordered])

@@ -87,7 +87,7 @@ class Row:
 
     @property
     def in_flight(self) -> int:
-        """The number of requests in flight."""
+        """The number of requests that this row's load has in flight, in all its processes together."""
         return self.own.processes if isinstance(self.own, Calls) else OUTSTANDING if self.unit is Unit.rate else 1
 
     @property
@@ -118,7 +118,7 @@ class Row:
         return Calls(Via.bare, own.operation, own.processes)
 
     def target(self, build: Build) -> float:
-        """The target of the build, or 0."""
+        """Return the least speed ratio, or the longest wait, that this build should reach; 0 if it has no target."""
         return self.compiled if build is Build.compiled else self.interpreted
 
 

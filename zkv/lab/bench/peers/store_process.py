@@ -23,7 +23,7 @@ _POLL_S: Final = 0.05
 
 
 class PeerTask(msgspec.Struct, frozen=True, kw_only=True):
-    """The input of the load process. `addresses`: of the processes that take requests."""
+    """The input of a load process for etcd or Redis. `addresses` are those of the servers that take requests."""
 
     protocol: str
     addresses: list[str]
@@ -40,7 +40,7 @@ class StoreProcesses:
         self._started: list[subprocess.Popen[bytes]] = []
 
     def start(self, command: list[str]) -> None:
-        """Start a process."""
+        """Start a process with its output in a log file in `folder`. Does not wait until it is ready."""
         log = (self.folder / f"{len(self._started)}.log").open("wb")
         with log:
             self._started.append(subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log))

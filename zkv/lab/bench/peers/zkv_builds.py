@@ -66,13 +66,13 @@ def build_process(module: str, argument: object, *, interpreted: bool) -> Iterat
 
 @contextmanager
 def zkv_cluster(name: str, plan: Plan, *, interpreted: bool) -> Iterator[ZkvStore]:
-    """Run a cluster with the keys of the plan. `interpreted`: without compiled code."""
+    """Run a cluster with the plan's keys during the block. With `interpreted`, it uses no compiled code."""
     with build_process(__name__, plan, interpreted=interpreted) as process:
         yield ZkvStore(name, process)
 
 
 def measured(table: LoadedTable, plan: Plan) -> PeerResult:
-    """Run one measurement in this process."""
+    """Run the plan's load on the table, and return the result in the form that the other stores report."""
     result = table.measure(plan)
     return PeerResult(
         store="zkv",
@@ -90,7 +90,7 @@ def measured(table: LoadedTable, plan: Plan) -> PeerResult:
 
 
 def main(plan: Plan) -> None:
-    """Run a cluster until the end of stdin."""
+    """Start a cluster with the plan's keys. Then measure each plan that stdin sends, and print its result."""
     with Cluster() as cluster, loaded_table(cluster.address, plan) as table:
         answer("ready")
         for line in sys.stdin:

@@ -69,9 +69,9 @@ class _Side:
         return self._callers.measure(load, address, seconds, self._table.name)
 
     def _wait_after_kill(self) -> float:
-        """Kill a second gateway that has a key cached.
+        """Return how many milliseconds a write takes after the death of a gateway that had its key cached.
 
-        Return the milliseconds until the first one has written that key.
+        It starts a second gateway, lets it cache a new key, kills it, and writes the key through the first gateway.
         """
         import redis  # an optional extra
 

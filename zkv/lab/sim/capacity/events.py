@@ -76,7 +76,10 @@ class CapacitySimulation:
         return self._process.core.state
 
     def costs(self) -> Iterator[EventCost]:
-        """Run all events, with the garbage collector of a server. Raises InvariantViolation."""
+        """Run each event in turn, and yield the CPU time that it has cost. Raises InvariantViolation.
+
+        Meanwhile the garbage collector has the settings of a server.
+        """
         usual = gc.get_threshold()
         tune_gc()
         try:
@@ -113,7 +116,7 @@ class CapacitySimulation:
         )
 
     def _steady(self) -> None:
-        """Wait beyond the first decision of the balancer."""
+        """Run the idle cluster past the balancer's first decision, and until no move is in progress."""
         end_ms = self._process.clock_ms + FIRST_MS + EVERY_MS // 2
         self._run_until(lambda: self._process.clock_ms >= end_ms and not self.state.operators)
 

@@ -82,7 +82,10 @@ class ModelCluster:
                 self.elect(shard)
 
     def frames(self, now_ms: int) -> list[tuple[bytes, bytes]]:
-        """Return the sender and body of each frame that the nodes send now."""
+        """Return the sender and body of each frame from the live nodes that have news or a heartbeat due.
+
+        The next heartbeat of these nodes is scheduled.
+        """
         frames: list[tuple[bytes, bytes]] = []
         for name, node in self.nodes.items():
             has_news = node.is_registered and (node.changed or node.deleted)
@@ -92,7 +95,7 @@ class ModelCluster:
         return frames
 
     def receive(self, name: NodeId, message: Message) -> None:
-        """Handle a message of the coordinator."""
+        """Let the node `name` handle a message of the coordinator. An order, such as a split, takes effect at once."""
         node = self.nodes[name]
         match message:
             case m.HeartbeatAck():

@@ -44,7 +44,7 @@ class MemoryCoordinator:
         self.start()
 
     def start(self) -> None:
-        """Start from the disk. Like a newly elected leader, it has the map, and no connections or reports."""
+        """Create the coordinator anew from the stored log and rows: it has the map, but no connections or reports."""
         replay = Replay()
         for batch in self._log:
             replay.apply(msgspec.msgpack.decode(batch, type=LogBatch))
@@ -87,7 +87,7 @@ class MemoryCoordinator:
         return has_ended
 
     def receive(self) -> tuple[Iterator[tuple[bytes, IncomingMessage | PeerFrame | GroupMessage]], bool]:
-        """Take as many frames as the server takes from its socket in one turn."""
+        """Take and decode as many frames from `inbox` as a server takes in one turn. The flag is always False."""
         taken: list[tuple[bytes, bytes]] = []
         size = 0
         while self.inbox and len(taken) < DRAIN_MAX and size <= limits.DRAIN_BYTES_MAX:
@@ -100,14 +100,14 @@ class MemoryCoordinator:
         return self.clock_ms
 
     def reply(self, peer: bytes, message: Message) -> None:
-        """Encode a message to a node or client. Raises InvariantViolation if no frame can hold it."""
+        """Encode a message for `peer` into `outbox`. Raises InvariantViolation if it is too large for a frame."""
         body = codec.encode(message)
         if len(body) > limits.FRAME_BYTES_MAX:
             raise InvariantViolation(f"a {type(message).__name__} of {len(body)} bytes does not fit into a frame")
         self.outbox.append((peer, body))
 
     def broadcast(self, messages: Sequence[Message]) -> None:
-        """Encode the changes of the map. The modelled nodes keep no map."""
+        """Encode the map changes for their CPU cost, and drop them, because the modelled nodes keep no map."""
         for message in messages:
             codec.encode(message)
 

@@ -18,7 +18,10 @@ from zkv.lab.sim.processes.node import SimNode
 
 
 def unconverged(cluster: Cluster) -> list[str]:
-    """Describe each unfinished cluster change, each leftover replica or row, and each node that is not ready."""
+    """Describe each unfinished cluster change and each leftover replica or row; without any, each unready node.
+
+    An empty list means that the cluster has converged.
+    """
     state = cluster.coordinator.core.state
     errors = [f"operator {plan.id} of shard {plan.shard} is not complete" for plan in state.operators.values()]
     errors += [f"the split of shard {plan.shard} is not complete" for plan in state.splits.values()]

@@ -15,7 +15,7 @@ class IndexChecker:
         self._checked: dict[str, tuple[int, int]] = {}
 
     def check(self, name: str, driver: PlacementDriver) -> None:
-        """Check a coordinator after a turn."""
+        """Recompute a coordinator's indexes if its map has a new version. Raises InvariantViolation if they differ."""
         version = (driver.state.map.incarnation, driver.state.map.version)
         if version != self._checked.get(name):
             self._checked[name] = version

@@ -22,7 +22,10 @@ class AppliedOnce:
         self._results: dict[tuple[bytes, int], tuple[ShardId, Result]] = {}
 
     def check(self, name: str, hosted: LocalReplica[M], entry: Entry) -> None:
-        """Check an entry that a replica on node `name` has just applied. Raises InvariantViolation."""
+        """Raise InvariantViolation if an operation of this applied entry had another result before, in any shard.
+
+        Results that are seen for the first time are remembered. `name` is the node that has applied the entry.
+        """
         machine = hosted.machine
         if not isinstance(machine, ShardStateMachine) or entry.kind != EntryKind.BATCH:
             return

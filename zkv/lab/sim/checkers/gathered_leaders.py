@@ -31,9 +31,10 @@ class GatheringChecker:
         self._terms: dict[tuple[str, int, int], _Term] = {}
 
     def check(self, key: tuple[str, int, int], driver: PlacementDriver) -> None:
-        """Check a leading coordinator.
+        """Raise InvariantViolation if a leading coordinator's latest decisions break a rule of gathering.
 
-        `key` has its name, its number of starts and its term. Raises InvariantViolation.
+        Leaders must gather within one machine and stay for the hold time, and the balancer must not work against that.
+        `key` has the coordinator's name, its number of starts and its term.
         """
         term, homes = self._terms.get(key), driver.gathering.homes
         if term is None:

@@ -113,12 +113,12 @@ class RaftInvariants:
         self.gathering: GatheringChecker | None = None  # if nodes share machines
 
     def add(self, node: SimNode) -> None:
-        """Check this node from now on."""
+        """Register a node, so that the invariants are checked after each of its turns."""
         self._nodes[node.name] = node
         node.watch = partial(self.after_turn, node)
 
     def add_coordinator(self, coordinator: SimCoordinator) -> None:
-        """Check this coordinator from now on."""
+        """Register a coordinator, so that the invariants are checked after each of its turns and broadcasts."""
         self._nodes[coordinator.name] = coordinator
         coordinator.watch = partial(self.after_coordinator_turn, coordinator)
         coordinator.published = partial(self._published, coordinator)
@@ -133,12 +133,12 @@ class RaftInvariants:
         self.maps.published(coordinator.name, term, self._world.now_us, as_of_us)
 
     def after_turn(self, node: SimNode) -> None:
-        """Check a node after a turn."""
+        """Check the Raft invariants of a node's replicas, and its copy of the map. Raises InvariantViolation."""
         self._check_replicas(node, node.host)
         self.maps.follower((node.name, node.starts), node.node.follower.map)
 
     def after_coordinator_turn(self, coordinator: SimCoordinator) -> None:
-        """Check a coordinator after a turn."""
+        """Check a coordinator's replica, map, indexes and gathering of leaders. Raises InvariantViolation."""
         self._check_replicas(coordinator, coordinator.host)
         self.maps.coordinator(coordinator.name, coordinator.core.state.map)
         self._indexes.check(coordinator.name, coordinator.core.driver)
@@ -167,7 +167,7 @@ class RaftInvariants:
                 self._check_lease(process, hosted)
 
     def after_client_turn(self, client: SimClient) -> None:
-        """Check a client after a turn."""
+        """Raise InvariantViolation if the client's shard map has gone back or has missed a change."""
         self.maps.follower((client.name, client.starts), client.router.map_cache.map)
 
     def _check_replica(self, process: Server, hosted: LocalReplica[M], seen: _Seen) -> None:
@@ -224,7 +224,10 @@ class RaftInvariants:
             raise InvariantViolation(f"shard {hosted.shard}: {holds}, but later terms have committed: {later}")
 
     def _check_entries(self, process: Server, hosted: LocalReplica[M], group: _Group, first: int) -> None:
-        """Check log matching. By induction, it is enough to compare each entry's content and its predecessor's term."""
+        """Raise InvariantViolation if an entry after index `first` differs from its copy on another replica.
+
+        By induction, it is enough to compare each entry's content and its predecessor's term.
+        """
         replica = hosted.replica
         first = max(min(first, replica.last.index), replica.start.index)
         before = replica.term_at(first) or 0
@@ -359,7 +362,7 @@ class RaftInvariants:
                     raise InvariantViolation(f"{message}: it repeats epoch {members.version}, which was {epoch}")
 
     def _check_epoch(self, process: Server, hosted: LocalReplica[M], group: _Group) -> None:
-        """All replicas must agree on the members and the range of an epoch."""
+        """Raise InvariantViolation if other replicas had other members or another key range in the same epoch."""
         members, machine = hosted.replica.membership, hosted.machine
         known = group.epochs.get(members.version)
         if known is not None and known[1] is not members and known[1] != members:

@@ -27,7 +27,10 @@ class RemovalChecker:
         self._nodes = nodes
 
     def check(self, hosted: LocalReplica[M], before: Membership, after: Membership, entry: Entry) -> None:
-        """Check a membership change from `before` to `after` that the leader has applied with `entry`."""
+        """Raise InvariantViolation if the change removes a healthy voter while a remaining voter is not caught up.
+
+        The leader has applied the change from `before` to `after` with `entry`.
+        """
         removed = [voter for voter in before.voters if voter not in after.voters]
         if not removed or not self._is_healthy(hosted.shard, removed[0]):
             return

@@ -38,7 +38,11 @@ class MapChecker:
         self._epochs: dict[_ProcessStart, dict[ShardId, DescriptorEpoch]] = {}
 
     def coordinator(self, name: str, shard_map: ShardMap) -> None:
-        """Check a coordinator's map after a turn. At each version, all coordinators have the same map."""
+        """Record a coordinator's map if its version is new, and check it.
+
+        Raises InvariantViolation if a table's shards overlap or leave gaps, or another coordinator had a different map
+        at this version.
+        """
         version = (shard_map.incarnation, shard_map.version)
         if version == self._published.get(name, (0, 0)):
             return
@@ -65,7 +69,7 @@ class MapChecker:
         self._term_published_us.setdefault(term, now_us)
 
     def follower(self, name: _ProcessStart, shard_map: ShardMap | None) -> None:
-        """Check the map of a node or a client after a turn."""
+        """Raise InvariantViolation if a node's or client's map has gone back, or lacks a change of its version."""
         if shard_map is None:
             return
         version = (shard_map.incarnation, shard_map.version)

@@ -73,7 +73,7 @@ class Aiming:
         return not self._left and not self._is_busy()
 
     def start(self) -> None:
-        """Begin a burst."""
+        """Begin a burst of two or three shots, and schedule the first. A quiet plan gets no shots."""
         count = self._world.rng(f"shots after {self._drawn}").choice(_SHOTS)
         self._left = count if self._events and not self._plan.quiet else 0
         self._next()

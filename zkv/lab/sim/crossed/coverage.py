@@ -24,7 +24,7 @@ class Shard(NamedTuple):
     info: ShardDescriptor
 
     def has(self, place: Place) -> bool:
-        """Whether the place is in the shard's range."""
+        """Whether this shard owns the place's row. For a place without a key, whether it belongs to that table."""
         if place.table != self.table:
             return False
         return place.key is None or self.info.owns(partition_key(Partitioner(self.info.partitioner), place.key))
@@ -47,7 +47,7 @@ class Occurrence:
     uses: dict[str, None] = field(default_factory=dict)
 
     def meet(self, activity: Activity) -> None:
-        """Note the use if it works on one of the shards."""
+        """Add the activity's use to `uses` if it works on one of the shards of this event."""
         if activity.use not in self.uses and any(
             shard.has(place) for shard in self.shards for place in activity.places
         ):
@@ -64,7 +64,7 @@ class Coverage:
 
     @contextmanager
     def using(self, use: str, places: Sequence[Place]) -> Iterator[None]:
-        """Within the block, the use is in progress on these places."""
+        """Mark the use as in progress on these places during the block, so that events there count as hits."""
         activity = Activity(use, places)
         self.activities.append(activity)
         for occurrence in self._occurrences:
@@ -76,7 +76,10 @@ class Coverage:
 
     @contextmanager
     def occurring(self, event: str, shards: Sequence[Shard]) -> Iterator[Occurrence]:
-        """Within the block, the event is in progress on these shards."""
+        """Mark the event as in progress on these shards during the block, and yield its occurrence.
+
+        If the block sets `took_effect`, each use that worked on these shards meanwhile counts as one hit.
+        """
         occurrence = Occurrence(shards)
         self._occurrences.append(occurrence)
         for activity in self.activities:

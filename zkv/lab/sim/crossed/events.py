@@ -26,7 +26,7 @@ _LAST_EVICTIONS_S: Final = 0.2
 
 
 def split(scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
-    """Split the shard at a key of the load."""
+    """Split the shard at a key of the load, unless it has no such key or its table already has four shards."""
     keys = [key for key in scene.tables[shard.table].split_keys if shard.has(Place(shard.table, key))]
     if keys and len(scene.shards(Place(shard.table))) < _SHARDS_MAX:
         with scene.coverage.occurring(matrix.SPLIT, [shard]) as occurrence:
@@ -61,7 +61,7 @@ def move(scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
 
 
 def change_leader(scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
-    """Kill the leader, or transfer its leadership."""
+    """Transfer the shard's leadership to a follower, or, more often, kill its leader for a short outage."""
     leaders = _leaders(scene, shard)
     followers = [node for node in _voters(scene, shard) if node not in leaders]
     if followers and rng.random() < 0.3:
@@ -74,7 +74,7 @@ def change_leader(scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
 
 
 def lose_majority(scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
-    """Kill the leader of the shard, and so many followers that no majority is left."""
+    """Kill the shard's leader and so many followers that no majority is left, and restart them after a while."""
     voters, leaders = _voters(scene, shard), _leaders(scene, shard)
     followers = [node for node in voters if node not in leaders]
     victims = [*leaders, *rng.sample(followers, len(followers))][: (len(voters) + 1) // 2]
@@ -84,7 +84,7 @@ def lose_majority(scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
 
 
 def lose_all(scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
-    """Kill all nodes, and sometimes the coordinators."""
+    """Kill all nodes, and each coordinator with a probability of one half. Restart them after a while."""
     del shard
     scene.coverage.strike(matrix.TOTAL_OUTAGE, [own for name in scene.tables for own in scene.shards(Place(name))])
     coordinators = [process for process in scene.cluster.coordinators if process.alive and rng.random() < 0.5]
@@ -96,7 +96,7 @@ def lose_all(scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
 
 
 def fill_disks(scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
-    """Fill the disk of the leader, or those of all voters: to below the reserve, or completely."""
+    """Fill the disk of the leader, or those of all voters, for up to a second: past the reserve, or completely."""
     directories = [node.machine.data_dir for node in rng.choice([_leaders(scene, shard), _voters(scene, shard)])]
     with scene.coverage.occurring(matrix.FULL_DISK, [shard]) as occurrence:
         for directory in directories:

@@ -59,7 +59,10 @@ class Points:
             self._is_busy = False
 
     def read_last(self) -> Steps[State]:
-        """Read all tables, after a last point if the run has had one."""
+        """Return all rows from a snapshot, retrying until that works.
+
+        If the run has taken backup points, a last one is taken and compared first.
+        """
         while True:
             with suppress(*_EXPECTED):
                 return (yield from self._read())[1] if self._last is None else (yield from self._compare_next())

@@ -59,7 +59,10 @@ class CrossedRun:
         return node
 
     def go(self) -> None:
-        """Do the whole run. Raises InvariantViolation, or any error of the simulated processes."""
+        """Start the cluster and the load, fire the bursts of events, check the results, and wait for the recovery.
+
+        Failures go to the report. Raises InvariantViolation, or any error of the simulated processes.
+        """
         scene, testbed = self._scene, self._testbed
         self.world.log(f"seed {self.report.seed}: {', '.join(self._kinds())}")
         self._start_cluster()
@@ -107,7 +110,7 @@ class CrossedRun:
 
     @contextmanager
     def ending(self) -> Iterator[None]:
-        """End the load after the block."""
+        """Release what the load holds, such as its gateways, when the block ends, also after an error."""
         try:
             yield
         finally:

@@ -168,11 +168,14 @@ class Scene:
                 return
 
     def start(self, steps: Steps[object]) -> SimOperation:
-        """Start to run the steps with the admin client of the run."""
+        """Start to run the steps with the run's admin client, and return their operation without waiting for it."""
         return SimOperation(self.world, self.testbed.admin_client(), steps, lambda: _ADMIN_MS)
 
     def complete(self, what: str, steps: Steps[T]) -> T:
-        """Run the world until the steps have ended. Raises InvariantViolation."""
+        """Run the steps with the admin client, advance the simulation until they end, and return their result.
+
+        After a simulated minute, it raises an InvariantViolation that names `what`.
+        """
         operation = self.start(steps)
         self.wait(what, lambda: not operation.is_running)
         return cast(T, operation.result)
@@ -193,7 +196,7 @@ class Scene:
 
 
 def persist(new_request: Callable[[], Request[T]]) -> Steps[T]:
-    """Send a request again while its error is temporary."""
+    """Send a request from `new_request`, and return its result. After a temporary error, pause and send another."""
     while True:
         try:
             return cast(T, (yield new_request()))

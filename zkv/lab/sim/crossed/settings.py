@@ -24,7 +24,7 @@ _ROLE: Final = "writers"
 
 
 def draw_settings(world: World, plan: Plan) -> list[str]:
-    """Draw which of the settings LARGE_QUOTA and USERS a run has."""
+    """Return which of LARGE_QUOTA and USERS this run has: by chance with lone callers, or as the plan says."""
     drawn = [
         name for name in (LARGE_QUOTA, USERS) if name in plan.include or world.rng(name).random() < _SHARE * plan.lone
     ]
@@ -38,7 +38,7 @@ def create_user() -> Steps[None]:
 
 
 def set_large_quotas(scene: Scene) -> Steps[None]:
-    """Give each table a quota. It lasts until an event sets another one, or drops the table."""
+    """Give each table that allows quotas one of 1 GiB. It lasts until an event replaces it or drops the table."""
     for name, table in scene.tables.items():
         if matrix.QUOTA not in table.excluded:
             yield from persist(partial(admin.set_quota, [name], _QUOTA_BYTES, WhenFull.REFUSE))

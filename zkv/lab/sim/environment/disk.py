@@ -54,7 +54,7 @@ class SimulatedDisk(Disk):
     # Faults
 
     def cut_power_within(self, calls: int) -> None:
-        """Raise PowerLoss after this many more calls that change the disk."""
+        """Let this many more calls change the disk. Each later one raises PowerLoss, until the restart."""
         self._calls_left = calls
 
     def lose_power(self) -> None:

@@ -65,7 +65,10 @@ class Network:
         self._ends[name] = receive
 
     def send(self, source: str, target: str, arrival: ReceivedFrame, *, doubled: bool = True) -> None:
-        """Send one frame. With `doubled` False, the network never duplicates it, as for a request on one connection."""
+        """Schedule a frame's delivery. The link's cut or conditions may lose, hold, delay or duplicate it.
+
+        With `doubled` False, it is never duplicated, as for a request on one connection.
+        """
         self.sent += 1
         rng, weather = self._rng(source, target), self.weather
         cut = self._cuts.get((source, target))
@@ -80,7 +83,7 @@ class Network:
             self._deliver_later(source, target, arrival)
 
     def cut(self, links: Iterable[Link], how: Cut) -> None:
-        """Cut these links."""
+        """Cut these links until they are repaired. `how` says whether new frames are dropped, or held until then."""
         self._cuts.update(dict.fromkeys(links, how))
 
     def slow(self, source: str, target: str, extra_us: int) -> None:
@@ -93,7 +96,7 @@ class Network:
         self._held = [held for held in self._held if held[:2] != (source, target)]
 
     def repair(self, links: Iterable[Link]) -> None:
-        """Repair these links and deliver the frames that they held."""
+        """Undo the cuts of these links, and deliver the frames that they held. Extra delays stay."""
         repaired = set(links)
         for link in repaired:
             self._cuts.pop(link, None)
@@ -102,7 +105,7 @@ class Network:
         self._release(released)
 
     def repair_all(self) -> None:
-        """Repair all links and deliver the frames that they held."""
+        """Undo all cuts and extra delays, and deliver the frames that the cut links held."""
         self._cuts.clear()
         self._slow.clear()
         released, self._held = self._held, []

@@ -98,7 +98,7 @@ class SimulatedDataDir:
         self._segment_bytes = rng.choice([8_000, 40_000, 200_000])
 
     def open(self) -> tuple[Log, dict[ReplicaId, RecoveredReplica]]:
-        """Open the log and recover its content.
+        """Open the log, check its content against `expected_log`, and return it with the recovered replicas.
 
         Raises CorruptionError, DiskFull, or InvariantViolation if the content is wrong.
         """
@@ -116,19 +116,23 @@ class SimulatedDataDir:
         return engine, _copy(self.expected_log).replicas
 
     def keep(self, job: _Job) -> None:
-        """Record that the job is on disk."""
+        """Add a completed write to `expected_log`, which every later recovery must match. A checkpoint replaces it."""
         if job.kind is Kind.CHECKPOINT:
             self.expected_log = Replay()
         self.expected_log.apply(job.batch)
         self.deleted_replicas.update(item.replica for item in job.batch.items if item.deleted)
 
     def may_keep(self, job: _Job) -> None:
-        """Record that a crash interrupted this job."""
+        """Set `possible_log` for a write that a crash interrupted, so that recovery may find it or not."""
         self.possible_log = Replay() if job.kind is Kind.CHECKPOINT else _copy(self.expected_log)
         self.possible_log.apply(job.batch)
 
     def flip(self) -> str:
-        """Flip a bit of the log where recovery must detect it: not in an unconfirmed last record (rule 4)."""
+        """Flip a random bit of the log, mark the directory as damaged, and return a description.
+
+        If the drawn byte is in an unconfirmed last record, where recovery cannot detect damage (rule 4), nothing
+        changes and the result is "".
+        """
         paths = sorted(self.disk.files(_LOG, SUFFIX))
         path = self._rng.choice(paths)
         data = self.disk.read(path)
@@ -141,7 +145,7 @@ class SimulatedDataDir:
         return f"a bit of byte {offset} of {path.name} is flipped"
 
     def lose_rows(self) -> str:
-        """Delete the state engine's files, but not the log (rule 1)."""
+        """Empty the state engine but keep the log (rule 1). Mark the directory as damaged; return a description."""
         self.engine = MemoryEngine()
         self.was_damaged = True
         return "its state rows are lost"
@@ -159,7 +163,7 @@ def _used(data: bytes) -> int:
 
 
 def _unconfirmed(data: bytes) -> range:
-    """Position of the last record. Empty if that record is itself an empty one, which confirms those before it."""
+    """Return the byte range of a segment's last record, or an empty range if that record only confirms the others."""
     header = segment_format.decode_header(data)
     ends = [HEADER_BYTES]
     last = b""
@@ -247,7 +251,10 @@ class SimulatedStore:
         return not self._is_log_due()
 
     def write(self, effects: Effects, now_ms: int) -> None:
-        """Start to flush the turn's log batch, if it has one."""
+        """Start to flush the turn's log batch, if it has one.
+
+        A fast flush ends within this call. If a checkpoint is due, the batch waits for `run_background_work`.
+        """
         if effects.log is not None:
             assert not self._in_flight, "two batches are in flight"
             self._confirmed = False
@@ -275,7 +282,10 @@ class SimulatedStore:
         return finished
 
     def run_background_work(self, host: Owner, now_ms: int) -> None:
-        """Do the work between turns, as `zkv.server.store` does."""
+        """Do the work between turns: flush the engine, check the free space, and take checkpoints of the log.
+
+        It also starts a batch that has waited for a checkpoint, and retries one that found the disk full.
+        """
         self._background_work_ms = now_ms
         if self._host_flush_ended or self._host_wants_flush:
             self._flush_for(host)
@@ -346,7 +356,10 @@ class SimulatedStore:
         self.engine.crash(self._rng.randrange(0, self.engine.unflushed + 1))  # unflushed batches were in memory
 
     def stop(self) -> None:
-        """Stop cleanly: finish the writes in flight and flush the engine, unless a flush fails."""
+        """Stop cleanly: finish the log writes in flight, and flush the engine.
+
+        A full disk drops the remaining writes. A failed flush calls `failed`, and the engine is not flushed.
+        """
         self._closed = True
         for job in self._jobs:
             try:

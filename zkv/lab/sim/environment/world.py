@@ -54,9 +54,10 @@ class World:
         heappush(self._queue, (at_us, self._number, action))
 
     def run(self, until_us: int, done: Callable[[], bool] | None = None) -> bool:
-        """Run events until this time, or until `done` returns true. Returns whether it did.
+        """Run events until `until_us`, or until `done` is true. Return whether `done` is true; False without it.
 
-        `done` is called at most once in 50 ms of simulated time.
+        Between events, `done` is called at most once in 50 ms of simulated time. Unless it ends the run early, the time
+        advances to `until_us`.
         """
         queue = self._queue
         asked_us = self.now_us
@@ -72,7 +73,7 @@ class World:
         return done is not None and done()
 
     def trace(self, data: bytes) -> None:
-        """Add an event and its time to the hash."""
+        """Add these bytes and the current time to the run's hash, without writing a line to the trace."""
         self._hash.update(b"%d %b" % (self.now_us, data))
 
     def log(self, line: str) -> None:

@@ -56,7 +56,10 @@ class AvailabilityTest:
         self._waiting: dict[str, object] = {}  # requests that must succeed: "no answer", or their error
 
     def stalled_disks(self, tables: Sequence[str]) -> list[str]:
-        """Stall some disks, then repair everything. Returns the requests that failed although they could be served."""
+        """Stall some disks, send writes and reads, and then repair everything.
+
+        Return a description of each request that failed although the working disks could have served it.
+        """
         stopped = self._maybe_kill_node()
         stalled = self._stall_disks()
         names = ", ".join(process.name for process in stalled)
@@ -69,9 +72,10 @@ class AvailabilityTest:
         return [f"{what} failed while the disks of {names} were stalled: {why}" for what, why in self._waiting.items()]
 
     def last_node(self, tables: Sequence[str]) -> list[str]:
-        """Kill all nodes but one that the client knows, at once or one by one. Returns the stale reads that failed.
+        """Kill all nodes but one, send stale reads, and restart the nodes. Describe the reads that failed.
 
-        If that node's clock went back while a shard hibernated, the age of its rows is unknown. Then it need not reply.
+        Only reads of the survivor's own replicas must succeed. If its clock went back while a shard hibernated, the age
+        of its rows is unknown, and it need not reply.
         """
         running, given = self._cluster.alive(), self._client.router.endpoints.seed_addresses
         survivor = self._rng.choice([node for node in running if node.address in given] or running)
@@ -91,7 +95,10 @@ class AvailabilityTest:
         return [f"{what} failed while only {survivor.name} was up: {why}" for what, why in self._waiting.items()]
 
     def no_coordinator(self, tables: Sequence[str]) -> list[str]:
-        """Kill all coordinators, then a node. Returns the requests that failed although a majority of voters runs."""
+        """Kill all coordinators and one node, send writes and reads, and restart them all.
+
+        Return a description of each request that failed although a majority of its shard's voters ran.
+        """
         places = list(self._places(tables))
         coordinators = [process for process in self._cluster.coordinators if process.alive]
         for coordinator in coordinators:
@@ -110,12 +117,12 @@ class AvailabilityTest:
         return [f"{what} failed without {stopped.name} and coordinators: {why}" for what, why in self._waiting.items()]
 
     def _dispensable(self) -> list[SimNode]:
-        """The nodes that can fail. A client may know a single node, which must stay up."""
+        """Return the running nodes that a test may kill: all, unless one of them is the client's only address."""
         known = self._client.router.endpoints.seed_addresses
         return [node for node in self._cluster.alive() if known != (node.address,)]
 
     def _maybe_kill_node(self) -> SimNode | None:
-        """Sometimes kill a node, and wait until other nodes lead its shards."""
+        """In 40 % of the calls, kill a node, wait for new leaders, and return it. Otherwise return None."""
         if self._rng.random() < 0.6:
             return None
         stopped = self._rng.choice(self._dispensable())
@@ -133,7 +140,7 @@ class AvailabilityTest:
         return stalled
 
     def _restore(self, stalled: Iterable[SimNode | SimCoordinator], stopped: SimNode | None) -> None:
-        """Restart the processes with stalled disks."""
+        """Give the stalled disks their speed back and restart their processes. Also start `stopped`, if given."""
         for process in stalled:
             process.machine.speed.flush_us -= _STALL_US
             process.kill()
@@ -142,7 +149,11 @@ class AvailabilityTest:
             stopped.start()
 
     def _ask_to_write(self, tables: Sequence[str], healthy: Sequence[SimNode]) -> None:
-        """Write to every shard, so that each disk is used. Writes that need a stalled disk may wait."""
+        """Send writes to several shards of each table, and a map change.
+
+        A write must succeed only if the `healthy` nodes are a majority of its shard; the map change, only with at least
+        three coordinators.
+        """
         for table, key, info in self._places(tables):
             required = _has_majority(info, healthy)
             self._ask(f"a write of {key!r} in {table}", op.put(key, b"", table=table), required=required)

@@ -21,7 +21,10 @@ def kills_joining_node(rng: Random, without: tuple[str, ...]) -> bool:
 
 
 def kill_joining_node(cluster: Cluster, rng: Random, join: Callable[[], SimNode]) -> None:
-    """Kill one joining node as soon as all are in the map, if it has no data yet. Then add another node."""
+    """Wait until all nodes are in the map, kill one joining node without data for good, and add another by `join`.
+
+    If every joining node has data by then, nothing happens.
+    """
     world, joining = cluster.world, cluster.nodes[1:]
 
     def states() -> list[NodeState]:

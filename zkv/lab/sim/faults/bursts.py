@@ -13,7 +13,10 @@ _QUIET_FACTOR = 300  # factor on the time between faults in a quiet period: abou
 def alternate_bursts(
     world: World, injector: FaultInjector, loads: Sequence[ClientWorkload], every_us: int, until_us: int
 ) -> None:
-    """Alternate short bursts and quiet periods, starting within a burst. `every_us`: mean length of a quiet period."""
+    """Run the world until `until_us`, alternating short bursts of load and faults with quiet periods.
+
+    It begins within a burst. In a quiet period, whose mean length is `every_us`, the loads stop and faults are rare.
+    """
     rng = world.rng("squalls")
 
     def wait(mean_us: int) -> None:

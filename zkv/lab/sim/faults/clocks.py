@@ -20,7 +20,7 @@ class ClockFaults:
         self._jumped_us: dict[str, int] = {}
 
     def jump(self, rng: Random) -> str:
-        """Jump within the clock error that a lease tolerates, drift included. All invariants must hold."""
+        """Move a random server's clock by an amount that a lease tolerates. Return a description, or "" if skipped."""
         process = rng.choice(self._cluster.servers())
         max_ms = int(limits.LEASE_DRIFT_MS - 2 * self._swarm.drift * limits.ELECTION_MS_MIN) // 2
         by_ms = rng.randrange(-max_ms, max_ms + 1)

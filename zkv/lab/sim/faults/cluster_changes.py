@@ -73,7 +73,11 @@ Order = Callable[[object], None]
 
 
 def with_cluster_changes(rng: Callable[[str], Random], swarm: Swarm, without: tuple[str, ...]) -> Swarm:
-    """Add the cluster changes that the seed draws. "grow" is always among them, so that other changes are possible."""
+    """Return the swarm with the cluster changes that the seed draws, except for those in `without`.
+
+    "grow" is always drawn, so that other changes are possible. Some seeds lose their other timed faults, so that more
+    replicas move.
+    """
     kinds = tuple(kind for kind in CLUSTER_CHANGE_FAULTS if kind == "grow" or rng(f"swarm {kind}").random() < _SHARE)
     every_us = {kind: int(_EVERY_S.get(kind, _DEFAULT_EVERY_S) * SECOND) for kind in CLUSTER_CHANGE_FAULTS}
     kinds = tuple(kind for kind in kinds if kind not in without)
@@ -92,7 +96,10 @@ def with_cluster_changes(rng: Callable[[str], Random], swarm: Swarm, without: tu
 
 
 def draw_snapshot_limits(rng: Random, kinds: Collection[str]) -> dict[str, int]:
-    """Draw tiny chunks for snapshots, so that a crash can interrupt a snapshot although the shards are small."""
+    """Return tiny limits for snapshot chunks if `kinds` has kills during snapshots, otherwise no limits.
+
+    With them, a crash can interrupt a snapshot although the shards are small.
+    """
     return {name: rng.choice(values) for name, values in _CHUNKS.items()} if _KILL_IN_SNAPSHOT in kinds else {}
 
 
@@ -113,9 +120,9 @@ def draw_fast_balancing(rng: Random, without: tuple[str, ...]) -> bool:
 
 
 def draw_single_node_ms(rng: Random, without: tuple[str, ...]) -> int:
-    """Draw how long the cluster has a single node. Its default table then begins with one replica and grows later.
+    """Return how long the cluster begins with a single node: 5,000 ms for one seed in ten, otherwise 0.
 
-    A plan can leave this out as "a lonely start".
+    Its default table then begins with one replica and grows later. A plan can leave this out as "a lonely start".
     """
     return _SINGLE_NODE_MS if "a lonely start" not in without and rng.random() < _SINGLE_NODE else 0
 
@@ -180,7 +187,7 @@ class ClusterChangeFaults:
         self._order(change_settings(balance=True, moves_per_node=4, bytes_per_s=0))
 
     def _dispensable_node(self) -> SimNode | None:
-        """A node that the cluster can do without, even after all pending drains and removals."""
+        """Return a random serving node that is not leaving, or None if fewer than four such nodes exist."""
         serving = [node for node in self._cluster.serving() if node.name not in self._leaving]
         return self._rng.choice(serving) if len(serving) >= _NODES_MIN else None
 
@@ -215,7 +222,7 @@ class ClusterChangeFaults:
         return f"{node.name} by {replacement.name}"
 
     def _remove(self) -> str:
-        """Remove a node that is lost with its disk."""
+        """Kill a node for good and ask for its removal. Return its name, or "" if the cluster cannot spare one."""
         node = self._dispensable_node()
         if node is None or not self._cluster.can_lose_disk():
             return ""

@@ -49,7 +49,10 @@ _SPLIT_BYTES_MIN = 200  # minimum size for a split by size; the tables are small
 
 
 def with_conflicting_admin(rng: Callable[[str], Random], swarm: Swarm, without: tuple[str, ...]) -> Swarm:
-    """Add the conflicting commands that the seed draws."""
+    """Return the swarm with the conflicting admin commands that the seed draws, except for those in `without`.
+
+    Most seeds also lose their other timed faults apart from "grow", so that the sequences can complete.
+    """
     kinds = tuple(
         kind for kind in CONFLICTING_ADMIN_FAULTS if rng(f"swarm {kind}").random() < _SHARE and kind not in without
     )
@@ -91,7 +94,7 @@ class ConflictingAdminFaults:
         return self._actions[kind]()
 
     def restore(self) -> None:
-        """Undrain all nodes, which recovery needs. Repeated, because a coordinator may have to start first."""
+        """Schedule the undraining of all nodes, which recovery needs: three times, as a coordinator may be down."""
         world = self._cluster.world
         for delay_ms in (0, 2_000, 5_000):
             world.after(delay_ms * MS, self._undrain_all)

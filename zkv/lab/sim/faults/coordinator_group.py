@@ -63,9 +63,10 @@ class CoordinatorReplacement:
         self._later = later
 
     def replace(self, rng: Random) -> str:
-        """Add a coordinator. Later remove another one, if the new one has become a member.
+        """Add a coordinator, and later remove another if the new one has become a member. Return a description.
 
-        Nothing is done while the shard map is lost, because all coordinators must then start with the same members.
+        It does nothing and returns "" if there are already six coordinators, or while the shard map is lost, because
+        all coordinators must then start with the same members.
         """
         members = self._cluster.members()
         if len(self._cluster.coordinators) >= _COORDINATORS_MAX or not members or not self._cluster.has_map:

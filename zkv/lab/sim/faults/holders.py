@@ -35,7 +35,10 @@ _KEPT: Final = {
 
 
 def with_caches(rng: Callable[[str], Random], swarm: Swarm, plan: Plan) -> Swarm:
-    """Add the faults and limits of a seed with read caches. Gateways always have them."""
+    """Return the swarm with the faults and tiny limits for read caches, or unchanged if the run has no caches.
+
+    Gateways always have caches. With `plan.cache`, faults that would keep the caches empty are often left out.
+    """
     if READ_CACHE in plan.without or not (plan.cache or plan.gateways or READ_CACHE in swarm.kinds):
         return swarm
     possible = () if plan.gateways else (*HOLDER_FAULTS, *(RANGE_CHANGE_FAULTS if plan.cache else ()))
@@ -76,7 +79,7 @@ class HolderFaults:
             injector.add(kind, inject)
 
     def stop(self) -> None:
-        """Resume all holders."""
+        """Resume all paused clients, at the end of the faults."""
         for client in self._clients:
             client.resume()
 

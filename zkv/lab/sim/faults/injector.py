@@ -102,7 +102,7 @@ class FaultInjector:
         self._actions[kind] = lambda: inject(self._rng)
 
     def start(self) -> None:
-        """Start injecting faults."""
+        """Apply the swarm's network conditions and disk speed, and schedule the first fault of each kind."""
         self._period += 1
         self._cluster.network.weather = self._swarm.weather
         for node in self._cluster.nodes:
@@ -110,7 +110,7 @@ class FaultInjector:
         self.slow_down(1)
 
     def slow_down(self, times: int) -> None:
-        """Multiply the mean time between faults of each kind by `times`."""
+        """Set the mean time between faults to `times` that of the swarm, and schedule each kind's next fault anew."""
         self._every_us = {kind: every_us * times for kind, every_us in self._swarm.every_us.items()}
         for kind in self._swarm.kinds:
             if kind in self._actions:
@@ -368,7 +368,11 @@ class FaultInjector:
         return f"{'no' if folder.disk.full else 'little'} space {self.undo_later(3_000, repair)}"
 
     def _damage_disk(self) -> str:
-        """Damage the disk of a stopped node. Its next start must detect that, unless no data is missing."""
+        """Kill a node, flip a bit of its log or delete its rows, and restart it later. Return a description.
+
+        Its next start must detect the damage, unless no data is missing. If the cluster cannot lose a disk now, nothing
+        happens and the result is "".
+        """
         node = self._rng.choice(self._cluster.nodes)
         if not self._cluster.can_lose_disk():
             return ""

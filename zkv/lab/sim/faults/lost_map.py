@@ -38,7 +38,11 @@ class MapLoss:
         cluster.network.connect(_OPERATOR, lambda frame: None)
 
     def inject(self, rng: Random) -> str:
-        """Lose the map, unless it is lost already or a node is new. While it is lost, no node is added."""
+        """Kill all coordinators, empty their disks, and schedule their restarts. Return a description.
+
+        If the map is lost already or a node has not stored the cluster's id, nothing happens and the result is "".
+        While the map is lost, no node is added.
+        """
         cluster = self._cluster
         if not cluster.can_lose_map:
             return ""

@@ -140,7 +140,11 @@ class Swarm:
 
 
 def draw(rng: Callable[[str], Random], without: tuple[str, ...], include: tuple[str, ...] = ()) -> Swarm:
-    """Draw a swarm. `rng` returns the random generator for a purpose. `include`: kinds to add."""
+    """Draw a seed's kinds of fault, their pace, and its network, disk, timing and limits.
+
+    `rng` returns the random generator for a purpose. The kinds in `include` are added, and those in `without` are left
+    out.
+    """
     probability = rng("swarm").choice([0.2, 0.4, 0.7])
     kinds = tuple(
         kind
@@ -171,7 +175,10 @@ def draw(rng: Callable[[str], Random], without: tuple[str, ...], include: tuple[
 
 
 def draw_parts(rng: Callable[[str], Random], kinds: tuple[str, ...], sizes: tuple[int, ...]) -> dict[str, int]:
-    """Draw a limit with which even small transactions are sent to a shard in several parts."""
+    """If `kinds` has "parts", return one of `sizes` as the limit of operations per part; otherwise no limit.
+
+    With it, even small transactions are sent to a shard in several parts.
+    """
     return {"PART_OPERATIONS_MAX": rng("parts").choice(sizes)} if "parts" in kinds else {}
 
 
@@ -205,7 +212,7 @@ def _draw_weather(rng: Random, kinds: tuple[str, ...]) -> NetworkConditions:
 
 @contextmanager
 def small_limits(lower: Mapping[str, int]) -> Iterator[None]:
-    """Lower these limits within the block. A name without a module is one of `zkv.limits`."""
+    """Set these module constants during the block, and restore them. A name without a module is in `zkv.limits`."""
     previous = {name: getattr(*_place_of(name)) for name in lower}
     for name, value in lower.items():
         setattr(*_place_of(name), value)

@@ -207,7 +207,10 @@ class SimDriver:
         return self._moment_ns
 
     def connect(self, name: str, gateway: int, connection: asyncio.Protocol, latency_us: int = 0) -> None:
-        """Connect to the service with this name. Raises Unanswered."""
+        """Connect the protocol object to the service `name` of a gateway. Raises Unanswered if that does not serve.
+
+        With a `latency_us` of 0, the latency is random.
+        """
         latency_us = latency_us or self.rng.choice(_LATENCIES_US)
         self._gateways[gateway].accept(name, self._program.loop, connection, latency_us)
 

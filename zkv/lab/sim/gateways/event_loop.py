@@ -37,7 +37,7 @@ class SimulatedLoop:
         self.is_ended = False
 
     def run_ready(self) -> None:
-        """Run callbacks until none is ready. They take no simulated time."""
+        """Run callbacks until none is ready, in no simulated time. Raises InvariantViolation if they never end."""
         if not self._ready:
             return
         outer, before = asyncio._get_running_loop(), machine.replaced(self._machine)
@@ -56,7 +56,10 @@ class SimulatedLoop:
             machine.replaced(before)
 
     def end(self) -> None:
-        """Cancel everything now. Otherwise the garbage collector would run `finally` blocks, at any later time."""
+        """Cancel all tasks and futures now, and run their cleanup. The loop then sets no more timers.
+
+        Otherwise the garbage collector would run their `finally` blocks, at any later time.
+        """
         self.is_ended = True
         for _ in range(_ENDING_ROUNDS):
             self.forget_finished()

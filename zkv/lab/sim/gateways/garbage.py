@@ -15,7 +15,7 @@ _DOCUMENT_KINDS = (keys.DOCUMENT, keys.ENTRY, keys.UNIQUE_ENTRY, keys.PIECE)
 
 
 async def delete_keys(load: RedisLoad) -> None:
-    """Delete each key of Redis, or replace its value by a string, which leaves its pages to the sweeper."""
+    """Delete each key of all Redis databases, or replace it by a string, which leaves its pages to the sweeper."""
     tables = {info.name for info in (await load.driver.client.shard_map()).tables}
     for load.database in [number for number in range(SYSTEM_DATABASE) if table_name(number) in tables]:
         for key in await load.call("KEYS", "*"):

@@ -80,13 +80,13 @@ class Gateways:
         self._processes.complete(kinds.prepare(self._loads))
 
     def start(self) -> None:
-        """Start the loads."""
+        """Start the clients of the loads, after the last steps of the previous burst have ended."""
         self._wait_for_loads()
         self._stopping = asyncio.Event()
         self._running = self._processes.begin(kinds.run(self._loads, self._stopping))
 
     def stop(self) -> None:
-        """Stop the loads, and repair all gateways."""
+        """Tell the loads to stop, without waiting for them, and resume or restart each gateway that is impaired."""
         self._processes.program.loop.call_soon(self._stopping.set)
         for gateway in self._gateways:
             self._repair(gateway)

@@ -59,7 +59,10 @@ class GatewayProcesses:
         return self.wait_for(self.begin(coroutine))
 
     def wait_for(self, task: "asyncio.Task[T]") -> T:
-        """Run the world until the task has ended. Raises InvariantViolation."""
+        """Run the world until the task has ended, and return its result.
+
+        Raises InvariantViolation after 300 simulated seconds, or if the task has raised WrongReply or Refused.
+        """
         if not task.done() and not self._world.run(self._world.now_us + _STEP_US, task.done):
             raise InvariantViolation(f"the loads of the gateways have not ended within {_STEP_US // SECOND} s")
         try:

@@ -100,7 +100,11 @@ def draw_limits(rng: Random, share: float) -> dict[str, int]:
 def with_gateways(
     rng: Callable[[str], Random], swarm: Swarm, without: tuple[str, ...], include: tuple[str, ...]
 ) -> Swarm:
-    """Add two loads, faults of gateways, and their limits. Loads in `include` replace those that the seed draws."""
+    """Return the swarm for a run with gateways: it adds two loads, faults of gateways, and tiny limits.
+
+    Loads in `include` replace those that the seed draws. Clock jumps and the native client's loads are removed, and
+    half of the seeds also lose the faults of nodes and links.
+    """
     loads = [name for name in _CLIENT_LOADS if name in include] or rng("gateway loads").sample(_CLIENT_LOADS, 2)
     drawn = [kind for kind in (*GATEWAY_FAULTS, "resharding") if rng(f"swarm {kind}").random() < 0.6 or kind in include]
     calm = (*TIMED_FAULTS, "squeeze", "loss") if rng("calm cluster").random() < _CALM_SHARE else ()

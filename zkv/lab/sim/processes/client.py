@@ -44,7 +44,7 @@ class PagedScan:
         return self._page.next_request() if self._page is not None else None
 
     def add_page(self, page: ScanPage) -> None:
-        """Add a received page. The next one starts after its last row."""
+        """Advance the scan past a received page. The next page starts after its last row; no rows are kept."""
         assert self._page is not None
         self._page.add_page(page)
         if page.rows:
@@ -146,7 +146,7 @@ class SimClient(Process):
             self.deliver(arrival)
 
     def submit(self, call: RecordedCall, deadline_ms: int) -> None:
-        """Submit one operation and record its start."""
+        """Start an operation, or answer it from the cache, and record it. It times out `deadline_ms` from now."""
         if self.try_cache(call):
             return
         token = self._recorder.invoke(self.name, call.key, call.verb, call.args, self.moment_ns())
@@ -186,7 +186,10 @@ class SimClient(Process):
         self.send_admin(request, deadline_ms, on_result)
 
     def send_admin(self, request: object, deadline_ms: int, on_result: Callable[[object], None]) -> None:
-        """Submit a request that is not recorded here. `on_result` receives its result or ZkvError."""
+        """Start any request without recording it in the history. It times out `deadline_ms` from now.
+
+        `on_result` later receives its result or ZkvError. The read cache may answer a read.
+        """
         if (found := self._from_cache(request)) is not MISS:
             self.world.after(0, partial(on_result, found))
             return
@@ -252,7 +255,7 @@ class SimClient(Process):
         self.send_admin(request, deadline_ms, add_page)
 
     def turn(self) -> None:
-        """Connect, receive, tick, send, and return results."""
+        """Update the connections, handle the received frames and timers, send requests, and finish ended calls."""
         arrivals, now_ms, router = self.drain(), self.now_ms(), self.router
         self._connect(now_ms)
         shortcuts, ended = self._shortcuts, list[Finished]()
@@ -282,12 +285,12 @@ class SimClient(Process):
         return address in self._links
 
     def handle_idle_frames(self, arrivals: list[ReceivedFrame], now_ms: int) -> bool:
-        """Ignore broadcasts of the map version that the client has."""
+        """Whether all frames only announce the map version that the client has, so that they need no turn."""
         current = self.router.map_cache.map
         return all(arrival.channel == BROADCAST and known_version(arrival, current) for arrival in arrivals)
 
     def next_ms(self) -> int:
-        """Return the router's next deadline."""
+        """Return the earliest deadline of the router, the lanes and the shortcuts, on this process's clock."""
         return min(self._lanes.next_ms(), self._shortcuts.next_ms())
 
     def _connect(self, now_ms: int) -> None:
@@ -379,7 +382,7 @@ def check_copies(request: KeyRequest[object], receipt: Receipt[object]) -> None:
 
 
 def batch_outcome(verb: Verb, result: object) -> Outcome:
-    """Return the outcome of one operation of a batch, for the history."""
+    """Convert one key's result in a batch (a value, a found flag or a version) to an outcome for the history."""
     match verb:
         case Verb.GET:
             value = cast(bytes | None, result)
@@ -396,7 +399,7 @@ def target_of(address: str) -> str:
 
 
 def outcome_of(verb: Verb, receipt: Receipt[object]) -> Outcome:
-    """Return the outcome of an operation, for the history."""
+    """Convert a receipt to an outcome for the history: the version, and the value or found flag if it has one."""
     match verb:
         case Verb.GET:
             value = receipt.result

@@ -124,7 +124,7 @@ class Cluster:
             node.start()
 
     def clock(self, name: str) -> Clock:
-        """Create the clock of a process."""
+        """Create the clock of a process, with a random offset and a random rate within the run's drift."""
         rng = self.world.rng(f"clock {name}")
         rate = 1.0 + rng.uniform(-self._drift, self._drift)
         return Clock(self.world, offset_ms=rng.randrange(_OFFSET_MS), rate=rate)
@@ -143,11 +143,11 @@ class Cluster:
         return [*self.nodes, *self.coordinators]
 
     def names(self) -> list[str]:
-        """Return the names of all processes."""
+        """Return the names of all coordinators, nodes and clients, whether they run or not."""
         return [*self.coordinator_names(), *self.subscribers()]
 
     def subscribers(self) -> list[str]:
-        """Return the names of all subscribers of the broadcast."""
+        """Return the names of all nodes and clients, which receive the coordinators' broadcasts."""
         return [*(node.name for node in self.nodes), *self.clients]
 
     def is_client(self, name: str) -> bool:
@@ -173,14 +173,14 @@ class Cluster:
 
     @property
     def can_lose_map(self) -> bool:
-        """Whether every node has stored the id of the cluster.
+        """Whether a fault may destroy the shard map: it exists, and every node has stored the id of the cluster.
 
         Otherwise the coordinator could get registrations of new nodes only, and found another cluster.
         """
         return self.has_map and all(node.machine.data_dir.cluster for node in self.nodes)
 
     def remove_node(self, node: SimNode) -> None:
-        """Remove a node and its disk permanently. It must have ended."""
+        """Move an ended node to `removed_nodes`, so that it never starts again. The coordinator is not told."""
         assert not node.alive
         self.nodes.remove(node)
         self.removed_nodes.append(node)
@@ -202,7 +202,7 @@ class Cluster:
             process.start()
 
     def kill(self, process: Process, *, power: bool) -> None:
-        """Kill a node or coordinator."""
+        """Kill a node or coordinator. With `power`, its machine loses power, so unflushed log writes may be lost."""
         assert isinstance(process, SimNode | SimCoordinator)
         process.kill(power=power)
 

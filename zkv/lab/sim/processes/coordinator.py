@@ -66,7 +66,7 @@ class SimCoordinator(StatefulProcess):
         self._subscribers = subscribers
 
     def start(self) -> None:
-        """Start the coordinator from its data directory."""
+        """Build a new coordinator core from the data directory and run it. With a full disk, it stays down."""
         data_dir = self.machine.data_dir
         rng = self.world.rng(f"core {self.name} {self.starts}")
         try:
@@ -93,7 +93,10 @@ class SimCoordinator(StatefulProcess):
         self.core.driver.broadcast_version()
 
     def set_fast_balancing(self, *, on: bool) -> None:
-        """In runs with fast balancing, switch it on or off."""
+        """Switch the range balancer between a pass every 500 ms and its usual pace.
+
+        It does nothing if the run has no fast balancing, or the coordinator is down.
+        """
         if self.has_fast_balancing and self.alive:
             self.core.driver.replica_scheduler.range_balance.every_ms = _FAST_BALANCE_MS if on else EVERY_MS
 
@@ -127,7 +130,10 @@ class SimCoordinator(StatefulProcess):
             self.ended()
 
     def handle_idle_frames(self, arrivals: list[ReceivedFrame], now_ms: int) -> bool:
-        """Handle heartbeats without reports during a lease, and known messages of other coordinators."""
+        """Handle frames without a turn and return True if all are idle; otherwise change nothing and return False.
+
+        Idle frames are heartbeats without reports during a lease, and known messages of other coordinators.
+        """
         core = self.core
         messages = [codec.decode_to_coordinator(arrival.body) for arrival in arrivals]
         if not all(self._is_idle(message, now_ms) for message in messages):
@@ -153,7 +159,10 @@ class SimCoordinator(StatefulProcess):
         return core.leadership.has_lease and hosted is not None and hosted.replica.holds_lease_at(now_ms)
 
     def next_ms(self) -> int:
-        """Return the next deadline. A follower has only those of its replica, its peers and its disk."""
+        """Return the earliest deadline of the core and the disk, or the next check while the process stops.
+
+        Of a follower's core, only its replica and its peers count.
+        """
         if self._stopping_ms is not None:
             return self.clock.now_ms() + _STOPPING_MS
         core, hosted = self.core, self.core.hosted
@@ -170,7 +179,7 @@ class SimCoordinator(StatefulProcess):
     # For `run_turn` --------------------------------------------------------------------------------------------------
 
     def receive(self) -> tuple[Iterable[tuple[bytes, IncomingMessage | PeerFrame | GroupMessage]], bool]:
-        """Receive all frames. No subscriptions arrive: the subscribers are configured."""
+        """Take and decode all frames of the inbox. The flag for new subscribers is always False, as they are fixed."""
         return [(arrival.sender, codec.decode_to_coordinator(arrival.body)) for arrival in self.drain()], False
 
     def reply(self, peer: bytes, message: Message) -> None:
@@ -179,7 +188,10 @@ class SimCoordinator(StatefulProcess):
         self.network.send(self.name, target, ReceivedFrame(REPLIES, self.address.encode(), codec.encode(message)))
 
     def send_to_peers(self, messages: Mapping[PeerAddress, list[PeerMessage]], link: int) -> None:
-        """Send one frame to each coordinator. Raises InvariantViolation if a message had to wait for a flush."""
+        """Send each known coordinator its messages in one frame.
+
+        Raises InvariantViolation if a vote or acknowledgement among them is not on disk yet.
+        """
         for (name, incarnation), batch in messages.items():
             check_durable(batch, self.machine.data_dir)
             known = self.core.addresses().get(name)
@@ -210,7 +222,7 @@ class SimCoordinator(StatefulProcess):
             self.world.log(f"{self.name}: {event}")
 
     def run_background_work(self, now_ms: int) -> None:
-        """Let the simulated disk do its work."""
+        """Let the simulated store do its work between turns, such as engine flushes and log checkpoints."""
         self.store.run_background_work(self.core.host, now_ms)
 
 

@@ -11,7 +11,11 @@ from zkv.wire import codec
 def idle_frame(
     frame: ReceivedFrame, current: ShardMap | None
 ) -> PeerFrame | HeartbeatAck | MapVersion | CoordinatorAddresses | None:
-    """Return the message in the frame if it only shows that its sender is alive."""
+    """Return the frame's message if it has no news, or None if the node needs a turn for it.
+
+    No news is an empty frame of a peer, a coordinator's usual reply to a heartbeat, or a broadcast of the version that
+    the map `current` has.
+    """
     match frame.channel:
         case "router":
             message = codec.decode_to_node(frame.body)
@@ -26,7 +30,7 @@ def idle_frame(
 
 
 def known_version(frame: ReceivedFrame, current: ShardMap | None) -> MapVersion | CoordinatorAddresses | None:
-    """Return the broadcast if it only announces the map version and coordinators that `current` has."""
+    """Return the broadcast if it only announces the version and coordinators of the map `current`, else None."""
     broadcast = codec.decode_broadcast(frame.body)
     if (
         current is None

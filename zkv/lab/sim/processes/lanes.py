@@ -52,7 +52,7 @@ class SimLanes:
         return self._router.unfinished + len(self._calls) + len(self._finished)
 
     def submit(self, request: Request[object], token: object, deadline_ms: int, now_ms: int) -> None:
-        """Start a request on a shortcut or in the router."""
+        """Start a request: by chance on a free shortcut that accepts it, otherwise in the router."""
         is_possible = self._free and deadline_ms - now_ms <= limits.DEADLINE_MS_MAX
         if is_possible and isinstance(request, KeyRequest) and self._rng.random() < self._share:
             group = self._free[-1].begin(request, deadline_ms, now_ms)

@@ -93,7 +93,10 @@ class SimNode(StatefulProcess):
         self._has_more = False
 
     def start(self) -> None:
-        """Start from the data directory. A node that has refused its directory stays down until that is replaced."""
+        """Build a new node core from the data directory and run it.
+
+        The node stays down if its disk is full. If the directory is damaged, it stays down until that is replaced.
+        """
         if self.broken:
             return
         data_dir = self.machine.data_dir
@@ -146,7 +149,10 @@ class SimNode(StatefulProcess):
         self._refuse("a flush failed", permanent=True)
 
     def _refuse(self, reason: str, *, permanent: bool) -> None:
-        """Record that the process does not run with this data directory."""
+        """Log why the node does not start. With `permanent`, it never starts with this data directory again.
+
+        A permanent refusal of an undamaged directory raises InvariantViolation.
+        """
         data_dir = self.machine.data_dir
         self.world.log(f"{self.name}: does not start: {reason}")
         if permanent and not data_dir.was_damaged:
@@ -155,7 +161,7 @@ class SimNode(StatefulProcess):
             data_dir.start_error = reason
 
     def turn(self) -> None:
-        """Run the same turn as `server/node.py`. End the process after a clean stop."""
+        """Run the same turn as `server/node.py`, and let a twin repeat it. End the process after a clean stop."""
         stopping = self._stopping_ms is not None
         transferred = run_turn(self.node, self._io, self.shortcuts, stopping=stopping)
         if self._twin is not None:
@@ -172,7 +178,10 @@ class SimNode(StatefulProcess):
                 self.ended()
 
     def handle_idle_frames(self, arrivals: list[ReceivedFrame], now_ms: int) -> bool:
-        """Handle heartbeats of other nodes, heartbeat replies of the coordinator, and known map versions."""
+        """Handle frames without a turn and return True if all are idle; otherwise change nothing and return False.
+
+        Idle frames are heartbeats of other nodes, heartbeat replies of the coordinator, and known map versions.
+        """
         messages = [
             message for arrival in arrivals if (message := idle_frame(arrival, self.node.follower.map)) is not None
         ]
@@ -232,7 +241,7 @@ class SimNode(StatefulProcess):
                 yield message
 
     def has_more(self) -> bool:
-        """Whether the turn continues with what arrives next."""
+        """Whether the turn continues with the next frames, as `receive` has drawn. If so, the process is woken."""
         if not self._has_more:
             self._continuations = 0
             return False
@@ -250,7 +259,10 @@ class SimNode(StatefulProcess):
         self.network.send(self.name, client.decode(), answer, doubled=False)
 
     def send_to_peers(self, messages: Mapping[PeerAddress, list[PeerMessage]], link: int) -> None:
-        """Send one frame to each of these nodes. Raises InvariantViolation if a message had to wait for a flush."""
+        """Send each node its messages in one frame. Messages to nodes that are not in the map are dropped.
+
+        Raises InvariantViolation if a vote or acknowledgement among them is not on disk yet.
+        """
         shard_map = self.node.follower.map
         nodes = shard_map.nodes if shard_map is not None else {}
         for (node, incarnation), batch in messages.items():
@@ -299,7 +311,7 @@ class SimNode(StatefulProcess):
         """Nothing to do: latencies are not measured."""
 
     def run_background_work(self, now_ms: int) -> None:
-        """Let the simulated disk do its work."""
+        """Let the simulated store do its work between turns, such as engine flushes and log checkpoints."""
         self.store.run_background_work(self.node.host, now_ms)
 
     def disk_state(self, now_ms: int) -> tuple[bool, bool]:

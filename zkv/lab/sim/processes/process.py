@@ -73,7 +73,7 @@ class Process:
         raise NotImplementedError
 
     def drain(self) -> list[ReceivedFrame]:
-        """Receive all frames. If this step ran before a pause, only those that had arrived by then."""
+        """Take all frames from the inbox. If the turn did this before a pause, only those that had arrived by then."""
         pause = self._step()
         self.drained_us = self.world.now_us if pause is None else pause.at_us
         count = len(self._inbox) if pause is None else pause.arrived
@@ -81,7 +81,7 @@ class Process:
         return arrivals
 
     def now_ms(self) -> int:
-        """Read the process's clock. If this step ran before a pause, return the time at its start."""
+        """Read the process's clock for a turn. If the turn did this before a pause, return the time of that pause."""
         pause = self._step()
         if pause is not None:
             self.read_us = pause.at_us
@@ -91,14 +91,17 @@ class Process:
         return self.clock.now_ms()
 
     def _step(self) -> _Pause | None:
-        """Count one step of a turn. Returns the pause if this step ran before it."""
+        """Count a step of a turn (`drain` or `now_ms`). Return the pause if the step ran before it, else None."""
         if self._steps_before_pause == 0:
             return None
         self._steps_before_pause -= 1
         return self._pause
 
     def handle_idle_frames(self, arrivals: list[ReceivedFrame], now_ms: int) -> bool:
-        """Handle frames without new content outside of a turn. If there are others, return False and change nothing."""
+        """Handle frames without news outside of a turn, and return True.
+
+        If any frame needs a turn, change nothing and return False. This base class always does so.
+        """
         del arrivals, now_ms
         return False
 
@@ -111,7 +114,7 @@ class Process:
         self._lifecycle_listeners.append(wake)
 
     def deliver(self, arrival: ReceivedFrame) -> None:
-        """Put a frame into the inbox. It is lost if the process does not run."""
+        """Put a frame into the inbox and wake the process. The frame is lost if the process is down."""
         if self.alive:
             self._inbox.append(arrival)
             self._wake(0)
@@ -130,7 +133,10 @@ class Process:
             self.world.at(at_us, partial(self._due, self.starts, at_us))
 
     def pause(self) -> None:
-        """Simulate SIGSTOP: between two turns, or in a turn after its first or second step."""
+        """Simulate SIGSTOP: between two turns, or within one, after it has read its clock, its inbox or both.
+
+        It does nothing if the process is down or paused, or its clock has jumped since it last read it.
+        """
         if not self.alive or self.paused or self.clock.jumped:
             return  # undetectable, so excluded from the guarantees: a clock that goes back during a pause
         self._steps_before_pause = self._rng.randrange(3)
@@ -140,7 +146,7 @@ class Process:
         self._wake_us = -1
 
     def resume(self) -> None:
-        """Simulate SIGCONT."""
+        """Simulate SIGCONT: finish a turn that the pause interrupted, and go on. Does nothing unless paused."""
         if not self.paused:
             return
         self.paused = False
@@ -150,7 +156,7 @@ class Process:
         self.wake()
 
     def began(self) -> None:
-        """Mark the process as running."""
+        """Mark the process as running with an empty inbox, count the start, and wake it and its listeners."""
         self.alive = True
         self.paused = False
         self.starts += 1
@@ -163,7 +169,7 @@ class Process:
             wake()
 
     def ended(self) -> None:
-        """Mark the process as ended."""
+        """Mark the process as down, drop its inbox and its next turn, and tell the listeners."""
         self.alive = self.paused = False
         self._inbox.clear()
         self._pause, self._steps_before_pause = None, 0
@@ -234,7 +240,7 @@ class StatefulProcess(Process):
             self.wake()
 
     def lose_disk(self, empty: SimulatedDataDir) -> None:
-        """Replace the data directory by an empty one."""
+        """Give the ended process the data directory `empty`. The old one is kept in `lost_data_dirs`."""
         assert not self.alive
         self.machine.lost_data_dirs.append(self.machine.data_dir)
         self.machine.data_dir = empty
@@ -243,7 +249,7 @@ class StatefulProcess(Process):
 def open_store(
     process: Process, machine: HostMachine, rng: random.Random, failed: Callable[[], None]
 ) -> SimulatedStore:
-    """Open the data directory of the process."""
+    """Open the machine's data directory, and return a store for the process. `failed` is called if a flush fails."""
     return SimulatedStore(process.world, machine.data_dir, rng, machine.speed, wake=process.wake, failed=failed)
 
 

@@ -70,7 +70,7 @@ class Documents(Use, MongoLoad):
         await self._mirror.begin()
 
     def steps(self) -> Sequence[Step]:
-        """Return the step that each client of this use repeats."""
+        """Return the step of each of six clients, which write, audit, move, index, and change the mirror."""
         return [self._write, self._write, self._audit, self._move, self._index, self._change_mirrored]
 
     async def _change_mirrored(self) -> None:
@@ -206,7 +206,7 @@ class Documents(Use, MongoLoad):
             await self.command({"drop": names[0]} if len(names) == 1 else {"dropDatabase": 1})
 
     async def rename(self, shard: Shard, rng: Random) -> None:
-        """Replace one collection by another."""
+        """Rename a random collection over another, and record that. Raises Unanswered if the source is missing."""
         del shard
         source, target = rng.choice(_RENAMES)
         command = {"renameCollection": f"{DATABASE}.{source}", "to": f"{DATABASE}.{target}", "dropTarget": True}

@@ -53,7 +53,10 @@ def contradiction(operations: Iterable[Operation]) -> str:
 
 
 def _reachable(options: set[_Option], running: set[int], operations: Sequence[Operation]) -> set[_Option]:
-    """Return the given options, and all that follow from them when further running operations take effect."""
+    """Return the given options, and all that follow from them when further running operations take effect.
+
+    An option is a possible state of the model, with the running operations that have already taken effect in it.
+    """
     reached, waiting = set(options), list(options)
     while waiting:
         frozen, done = waiting.pop()

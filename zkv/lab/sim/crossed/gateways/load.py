@@ -89,9 +89,9 @@ class GatewayLoad:
         self._processes.program.loop.call_soon(self._stopping.set)
 
     def check(self) -> None:
-        """Wait for the clients, and check their histories.
+        """Wait for the clients, check their histories, and add each failure to the run's report.
 
-        One backup point is restored and read through the gateways.
+        If the run has taken backup points, a random one is restored and read through the gateways.
         """
         processes, scene = self._processes, self._scene
         assert self._running is not None, "the uses have begun"

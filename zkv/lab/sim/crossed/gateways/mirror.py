@@ -52,7 +52,7 @@ class Mirror:
         self._token = (await self._load.command(self._watch({})))["cursor"]["postBatchResumeToken"]
 
     async def step(self) -> None:
-        """Take one step: write to the collection, or apply some events of its stream to the copy."""
+        """Write to the collection, or apply some stream events to the copy. After a drop, begin a new collection."""
         if not self._is_followed:
             with self._unless_lost():
                 await self.begin()

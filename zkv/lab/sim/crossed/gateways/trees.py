@@ -110,7 +110,10 @@ class Trees(Use, RedisLoad):
         return key._replace(name=name, arguments=tuple(words))
 
     async def _send(self, family: Family, commands: Sequence[Command]) -> list[Any]:
-        """Send the commands as one operation, and record it. Raises Unanswered."""
+        """Send the commands as one operation, record it in the family's history, and return the replies.
+
+        It also updates the family's guess of its keys. Raises Unanswered; a read that fails is not recorded.
+        """
         places = [Place(table, metadata_key(key.encode())) for table, key in _addresses(commands)]
         operation = Operation(", ".join(map(str, commands)), _change(commands, None), self.scene.now_ns())
         is_read = all(command.name in READS for command in commands)

@@ -81,14 +81,14 @@ class Model:
         self._by_name: dict[bytes, Operation] = {}
 
     def add(self, kind: str, began_ns: int) -> Operation:
-        """Add an operation that has had no effect so far."""
+        """Create an operation named `kind` and a number, without effect so far. Record it and return it."""
         operation = Operation(f"{kind} {len(self.operations) + 1}", began_ns)
         self.operations.append(operation)
         self._by_name[operation.name.encode()] = operation
         return operation
 
     def writer_of(self, value: bytes) -> Operation | None:
-        """Return the operation that has written this value. The first bytes of the value are enough."""
+        """Return the operation whose name this value begins with, which is its writer, or None if there is none."""
         return self._by_name.get(value.partition(_NAME_END)[0])
 
     def rows(self) -> list[Key]:

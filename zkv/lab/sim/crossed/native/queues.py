@@ -136,7 +136,7 @@ class Queues:
         attempt.ack, self._waiting = "done", self._waiting - 1
 
     def empty(self) -> Steps[None]:
-        """Acknowledge the remaining jobs, with the operator's client."""
+        """Claim and acknowledge jobs with the admin client until the queue is empty. Temporary errors are retried."""
         queue = self._queue(self._scene.testbed.admin_client())
         while True:
             try:

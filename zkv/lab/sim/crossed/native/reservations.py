@@ -66,7 +66,7 @@ def fail_while_holding(worker: Worker) -> Steps[None]:
 
 
 def watch_waits(scene: Scene) -> None:
-    """Check after each turn of each node that no reservation, and no write that waits for one, lasts too long."""
+    """Add a check to each turn of each node: no reservation, and no write that waits for one, may last too long."""
     for node in scene.cluster.nodes:
         node.watch = partial(_check_waits, node, node.watch)
 
@@ -127,7 +127,10 @@ def _until_written(worker: Worker, rows: list[Key]) -> Steps[None]:
 
 
 def _transact(worker: Worker, rows: list[Key], written: list[Key], work_s: float, timeout_s: float) -> Steps[int]:
-    """Run a transaction and repeat it after conflicts, as `client.transact` does. Return the number of attempts."""
+    """Read `rows`, pause for `work_s` and write `written` in a transaction. Return the number of attempts.
+
+    It is repeated after conflicts, as `client.transact` does, and raises Conflict if `timeout_s` runs out.
+    """
     attempts = Attempts(timeout_s, lambda: worker.client.clock.now_ms() / 1_000, worker.rng.random)
     last, scans = TransactionBuffer(), worker.rng.random() < 0.2
     for count, pause_s in enumerate(attempts.pauses(), 1):

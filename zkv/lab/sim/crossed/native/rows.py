@@ -70,7 +70,7 @@ def write_with_ttl(worker: Worker) -> Steps[None]:
 
 
 def read_cached(worker: Worker) -> Steps[None]:
-    """Read a shared row again and again. The use is in progress from the first hit."""
+    """Read a shared row eight times with short pauses. Coverage counts the use from its first cache hit."""
     row, hits = worker.shared_row(), worker.client.cache_hits
     for _ in range(_CACHED_READS):
         yield from worker.read(row)

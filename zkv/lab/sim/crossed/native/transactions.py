@@ -50,7 +50,7 @@ def transact_in_parts(worker: Worker) -> Steps[None]:
 
 
 def commit(worker: Worker, operation: Operation) -> Steps[None]:
-    """Commit the writes of the operation, if its reads are unchanged."""
+    """Commit the operation's writes in one transaction that requires the versions it has read, and record that."""
     checks = [(table, CheckVersion(key, version_of(found))) for (table, key), found in operation.reads.items()]
     writes = [(table, _write_of(key, value)) for (table, key), value in operation.writes.items()]
     yield from worker.write(operation, commit_request(checks, writes), [*operation.reads, *operation.writes])

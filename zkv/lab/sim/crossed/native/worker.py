@@ -49,7 +49,7 @@ class Worker:
         return self._operation is not None and self._operation.is_running
 
     def start(self, one_round: Callable[["Worker"], Steps[None]]) -> None:
-        """Repeat the round. An error that no event explains ends the run."""
+        """Start to repeat `one_round` in the simulation. An error that no event explains ends the run."""
         steps = self._repeat(one_round)
         self._operation = SimOperation(self.scene.world, self.client, steps, lambda: self.rng.choice(_DEADLINES_MS))
 
@@ -83,7 +83,7 @@ class Worker:
         return is_temporary(error) or isinstance(error, Conflict | ConditionFailed | QuotaExceeded)
 
     def using(self, rows: Sequence[Key]) -> AbstractContextManager[None]:
-        """Within the block, the use is in progress on these rows."""
+        """Return a context manager that marks this worker's use as in progress on these rows, for coverage."""
         return self.scene.coverage.using(self._use, [Place(*row) for row in rows])
 
     def reached(self, moment: Moment, rows: Sequence[Key]) -> None:
@@ -129,14 +129,17 @@ class Worker:
         return result
 
     def read_value(self, row: Key) -> Steps[None]:
-        """Read a row without its TTL, as `get` does."""
+        """Read a row as `get` does, without its version and TTL, and record the result in the model."""
         operation = self.begin("get")
         with self.sending(operation):
             value = yield from result_of(op.get(row[1], table=row[0]))
         operation.reads[row] = None if value is None else Found(value, None)
 
     def read(self, row: Key) -> Steps[Found | None]:
-        """Read a row, from the client's cache if it has one."""
+        """Read a row with its version and TTL, and record that in the model. Return it, or None if it is absent.
+
+        The client's read cache may answer.
+        """
         operation = self.begin("get")
         with self.sending(operation):
             entry = yield from result_of(op.get_entry(row[1], table=row[0]))

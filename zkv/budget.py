@@ -42,7 +42,7 @@ class Charge:
         self.size = 0
 
     def set(self, size: int) -> None:
-        """Count this size, whether it fits or not."""
+        """Change this charge to `size` bytes, and the budget's sum with it, even if the budget has no room."""
         self.process.size += size - self.size
         self.size = size
 
@@ -61,5 +61,5 @@ class Charge:
 
 
 def no_memory() -> Overloaded:
-    """The error for work that does not fit."""
+    """Return the Overloaded error for work that does not fit into the memory budget."""
     return Overloaded("the gateway has no memory for a further large request now", retry_ms=_RETRY_MS)

@@ -20,7 +20,10 @@ _TIMEOUT_S_MAX: Final = limits.DEADLINE_MS_MAX / 1_000
 
 
 def parse_addresses(given: Iterable[Given]) -> tuple[str, ...]:
-    """All addresses in order, without duplicates. Raises InvalidRequest."""
+    """Split the arguments at commas, and return the addresses in order, without duplicates.
+
+    Raises InvalidRequest if one is not HOST:PORT, or if there is none.
+    """
     texts: list[str] = []
     for one in given:
         texts += one.split(",") if isinstance(one, str) else _strings(one)

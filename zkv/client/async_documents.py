@@ -34,7 +34,7 @@ T = TypeVar("T")
 
 
 async def run(ask: AsyncAsk, steps: Steps[T]) -> T:
-    """Run an operation on documents."""
+    """Run the steps of an operation on documents in time slices, so that other tasks run, and return its result."""
     return await run_metered(steps, partial(submit, ask))
 
 

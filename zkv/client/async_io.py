@@ -121,9 +121,9 @@ class AsyncIo:
             self._sending = self._loop.call_soon(self._send)
 
     def in_this_process(self) -> "AsyncIo":
-        """Return this object.
+        """Return this object, or in a forked child a new one with its own connections in the child's event loop.
 
-        In a forked child, return a new one with its own connections for the child's event loop.
+        In a child, it raises Forked outside a new event loop, and InvalidRequest after `close`.
         """
         if not self._process.is_forked_child:
             return self
@@ -209,7 +209,10 @@ class AsyncIo:
             self._set_shortcut_timer(now)
 
     def _receive(self) -> None:
-        """Receive, and return results. Then send: at once, or after the tasks that the results resume."""
+        """Run a turn: pass the messages that have arrived to the router, set the futures of ended calls, and send.
+
+        While requests come in batches, the send waits until the tasks that the results resume have run.
+        """
         if self._is_closed or self._process.is_forked_child:
             return
         sockets = self._sockets
@@ -230,7 +233,10 @@ class AsyncIo:
             self._send()
 
     def _send(self) -> None:
-        """Submit the requests of the inbox, and send."""
+        """Give the requests of the inbox to the router, send its messages, and set the timer for the next turn.
+
+        If the client was garbage-collected and no call is left, this closes the sockets.
+        """
         self._sending = None
         if self._is_closed or self._process.is_forked_child:
             return
@@ -283,7 +289,7 @@ class AsyncIo:
 
 
 def set_outcome(token: object, outcome: object) -> None:
-    """Give the future or the callback of a request its result or error."""
+    """Complete a request's future with the result or error, or call its callback. A cancelled future is skipped."""
     if not isinstance(token, asyncio.Future):
         token(outcome)  # type: ignore[operator]  # a Done
     elif token.done():

@@ -31,7 +31,10 @@ _CHECK_S: Final = 0.05  # between two checks of an operation that waits for a th
 async def run_metered(
     steps: Steps[T], ask: Callable[[Request[Any]], Awaitable[Any]], check: Callable[[], object] = bool
 ) -> T:
-    """Run an operation. `ask` answers its requests. `check` raises ZkvError if the operation must end."""
+    """Run an operation in time slices, between which other tasks run, and return its result.
+
+    `ask` answers its requests. `check` is called between slices, and raises ZkvError if the operation must end.
+    """
     meter = _LoopMeter(steps, check)
     try:
         while True:
@@ -73,7 +76,10 @@ class _LoopMeter(Meter):
         self.clock = machine.monotonic_s
 
     def run_slice(self) -> bool:
-        """Begin or continue a step. Returns whether it has ended. Raises its error."""
+        """Run the current step for one time slice. Returns True if the step has ended, and False if it is paused.
+
+        An error of the step is raised here.
+        """
         idle = _IDLE.workers
         worker, self._worker = self._worker, None
         if worker is None:
@@ -92,7 +98,7 @@ class _LoopMeter(Meter):
         return True
 
     async def run_in_slices(self) -> None:
-        """Run slices until the step has ended."""
+        """Run the current step to its end, and wait for the scheduler's permission before each time slice."""
         scheduler = _scheduler()
         while True:
             try:
@@ -141,13 +147,19 @@ class _LoopMeter(Meter):
         return False
 
     def run_long(self, function: Callable[[], T]) -> T:
-        """In the greenlet: pause until a thread has called the function."""
+        """Call the function in a thread, pause the operation's greenlet meanwhile, and return the result.
+
+        Raises NotBrief instead if the operation must be brief.
+        """
         if self.is_brief:
             raise NotBrief
         return self._result_of(asyncio.ensure_future(_scheduler().in_thread(function)))
 
     def run_in(self, executor: Executor, function: Callable[[], T]) -> T:
-        """In the greenlet: pause until the executor has called the function."""
+        """Call the function in the executor, pause the operation's greenlet meanwhile, and return the result.
+
+        Raises NotBrief instead if the operation must be brief.
+        """
         if self.is_brief:
             raise NotBrief
         return self._result_of(asyncio.get_running_loop().run_in_executor(executor, function))

@@ -62,7 +62,7 @@ class CallbackClient:
         return ready
 
     def ready(self) -> None:
-        """Return when the client has the shard map. Raises Unavailable or ProtocolError."""
+        """Run turns until the client has the shard map. Raises the error if none arrives, such as Unavailable."""
         results: list[object] = []
         self.submit(shard_map(), results.append)
         self._sockets.send(now_ms())
@@ -72,7 +72,10 @@ class CallbackClient:
             raise results[0]
 
     def run(self, steps: Steps[T]) -> T:
-        """Run turns until an operation of single requests and `Together` has ended. Raises its ZkvError."""
+        """Send the steps of an operation, run turns until it has ended, and return its result or raise its error.
+
+        Each step must be a single request or a `Together`.
+        """
         with closing(steps):
             try:
                 step = next(steps)

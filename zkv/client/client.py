@@ -322,7 +322,10 @@ class Client:
         return Lease(self.ask, ttl_s=ttl_s)
 
     def transaction(self, *, timeout_s: Duration | None = None) -> Transaction:
-        """Begin a transaction: `with client.transaction() as txn: ...` commits at the end of the block."""
+        """Begin a transaction: `with client.transaction() as txn: ...` commits at the end of the block.
+
+        The commit raises Conflict if a row that was read has changed. Unlike `transact`, it is not repeated then.
+        """
         return Transaction(self.ask, timeout_s=timeout_s)
 
     def transact(self, run: Callable[[Transaction], T], *, timeout_s: Duration | None = None) -> T:
@@ -387,7 +390,7 @@ class Client:
         return self._cache.statistics()
 
     def _call(self, request: KeyRequest[T], timeout_s: Duration | None) -> T:
-        """Return the result of a request: from a lane if possible, else from the I/O thread."""
+        """Send a request over a lane if possible, else through the I/O thread. Wait for its result, or raise."""
         now = now_ms()
         deadline_ms = now + self._timeout_ms if timeout_s is None else deadline_after(timeout_s, now)
         outcome = self._io.lanes.call(request, deadline_ms, now)

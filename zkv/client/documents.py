@@ -50,7 +50,7 @@ def environment() -> Environment:
 
 
 def new_store() -> DocumentStore:
-    """The document store of one client."""
+    """Create the DocumentStore through which one client runs its operations on documents in this process."""
     return DocumentStore(environment, runs_together=True)
 
 
@@ -85,13 +85,16 @@ class Scope(NamedTuple, Generic[A]):
 
 
 def timed_out(last: DocumentTransaction | None) -> WriteConflict:
-    """The error of `transact` after its last attempt."""
+    """Return the WriteConflict that `transact` raises at its timeout, with the cause of the last conflict."""
     reason = f" ({last.conflict})" if last is not None and last.conflict else ""
     return WriteConflict(f"other writes interfered until the timeout{reason}")
 
 
 def run(ask: Ask, steps: Steps[T]) -> T:
-    """Run an operation on documents."""
+    """Run the steps of an operation on documents in this thread, and return its result.
+
+    If the operation exceeds a limit of Python, such as the depth of recursion, this raises DocumentError.
+    """
     token = CURRENT.set(Meter())
     try:
         return runners.run(ask, steps)
@@ -272,7 +275,7 @@ class DocumentCursor:
         return list(self)
 
     def close(self) -> None:
-        """Drop the documents that were not returned yet."""
+        """End the iteration, and drop the results that were not returned yet. No stored document is changed."""
         self._reader.close()
 
     def __iter__(self) -> Iterator[Document]:

@@ -75,15 +75,15 @@ class ValueReader(_Reads, io.BufferedIOBase):
         return data
 
     def readable(self) -> bool:
-        """Return True."""
+        """Return True, because the file is open for reading."""
         return True
 
     def seekable(self) -> bool:
-        """Return True."""
+        """Return True, because `seek` can move to any position of the value."""
         return True
 
     def close(self) -> None:
-        """Free the pieces in memory."""
+        """Close the file, and drop its buffered pieces from memory. Later reads raise InvalidRequest."""
         self._reading.close()
         super().close()
 
@@ -111,7 +111,7 @@ class ValueWriter(io.BufferedIOBase):
         return self._writing.upload.size
 
     def writable(self) -> bool:
-        """Return True."""
+        """Return True, because the file is open for writing."""
         return True
 
     def close(self) -> None:

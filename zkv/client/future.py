@@ -44,11 +44,11 @@ class WakeupChain:
         return bool(self._finished)
 
     def add(self, future: "ResultFuture[object]") -> None:
-        """Append a call with a waiting thread."""
+        """Append the future of a call that has ended, so that its waiting thread is woken when its turn comes."""
         self._finished.append(future)
 
     def wake_next(self) -> None:
-        """Wake the first thread."""
+        """Remove the first future from the chain and wake its thread. If there is none, call `on_empty`."""
         try:
             future = self._finished.popleft()
         except IndexError:
@@ -57,7 +57,7 @@ class WakeupChain:
             future.wake()
 
     def wake_all(self) -> None:
-        """Wake all threads."""
+        """Empty the chain by waking all its threads now, without waiting for each to wake the next."""
         while self._finished:
             self.wake_next()
 
@@ -91,7 +91,7 @@ class ResultFuture(Generic[T_co]):
 
     @property
     def is_done(self) -> bool:
-        """Whether `result` returns at once."""
+        """Whether the call has ended with a result or an error, so that `result` does not wait."""
         return self._outcome is not _PENDING
 
     def wait(self) -> None:
@@ -127,7 +127,7 @@ class ResultFuture(Generic[T_co]):
         return "unknown" if was_sent and self._is_write else "none"
 
     def error(self) -> ZkvError | None:
-        """Wait, then return the error if there is one. This does not set `retrieved`."""
+        """Wait for the call, and return its ZkvError, or None after a success. This does not set `retrieved`."""
         self.wait()
         return self._outcome if isinstance(self._outcome, ZkvError) else None
 

@@ -109,7 +109,7 @@ class PerProcess(Generic[T]):
 
 
 def closed() -> InvalidRequest:
-    """The error of each call after `close`."""
+    """Return the InvalidRequest that a call raises after its client was closed."""
     return InvalidRequest("the client is closed", advice="connect again")
 
 
@@ -137,7 +137,7 @@ def io_thread_began() -> None:
 
 
 def io_thread_ended() -> None:
-    """The current thread is no longer an I/O thread."""
+    """Remove the current thread from the set of I/O threads, so that calls in it may wait again."""
     IO_THREADS.discard(get_ident())
 
 
@@ -229,7 +229,10 @@ def _unless_forked(release: Callable[[], object], process: Process) -> None:
 
 
 def keep(inherited: object) -> None:
-    """Never free this object of the parent: closing its sockets in the child could disturb the parent."""
+    """Keep a reference for ever to an object that a forked child has inherited, so that it is never freed.
+
+    Closing its sockets in the child could disturb the parent.
+    """
     _inherited.append(inherited)
 
 

@@ -42,7 +42,7 @@ class IoThread:
     """
 
     def __init__(self, sockets: SocketLoop) -> None:
-        """Raises StartError, and closes `sockets`, if the system cannot start a thread."""
+        """Start the thread for these sockets. Raises StartError, and closes them, if the system cannot start it."""
         self._sockets = sockets
         self.cache = ClientCache(sockets.router.cache)
         self.map_cache = sockets.router.map_cache

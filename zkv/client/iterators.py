@@ -45,7 +45,10 @@ class _Prefetch(Generic[T, Pending]):
         self._asked_s = machine.monotonic_s()
 
     def _repeat(self, error: ZkvError, needed_s: float) -> bool:
-        """Send the request again if that can help. `needed_s`: when the consumer began to wait."""
+        """Send the failed request again if its error is temporary and came from prefetching. Returns whether it did.
+
+        `needed_s` is when the consumer began to wait. The new request gets the rest of the timeout since then.
+        """
         now_s = machine.monotonic_s()
         left_s = self._timeout_s - (now_s - needed_s)
         request = self._again() if must_fetch_again(error, needed_s - self._asked_s, left_s) else None
@@ -58,7 +61,7 @@ class Prefetch(_Prefetch[T, ResultFuture[T]]):
     """A request that the synchronous client has sent before its result is needed."""
 
     def wait(self) -> ResultFuture[T]:
-        """Return the future of the request when it has ended."""
+        """Wait until the request has ended, and return its future. A failed prefetch may be repeated once first."""
         needed_s = machine.monotonic_s()
         error = self._pending.error()
         if error is not None and self._repeat(error, needed_s):
@@ -177,7 +180,7 @@ class AsyncChangeIterator(_Feed[Awaitable[ChangeBatch]]):
         return self._take()
 
     async def _receive(self) -> None:
-        """If the await is cancelled, the request goes on, and the next call gets its changes."""
+        """Await the pending request, and buffer its changes. After a cancellation, the next call gets them."""
         assert self._pending is not None
         try:
             batch = await self._pending

@@ -185,7 +185,7 @@ class Lanes:
         return [get_ident()] in self._users.copy().values()
 
     def update(self, now: int) -> None:
-        """Open the connections that lanes have ordered, and close those to former nodes."""
+        """Open the connections that lanes have asked for, and close those to addresses that the router has dropped."""
         while self._orders:
             lane, address = self._orders.popleft()
             if address not in lane.lines and (line := self._line(lane, address, now)) is not None:
@@ -197,7 +197,7 @@ class Lanes:
                 self._followed_changes = endpoints.changes
 
     def close(self) -> None:
-        """Close all connections, after `stop`."""
+        """Close the lanes' connections after `stop`. This waits up to _RELEASE_S for callers to leave their lanes."""
         end_s = time.monotonic() + _RELEASE_S
         while not self._close_lines([*self._lines]) and time.monotonic() < end_s:
             time.sleep(_PAUSE_S)

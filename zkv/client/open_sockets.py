@@ -32,7 +32,7 @@ class Link:
         self.dealer, self.monitor = sockets.monitored_dealer(context, connected, events)
 
     def close(self, *, clean: bool) -> None:
-        """Close both sockets."""
+        """Close the connection's socket and its monitor. With `clean`, queued messages may still leave."""
         self.dealer.disable_monitor()
         self.monitor.close(linger=0)
         sockets.close(self.dealer, clean=clean)
@@ -42,7 +42,7 @@ class OpenSockets:
     """The links and subscribers by address, their poller, and the context if the client owns it."""
 
     def __init__(self, context: zmq.Context[Socket] | None, keys: Keys | None) -> None:
-        """Raises StartError if there are too few file descriptors."""
+        """Use the caller's `context`, or create one with `keys`. Raises StartError with too few file descriptors."""
         self._owns_context = context is None
         self.context = context or _new_context(keys)
         self.poller = Poller()
@@ -67,7 +67,10 @@ class OpenSockets:
 
 
 def _new_context(keys: Keys | None) -> zmq.Context[Socket]:
-    """Raises StartError if there are too few file descriptors. libzmq would abort the process in that case."""
+    """Create a ZeroMQ context with these keys, after a check that enough file descriptors are free.
+
+    Raises StartError if there are too few. libzmq would abort the process in that case.
+    """
     files: list[int] = []
     try:
         for _ in range(_CONTEXT_FILES):

@@ -192,7 +192,7 @@ class Queue(Generic[T]):
 
 
 def work_queue(name: str, table: str, codec: AnyCodec, policy: Policy) -> WorkQueue[T]:
-    """A queue with the clock and the random numbers of this machine."""
+    """Create the core's handle of a queue, with the clock and random numbers of this machine. Nothing is sent."""
     return WorkQueue(name, table, codec, policy, Surroundings(now_ms, machine.random, machine.token_bytes))
 
 

@@ -43,12 +43,16 @@ class Handshakes:
         self._failed_ms = 0
 
     def succeeded(self) -> None:
-        """A connection was established."""
+        """Record a successful handshake: the socket is connected, and earlier failures no longer count."""
         self.is_connected = self.was_connected = True
         self._failing_since_ms = None
 
     def failed(self, event: int, value: int, now_ms: int) -> str:
-        """A handshake failed. Returns the reason if the process refuses this client, as the end of a sentence."""
+        """Record a failed handshake. Returns why the process refuses this client, or "" if that is not certain.
+
+        The reason is the end of a sentence that begins with the address. `event` and `value` come from the socket's
+        monitor.
+        """
         self._has_failed = True
         if self.is_connected:
             return ""
@@ -63,7 +67,10 @@ class Handshakes:
         return OTHER_KEYS if is_refused else ""
 
     def ended(self) -> bool:
-        """A connection ended. Returns False if that was only the failed attempt beside an established connection."""
+        """Record that a connection has ended, and return whether the socket now counts as disconnected.
+
+        Returns False if it was only the failed attempt with one key, beside an established connection with the other.
+        """
         had_failed, self._has_failed = self._has_failed, False
         if had_failed and self.is_connected:
             return False

@@ -39,7 +39,10 @@ class AsyncAsk(Protocol):
 def run(
     ask: Ask, steps: Steps[T], timeout_s: Duration | None = None, mutex: AbstractContextManager[object] = _NO_MUTEX
 ) -> T:
-    """Run an operation. `timeout_s` applies to each step. `mutex` is held while the generator runs."""
+    """Send each request that `steps` yields, wait for its outcome, and return the operation's result.
+
+    `timeout_s` applies to each step. `mutex` is held while the generator runs, but not while a request is awaited.
+    """
     resume: Callable[[Any], Request[Any]] = steps.send
     answer: Any = None
     try:
@@ -58,7 +61,10 @@ def run(
 
 
 async def run_async(ask: AsyncAsk, steps: Steps[T], timeout_s: Duration | None = None) -> T:
-    """Run an operation. `timeout_s` applies to each step. A cancellation ends the operation."""
+    """Send each request that `steps` yields, await its outcome, and return the operation's result.
+
+    `timeout_s` applies to each step. A cancellation ends the operation.
+    """
     resume: Callable[[Any], Request[Any]] = steps.send
     answer: Any = None
     try:
@@ -112,7 +118,10 @@ def retrieve_exception(future: "asyncio.Future[Any]") -> None:
 
 
 def submit(ask: AsyncAsk, step: Request[Any], timeout_s: Duration | None = None) -> Awaitable[Any]:
-    """Submit the requests of one step to an asyncio client."""
+    """Begin one step with an asyncio client, and return an awaitable of its outcome.
+
+    A `Together` gives a list of results or errors, a `TimeLimited` uses its own timeout, and a `Pause` only sleeps.
+    """
     if type(step) is TimeLimited:
         return ask(step.request, timeout_s=step.timeout_s)
     if type(step) is not Together and type(step) is not Pause:

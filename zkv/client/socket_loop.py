@@ -115,27 +115,30 @@ class SocketLoop:
         return reopened
 
     def target_of(self, address: str) -> str:
-        """The address, or that of the secured port if the process accepts this client only there."""
+        """Return where to connect for `address`: there, or at its secured port if only that accepts this client."""
         return secured_address(address) if address in self._ports.addresses else address
 
     def next_ms(self) -> int:
-        """When the next turn is due; NEVER if nothing is."""
+        """Return when the next turn is due, for the router or to create a socket again; NEVER if nothing is."""
         return min(self.router.next_ms(), self._retry_ms)
 
     def wait(self, *, most_ms: int = _IDLE_MS) -> set[Source]:
-        """Sleep until a socket is ready, the router has work, or `most_ms` have passed."""
+        """Sleep until a socket is ready, the next turn is due, or `most_ms` have passed. Returns the ready sockets."""
         pause = min(max(self.next_ms() - now_ms(), 0), most_ms)
         return self.poller.ready(pause)
 
     def submit(self, request: Request[object], token: object, deadline_ms: int, submitted_ms: int) -> None:
-        """Submit a request to the router. A malformed request fails alone."""
+        """Submit a request to the router. A malformed one ends with InvalidRequest, and raises nothing here."""
         try:
             self.router.submit(request, token, deadline_ms, submitted_ms)
         except _MALFORMED as error:
             self.router.reject(token, error)
 
     def receive(self, ready: Iterable[Source]) -> int:
-        """Pass all received messages to the router and tick it. Returns the time, read after the last message."""
+        """Read the `ready` sockets, pass their messages and events to the router, and tick it.
+
+        Returns the time in ms, which is read after the last message.
+        """
         received: list[tuple[Link | None, Socket, list[bytes]]] = []
         for source in ready:
             if isinstance(source, zmq.Socket) and source in self._owners:
@@ -152,7 +155,7 @@ class SocketLoop:
         return now
 
     def finished(self) -> list[Finished]:
-        """(token, result or ZkvError) of each request that has ended."""
+        """Remove and return (token, result or ZkvError) for each request that the router has ended."""
         return self.router.finished()
 
     def send(self, now: int) -> None:
@@ -194,7 +197,10 @@ class SocketLoop:
         return False
 
     def receive_shortcut(self, finished: list[Finished]) -> bool:
-        """Read one message from the node of the latest shortcut call; see `LoopShortcuts.receive`."""
+        """Read one message from the node of the latest shortcut call, and add the calls that it ends to `finished`.
+
+        Returns False if the caller must run a whole turn of the router, because other work has arrived.
+        """
         link = self._links.get(self.shortcuts.address)
         if link is None:
             return False
@@ -240,9 +246,9 @@ class SocketLoop:
                 self.router.disconnected(link.address, now)
 
     def _handshake_failed(self, link: Link, reason: str, now: int) -> None:
-        """Handle a failed handshake.
+        """Handle a failed handshake: try the secured port, or tell the router that the process refuses the client.
 
-        `reason` says why the process refuses this client; "" if it may accept it later.
+        `reason` says why it refuses. If that is "", it may accept the client later, and the failure is only noted.
         """
         if reason in (NO_KEYS, OTHER_KEYS) and not link.is_secured:
             self._ports.use(link.address, reason)

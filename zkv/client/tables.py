@@ -66,7 +66,7 @@ class TableWrites(Generic[T]):
         self._writes.put(key, data, table=table, if_version=if_version, if_absent=if_absent, ttl_s=ttl_s)
 
     def delete(self, key: Bytes, *, if_version: int | None = None) -> None:
-        """Remove the row at the commit."""
+        """Remove the row at the commit. `if_version`: only this version, else the commit raises ConditionFailed."""
         self._writes.delete(key, table=self._codec.name, if_version=if_version)
 
     def increment(self, key: Bytes, by: int = 1, *, ttl_s: Duration | None = None) -> None:

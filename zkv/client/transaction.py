@@ -39,7 +39,10 @@ class Transaction(TransactionWrites):
         self._blocks: list[TransactionBlock] = []
 
     def get(self, key: Bytes, *, table: str = "default", check: bool = True) -> bytes | None:
-        """Return the value, or None. `check` False: the commit does not depend on this row."""
+        """Return the value with this transaction's own writes applied, or None if there is no row.
+
+        The commit raises Conflict if the row has changed since, unless `check` is False.
+        """
         return run(self._ask, self._buffer.get(table, key, check=check), self._timeout_s)
 
     def mget(self, keys: Iterable[Bytes], *, table: str = "default", check: bool = True) -> dict[bytes, bytes | None]:

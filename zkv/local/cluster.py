@@ -38,12 +38,15 @@ class LocalCluster:
 
     @property
     def ports(self) -> list[int]:
-        """All ports."""
+        """The ports of the coordinators, their publishers and the nodes, sorted. The gateway's are not included."""
         coordinators = self.coordinators.values()
         return sorted([*coordinators, *(port + 1 for port in coordinators), *self.nodes.values()])
 
     def commands(self, data: Path) -> Mapping[str, list[str]]:
-        """The command of each process, under a restarter. Each has its own directory in `data`."""
+        """Return the command line of each coordinator and node by name, each under a restarter.
+
+        Each process has its own directory in `data`. If none has an identity yet, the coordinators get `--new-cluster`.
+        """
         group = ",".join(f"{name}={HOST}:{port}/{port + 1}" for name, port in self.coordinators.items())
         join = ",".join(f"{HOST}:{port}" for port in self.coordinators.values())
         first = [] if any(data.glob("*/identity.json")) else ["--new-cluster"]

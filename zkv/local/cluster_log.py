@@ -19,9 +19,10 @@ _HELD_LINES: Final = 100  # this many warnings are held back during the start
 
 
 class ClusterLog:
-    """Appends to the file in a data directory. Raises StartError if it cannot write there.
+    """Writes each line of the processes to `up.log` in `data`, and passes warnings and errors to `show`.
 
-    Warnings wait for `show_warnings`, so that the summary of the start comes first. An error does not wait.
+    Warnings wait for `show_warnings`, so that the summary of the start comes first. An error does not wait. The
+    constructor raises StartError if it cannot write the file.
     """
 
     def __init__(self, data: Path, show: Callable[[bytes], None]) -> None:
@@ -38,7 +39,10 @@ class ClusterLog:
         self._writer = LineWriter(self._append, _gap_line)
 
     def put(self, line: bytes, label: bytes, shown_label: bytes) -> None:
-        """Log a line of a process, after its label for the file or for the terminal. Any thread may call this."""
+        """Write a line of a process to the file after `label`, and show a warning or error after `shown_label`.
+
+        Any thread may call this.
+        """
         self._writer.put(label + line)
         level = level_of(line)
         if level >= logging.ERROR:
@@ -59,12 +63,15 @@ class ClusterLog:
         self._least_shown = logging.ERROR
 
     def close(self) -> None:
-        """Write the lines that wait, within a time limit."""
+        """Show the warnings that were held back, and write the queued lines to the file, within a time limit."""
         self.show_warnings()
         self._writer.close()
 
     def _append(self, lines: bytes) -> None:
-        """Opens the file each time, so a user can delete it while the cluster runs."""
+        """Append the lines to the log file, and rename it to the older log file when it is full.
+
+        The file is opened each time, so a user can delete it while the cluster runs.
+        """
         file = os.open(self._path, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
         try:
             write_all(file, lines)

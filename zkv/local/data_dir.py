@@ -1,4 +1,4 @@
-"""The directory of a local cluster, which has the data directories of its processes."""
+"""Locks the directory of a local cluster, so that only one `zkv up` runs in it."""
 
 import fcntl
 import os
@@ -12,7 +12,11 @@ from zkv.storage.data_dir import make_private
 
 
 def lock_data_dir(data: Path) -> TextIO:
-    """Create the directory, check that it is writable, and lock it. Close the file to release the lock."""
+    """Create and lock the directory, and return the open lock file. Closing that file releases the lock.
+
+    A directory with only the cluster's files is made private. Raises StartError if the directory is not writable, or
+    another `zkv up` has locked it.
+    """
     try:
         data.mkdir(mode=0o700, parents=True, exist_ok=True)
         with tempfile.TemporaryFile(dir=data):

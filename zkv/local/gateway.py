@@ -60,7 +60,10 @@ class LocalGateway:
         return {GATEWAY: restarted(GATEWAY, words)} if any(self._ports.values()) else {}
 
     def served(self, is_stopping: Callable[[], bool]) -> dict[str, int]:
-        """The first port of each protocol that is served. Waits for the start of the gateway, but not long."""
+        """Wait up to 10 s for the gateway to listen, and return the first port of each protocol that it serves.
+
+        The wait ends early if `is_stopping` returns True.
+        """
         end_s = time.monotonic() + _START_S
         first = {name: ports[0] for name, ports in self._ports.items() if ports}
         while any(is_free(port, HOST) for port in first.values()) and time.monotonic() < end_s and not is_stopping():

@@ -17,8 +17,8 @@ _PROBE_KEYS = 500  # number of keys to try; one batch can read all of them
 def serves(client: zkv.Client) -> bool:
     """Whether every shard of `default` has a leader and answers linearizable reads, and a put succeeds.
 
-    A shard without any of the probe keys is not read. That happens in a range table, or with hundreds of shards. If the
-    table was dropped, only the leaders in the shard map are checked.
+    The check writes and deletes one probe key. A shard without any of the probe keys is not read. That happens in a
+    range table, or with hundreds of shards. If the table was dropped, only the leaders in the shard map are checked.
     """
     shard_map = ShardMap(client.shard_map())
     default = shard_map.table("default")

@@ -38,7 +38,11 @@ class LocalNodes:
         self._course_port = course_port
 
     def execute(self, order: Order) -> Done:
-        """Start or end the process. Nothing changes if it is in the wanted state. Raises NotPossible."""
+        """Add, start, stop or kill a node as ordered, and return its name and the addresses for the reply.
+
+        Nothing changes if the process is in the wanted state. Raises NotPossible for an unknown node, or one that does
+        not end.
+        """
         name = self._add() if order.action is Action.ADD else order.node
         if name not in self._cluster.nodes:
             advice = f"there are {', '.join(self._cluster.nodes)}; `zkv up add` adds one"
@@ -51,7 +55,10 @@ class LocalNodes:
         return Done(name, coordinators, self._course_port and self._course_port + int(name.removeprefix("node")) - 1)
 
     def _add(self) -> str:
-        """Choose the next node whose port and directory are unused: `zkv node` can have taken them."""
+        """Choose a name for a further node, record it in `up.nodes`, and return it. Raises NotPossible.
+
+        It is the first node whose port and directory are unused, because `zkv node` can have taken them.
+        """
         for number in range(1, NODES_MAX + 1):
             name, grown = f"node{number}", replace(self._cluster, added=(*self._cluster.added, number))
             port = grown.nodes[name]

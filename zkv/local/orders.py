@@ -51,7 +51,10 @@ class _Refused(msgspec.Struct, tag=True):
 
 
 def give_order(data: Path, order: Order) -> Done:
-    """Let the `zkv up` of this directory execute the order. Raises NotPossible, Timeout."""
+    """Write an order for the `zkv up` of this directory, wait for its reply, and return that.
+
+    Raises NotPossible if no `zkv up` runs there or it refuses the order, and Timeout after a minute.
+    """
     request, reply = data / f"up.{os.getpid()}.order", data / f"up.{os.getpid()}.reply"
     _require_up(data)
     reply.unlink(missing_ok=True)

@@ -36,7 +36,7 @@ class ProcessReaper:
 
 
 def keep_watch(temporary: str) -> None:
-    """Wait for the end of stdin, then kill the whole process group, this process last."""
+    """Wait for the end of stdin, then kill the whole process group, and delete `temporary` unless it is ""."""
     signal.signal(signal.SIGHUP, signal.SIG_IGN)  # sent to an orphaned group with stopped members
     while sys.stdin.buffer.read(4096):
         continue

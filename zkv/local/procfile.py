@@ -72,16 +72,16 @@ class Processes:
         return queued_stream(self._output, self._stdout) if self._stdout is not None else None
 
     def show_warnings(self) -> None:
-        """End the start, during which the warnings of the processes are held back."""
+        """Print the warnings that were held back during the start, and from now on print each at once."""
         self._log.show_warnings()
 
     def start(self, name: str, command: Command) -> None:
-        """Start an optional process, unless it runs."""
+        """Start `command` as the process `name`, unless a process of that name is running."""
         if name not in self._running or self._running[name].poll() is not None:
             self._launch(name, command)
 
     def stop(self, name: str, number: int, within_s: float) -> bool:
-        """Send a signal to an optional process, unless it has exited. Returns whether it has exited in time."""
+        """Send the signal `number` to the process, and wait up to `within_s`. Returns whether it has exited."""
         self._running[name].send_signal(number)
         try:
             self._running[name].wait(within_s)

@@ -29,9 +29,9 @@ _KEY_CLASS: Final = "User-Id"  # the name under which libzmq returns the fifth f
 def answer_request(
     frames: Sequence[bytes], accepted: Mapping[str, KeyClass], *, accepts_plain: bool = False
 ) -> list[bytes]:
-    """The reply to one request: status 200 and the class of the proved key, or 400 if it is unknown.
+    """Return the frames of the reply to one ZAP request: 200 with the class of an accepted key, else 400.
 
-    `accepts_plain`: connections without a key are accepted as well.
+    `accepted` has the class of each public key. With `accepts_plain`, connections without a key are accepted as well.
     """
     if len(frames) < 2:
         return [_VERSION, b"", b"400", b"invalid request", b"", b""]
@@ -79,7 +79,10 @@ class AccessControl:
         poller.add(self._socket)
 
     def answer(self, ready: Container[object]) -> list[str]:
-        """Answer all waiting requests. Returns log lines: one a minute, so that refused clients cannot fill a disk."""
+        """Accept or refuse each connection that libzmq asks about, if the ZAP socket is in `ready`.
+
+        Returns log lines about refusals: at most one a minute, so that refused clients cannot fill a disk.
+        """
         socket = self._socket
         if socket not in ready:
             return []
@@ -118,7 +121,7 @@ class AccessControl:
         return sockets.key_step(self._context).accepts_plain and not self.has_users()
 
     def host_of(self, peer: bytes) -> str:
-        """The address of a client that has sent something lately, or ""."""
+        """Return the host of the client with the routing id `peer`, as `check` has noted it, or ""."""
         return self._hosts.get(peer, "")
 
     def close(self) -> None:

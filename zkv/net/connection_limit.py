@@ -30,7 +30,7 @@ Socket = zmq.Socket[bytes]
 
 
 def connections_max() -> int:
-    """The limit of a process: half of its open files, and at most CONNECTIONS_MAX."""
+    """Return how many connections this process accepts: half its limit of open files, at most CONNECTIONS_MAX."""
     files, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     return limits.CONNECTIONS_MAX if files == resource.RLIM_INFINITY else min(files // 2, limits.CONNECTIONS_MAX)
 
@@ -46,7 +46,7 @@ class Connections:
         self._log_at_s = 0.0
 
     def watch(self, listening: Socket) -> None:
-        """Limit the connections to this socket."""
+        """Attach a monitor to a listening socket, so that `update` counts and limits its connections."""
         address = f"inproc://connections-{len(self._monitors)}"
         listening.monitor(address, _EVENTS)
         monitor = self._context.socket(zmq.PAIR)
@@ -57,7 +57,10 @@ class Connections:
         self._poller.add(monitor)
 
     def update(self, ready: Container[object]) -> list[str]:
-        """Handle all reports. Returns log lines: one a minute, so that refused clients cannot fill a disk."""
+        """Count the connections that the `ready` monitors report, and shut down new ones above the limits.
+
+        Returns log lines about refusals: at most one a minute, so that refused clients cannot fill a disk.
+        """
         refused = ""
         for monitor in self._monitors:
             while monitor in ready and has_message(monitor):
@@ -82,7 +85,10 @@ class Connections:
             monitor.close(linger=0)
 
     def _handle(self, event: int, descriptor: int, endpoint: str) -> str:
-        """Returns the host of a connection that was refused, or ""."""
+        """Count one event of a monitor. A new connection above the limits is shut down, and its host returned.
+
+        In all other cases this returns "".
+        """
         if event == zmq.EVENT_DISCONNECTED:
             self.counts.closed(descriptor)
         elif event == zmq.EVENT_CLOSED:

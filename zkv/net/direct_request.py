@@ -18,9 +18,10 @@ _POLL_MS: Final = 50
 
 
 def ask_directly(address: str, request: Message, timeout_s: float) -> Message | None:
-    """Send one request without a shard map. Returns the reply, or None after the timeout.
+    """Send a request to the process at `address`, again every half second, and return its first reply.
 
-    With keys, it also finds a process that accepts them at its secured port only.
+    Returns None after the timeout, or if the reply cannot be decoded. With keys, it also finds a process that accepts
+    them at its secured port only.
     """
     context = sockets.context()
     ports = cycle((address,) if sockets.keys_of(context) is None else (address, secured_address(address)))
@@ -42,7 +43,7 @@ def ask_directly(address: str, request: Message, timeout_s: float) -> Message | 
 
 
 def _ask(socket: zmq.Socket[bytes], request: bytes, end_s: float) -> bytes | None:
-    """Return the reply, or None at `end_s` or if there is no connection soon."""
+    """Send the request until a reply arrives, and return it; None at `end_s`, or without a connection soon."""
     connect_by_s, send_at_s = time.monotonic() + _CONNECT_S, 0.0
     while (now_s := time.monotonic()) < end_s and (send_at_s or now_s < connect_by_s):
         if now_s >= send_at_s and socket_io.send_nowait(socket, request):

@@ -24,7 +24,7 @@ class Resolver:
     """A cache of resolved names. Thread-safe."""
 
     def __init__(self, look_up: Callable[[str], tuple[str, ...]]) -> None:
-        """`look_up` may block. It raises OSError or UnicodeError if the name cannot be resolved."""
+        """Create an empty cache. `look_up` resolves one name; it may block, and raises OSError or UnicodeError."""
         self._look_up = look_up
         self._known: dict[str, tuple[str, ...]] = {}
         self._looked_up_s: dict[str, float] = {}

@@ -30,7 +30,10 @@ _FILES: Final = (ADMIN_FILE, CLIENT_FILE, NODE_FILE)  # the last one to be chang
 
 
 def rotate(directory: Path) -> int:
-    """Do the next step and return its number. After a failure, it can be repeated. Raises StartError."""
+    """Rewrite the key files in `directory` for the next of the three steps, and return its number.
+
+    The files show which step is next, so a failed call can be repeated. Raises StartError.
+    """
     add_client_file(directory)
     present, following = _read(directory), directory / _NEXT
     if len(present.node.servers) == 1:

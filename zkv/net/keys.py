@@ -75,7 +75,7 @@ class ClusterKeys(NamedTuple):
 
 
 def make_keys() -> ClusterKeys:
-    """Return the keys of a new cluster."""
+    """Generate the three key pairs of a new cluster: for its servers, administrators and users."""
     (public, secret), (admin, admin_secret) = _new_pair(), _new_pair()
     node = Keys(public=public, secret=secret, servers=(public,), accepts=(public, admin))
     node, client = _with_client(node)
@@ -106,7 +106,7 @@ def write_keys(path: Path, keys: Keys) -> None:
 
 
 def replace_keys(path: Path, keys: Keys) -> None:
-    """Replace a file at once. Raises StartError if it cannot be written."""
+    """Replace the key file at `path` atomically by one with these keys. Raises StartError if that fails."""
     temporary = path.with_suffix(".new")
     temporary.unlink(missing_ok=True)
     write_keys(temporary, keys)
@@ -114,7 +114,7 @@ def replace_keys(path: Path, keys: Keys) -> None:
 
 
 def make_key_files(directory: Path) -> None:
-    """Make the files of a new cluster. Raises StartError if one exists."""
+    """Generate the keys of a new cluster, and write its three key files. Raises StartError if one exists."""
     try:
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     except OSError as error:
@@ -144,7 +144,10 @@ def add_client_file(directory: Path) -> bool:
 
 
 def read_keys(path: KeyFile) -> Keys | None:
-    """Read a key file. Logs a warning if other users can read it. Raises StartError, without any part of a key."""
+    """Read and check a key file, or return None without a path. Logs a warning if other users can read it.
+
+    Raises StartError if it is unreadable or damaged. The error shows no part of a key.
+    """
     if not path:
         return None
     if not isinstance(path, str | os.PathLike):
@@ -196,7 +199,7 @@ class ProcessKeys:
         os.environ[VARIABLE] = os.fspath(path)
 
     def log_in(self, credentials: Credentials) -> None:
-        """Log in each connection from here on."""
+        """Make these credentials the default for new clients of this process, and pass them on to its children."""
         self.credentials = credentials
         os.environ[USER_VARIABLE], os.environ[PASSWORD_VARIABLE] = credentials
 
@@ -208,7 +211,7 @@ class ProcessKeys:
             self.credentials = Credentials(user, os.environ.get(PASSWORD_VARIABLE, ""))
 
     def clear(self) -> None:
-        """Connect without keys from here on, for example to a new cluster that has none."""
+        """Forget the default keys and user, also for child processes, as for a new cluster without keys."""
         self.credentials = None
         os.environ.pop(USER_VARIABLE, None)
         if self.current is not None:

@@ -55,7 +55,7 @@ class Files:
         self._selector.unregister(number)
 
     def poll(self, most_s: float) -> list[tuple[int, int]]:
-        """Block until a file is readable. Returns descriptors and events."""
+        """Wait up to `most_s` for a readable file. Returns (descriptor, events) of each, or [] after the time."""
         return [(key.fd, events) for key, events in self._selector.select(most_s)]
 
     def close(self) -> None:
@@ -85,7 +85,7 @@ class Poller:
         return self._files.fileno()
 
     def add(self, source: Source) -> None:
-        """Add a socket or file. A socket must be removed before it is closed."""
+        """Watch a socket or file for input from now on. A socket must be removed before it is closed."""
         descriptor = cast(int, source.getsockopt(zmq.FD) if isinstance(source, zmq.Socket) else source.fileno())
         self._files.register(descriptor, _READABLE)
         self._descriptors[source] = descriptor
@@ -96,7 +96,7 @@ class Poller:
                 self._by_name.add(source)
 
     def remove(self, source: Source) -> None:
-        """Remove a socket or file."""
+        """Stop watching a socket or file. It stays open."""
         descriptor = self._descriptors.pop(source)
         del self._sources[descriptor]
         self._files.unregister(descriptor)
@@ -113,7 +113,10 @@ class Poller:
         self._unreliable.discard(socket)
 
     def recheck(self) -> set[Socket]:
-        """The sockets with messages that their descriptor may not signal. If none, the descriptors are reliable."""
+        """Check the sockets whose descriptor may have missed a signal, and return those that have a message.
+
+        If the result is empty, the descriptors are reliable again.
+        """
         if self._unreliable:
             self._unreliable = set(filter(has_message, self._unreliable))
         return self._unreliable

@@ -43,7 +43,10 @@ class SendBuffer:
         return not self._tracked or not self.has_unsent() or self.bytes + size <= self.bytes_max
 
     def take_untracked(self, size: int) -> bool:
-        """Count a message that needs no check and no tracking, in place of `admits`, `frame` and `sent`."""
+        """Count a small message that needs no check and no tracking, and return True.
+
+        After False nothing is counted, and the caller uses `admits`, `frame` and `sent`.
+        """
         untracked_bytes = self._untracked_bytes + size
         if self._tracked or untracked_bytes >= limits.SEND_BUFFER_TRACKED_BYTES:
             return False
@@ -61,7 +64,7 @@ class SendBuffer:
         return True
 
     def frame(self, body: bytes) -> bytes | zmq.Frame:
-        """The message to send, tracked if one is due."""
+        """Return `body` itself, or a tracked Frame of it once SEND_BUFFER_TRACKED_BYTES have gone untracked."""
         if self._untracked_bytes + len(body) < limits.SEND_BUFFER_TRACKED_BYTES:
             return body
         return zmq.Frame(body, track=True, copy=False, copy_threshold=0)
@@ -94,7 +97,7 @@ class ClientSendBuffers:
         self._sweep_at_ms = 0
 
     def send(self, receiver: bytes, body: bytes) -> None:
-        """Send to one client, or drop the message."""
+        """Send a reply to one client. If its buffer is full or it is gone, drop the reply and count it."""
         buffer = self._buffers.get(receiver)
         if buffer is None:
             buffer = self._buffers[receiver] = SendBuffer(_CLIENT_BYTES_MAX)

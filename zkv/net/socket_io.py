@@ -60,7 +60,10 @@ def receive_all_from_router(
 def receive_one_from_router(
     socket: Socket, check: Callable[[bytes, zmq.Frame], bytes | None] | None
 ) -> list[tuple[bytes, bytes]]:
-    """Return (routing id, body) of the first waiting message in a list; see `receive_all_from_router`."""
+    """Receive one message, and return [(routing id, body)], or [] if none waits or it is dropped.
+
+    For dropped messages and `check`, see `receive_all_from_router`.
+    """
     try:
         peer = socket.recv(NOW)
     except zmq.Again:

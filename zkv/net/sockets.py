@@ -79,7 +79,7 @@ def set_key_step(where: zmq.Context[zmq.Socket[bytes]], step: KeyStep) -> None:
 
 
 def key_step(where: zmq.Context[zmq.Socket[bytes]]) -> KeyStep:
-    """How the sockets of a context with keys listen and connect."""
+    """Return the context's step in the move to keys, which decides how its sockets listen and connect."""
     return _steps.get(where, KeyStep.ENFORCED)
 
 
@@ -89,7 +89,7 @@ def keys_of(where: zmq.Context[zmq.Socket[bytes]]) -> Keys | None:
 
 
 def router(where: zmq.Context[zmq.Socket[bytes]], address: str) -> zmq.Socket[bytes]:
-    """Receives requests at HOST:PORT. Raises StartError if it cannot listen there."""
+    """Create a ROUTER socket that listens for requests at HOST:PORT. Raises StartError if it cannot listen."""
     socket = _socket(where, zmq.ROUTER, limits.CLIENT_QUEUE_MESSAGES)
     # A reply to a disconnected peer raises EHOSTUNREACH instead of being dropped silently.
     socket.setsockopt(zmq.ROUTER_MANDATORY, 1)
@@ -98,7 +98,7 @@ def router(where: zmq.Context[zmq.Socket[bytes]], address: str) -> zmq.Socket[by
 
 
 def publisher(where: zmq.Context[zmq.Socket[bytes]], address: str) -> zmq.Socket[bytes]:
-    """Broadcasts at HOST:PORT, and reports each subscription, including repeated ones.
+    """Create an XPUB socket that broadcasts at HOST:PORT, and reports each subscription, also a repeated one.
 
     A late subscriber therefore gets a beacon at once.
     """
@@ -109,7 +109,7 @@ def publisher(where: zmq.Context[zmq.Socket[bytes]], address: str) -> zmq.Socket
 
 
 def dealer(where: zmq.Context[zmq.Socket[bytes]], address: str) -> zmq.Socket[bytes]:
-    """Sends requests to HOST:PORT. Nothing is queued without a connection.
+    """Create a DEALER socket that connects to HOST:PORT, and queues nothing while it has no connection.
 
     Otherwise a restarted endpoint would receive outdated messages.
     """
@@ -141,7 +141,7 @@ def monitored_dealer(
 
 
 def subscriber(where: zmq.Context[zmq.Socket[bytes]], address: str) -> zmq.Socket[bytes]:
-    """Receives all broadcasts of HOST:PORT."""
+    """Create a SUB socket that connects to HOST:PORT, and receives all its broadcasts."""
     socket = _socket(where, zmq.SUB, limits.CLIENT_QUEUE_MESSAGES)
     socket.setsockopt(zmq.SUBSCRIBE, b"")
     # A subscriber sends nothing, so without keepalive it never detects that the publisher's host has restarted.
@@ -166,7 +166,10 @@ def is_connected_by_name(socket: zmq.Socket[bytes]) -> bool:
 
 
 def update_address(socket: zmq.Socket[bytes]) -> None:
-    """Reconnect to the current address of the host, if the socket has no connection."""
+    """Reconnect a socket that is connected by host name to the host's next address, if a check is due.
+
+    A dealer changes only while it has no connection. A subscriber changes only if the host no longer has its address.
+    """
     route = _routes.get(socket)
     if route is None or time.monotonic() < route.due_s:
         return

@@ -23,14 +23,14 @@ class WakeupEvent:
         return self._reader
 
     def set(self) -> None:
-        """Make the descriptor readable."""
+        """Set the event: its descriptor becomes readable, which wakes a loop that polls it."""
         try:
             os.write(self._writer, _WAKE)
         except BlockingIOError:  # the event is already set
             return
 
     def clear(self) -> None:
-        """Undo all calls of `set`."""
+        """Reset the event, so that its descriptor is not readable until the next `set`."""
         try:
             os.read(self._reader, 4096)
         except BlockingIOError:

@@ -35,7 +35,7 @@ COORDINATOR = "coordinator"  # the name of the first one; the others have a numb
 
 
 def coordinator_names(count: int) -> list[str]:
-    """The names of `count` coordinators."""
+    """Return the names of `count` coordinators: "coordinator", "coordinator2", "coordinator3" and so on."""
     return [COORDINATOR, *(f"{COORDINATOR}{number}" for number in range(2, count + 1))]
 
 
@@ -186,11 +186,11 @@ class Cluster:
         return mongos_uri(self.gateways or [self.gateway()])
 
     def address_of(self, name: str) -> str:
-        """HOST:PORT of one process."""
+        """Return HOST:PORT at which a coordinator or node listens."""
         return self._address[name]
 
     def addresses(self) -> list[str]:
-        """The addresses at which clients reach each process."""
+        """Return the addresses at which clients reach the coordinators and nodes. Gateways are not included."""
         return [self._places[name].advertise or address for name, address in self._address.items()]
 
     def folder_of(self, name: str) -> Path:
@@ -198,11 +198,11 @@ class Cluster:
         return self._places[name].folder or self.data / name
 
     def client(self, *, timeout_s: float = 5.0) -> zkv.Client:
-        """A new client that knows all addresses. The caller closes it."""
+        """Connect a new client to all coordinators and nodes, with the cluster's keys. The caller closes it."""
         return zkv.connect(*self.addresses(), timeout_s=timeout_s, keys=self.keys)
 
     def pid(self, name: str) -> int:
-        """The process id. Raises KeyError if the process is not running."""
+        """Return the process id. Raises KeyError if the process was not started, or was killed or terminated."""
         return self._running[name].pid
 
     def running(self) -> list[str]:
@@ -216,7 +216,7 @@ class Cluster:
         return {name: status for name, status in ended.items() if status is not None}
 
     def log(self, name: str) -> str:
-        """The stderr output of the process, over all its starts."""
+        """Return all that the process has written to stdout and stderr, over all its starts."""
         return self._log_file(name).read_text(errors="replace")
 
     def kill(self, name: str) -> None:
@@ -227,7 +227,10 @@ class Cluster:
         self._paused.discard(name)
 
     def terminate(self, name: str) -> int:
-        """Send SIGTERM. Returns the exit status when the process has stopped."""
+        """Stop the process with SIGTERM, and return its exit status. A paused process is resumed first.
+
+        If it has not ended after 15 s, this kills it and raises Timeout.
+        """
         if name in self._paused:
             self.resume(name)  # a paused process does not handle SIGTERM
         process = self._running.pop(name)
@@ -329,7 +332,10 @@ class Cluster:
         self._wait_for_map(lambda client: not unhealthy_reason(client, lag_max=lag_max), within_s, problem)
 
     def stop(self) -> None:
-        """Stop every process, and delete a temporary directory. May be called twice."""
+        """Stop every process, and release the ports. May be called twice.
+
+        With a temporary directory, the processes are killed, and the directory is deleted.
+        """
         atexit.unregister(self.stop)
         for name in list(self._paused):
             self.resume(name)
@@ -401,7 +407,7 @@ class Cluster:
         return arguments + self._options.get(gateway.name, [])
 
     def member(self, name: str) -> str:
-        """The coordinator in the syntax of `--group` and `zkv coordinators add`."""
+        """Return "NAME=HOST:PORT/PUBLISH_PORT" for a coordinator, as `--group` and `zkv coordinators add` take it."""
         return f"{name}={self._address[name]}/{self._publish[name].rpartition(':')[2]}"
 
     def _log_file(self, name: str) -> Path:
@@ -419,7 +425,7 @@ class Cluster:
         self._wait(is_running, _START_S, f"{name} did not start")
 
     def _is_ready(self, name: str) -> bool:
-        """Whether the process has its ports. A coordinator or node writes its id after it has read its directory."""
+        """Whether the process has started: a gateway has logged "ready", or another process has its `pid` file."""
         if name in self._gateways:
             return _READY.search(self._log_file(name).read_bytes(), self._log_starts[name]) is not None
         pid_file = self.folder_of(name) / "pid"

@@ -55,7 +55,7 @@ class ClaimedPorts:
         self.release()
 
     def _lock(self, ports: list[int]) -> list[int]:
-        """Descriptors that lock all these ports, or none if one of them is in use."""
+        """Lock the files of all these ports, and return their descriptors; [] if one port is locked or in use."""
         locks: list[int] = []
         for port in ports:
             lock = os.open(self._lock_dir / str(port), os.O_CREAT | os.O_RDWR | os.O_CLOEXEC, 0o600)

@@ -112,7 +112,7 @@ def set_quota(
 
 
 def quotas() -> AdminRequest[QuotaAnswer]:
-    """Read all quotas."""
+    """Ask the coordinator for the quotas of the tables, with the last reported size of each table."""
     return AdminRequest(QuotaRequest(0))
 
 
@@ -182,9 +182,10 @@ def change_node(
     zone: str | None = None,
     plan: int = 0,
 ) -> AdminRequest[None]:
-    """Drain, undrain, remove, replace or set a node. It ends when the map shows the change; replicas move afterwards.
+    """Drain, undrain, remove or replace a node, or set its weight or zone, as `action` says.
 
-    `plan`: the id in a PlanAnswer. If the cluster has changed since that plan, the request ends with NotPossible.
+    The request ends when the map shows the change; replicas move afterwards. `heir` is the node that replaces it.
+    `plan` is the id in a PlanAnswer: if the cluster has changed since that plan, the request ends with NotPossible.
     """
     return AdminRequest(_node_change(node, action, heir, weight, zone, plan))
 
@@ -280,7 +281,7 @@ def database_look(table: str) -> AdminRequest[DatabaseLook]:
 
 
 def _number(given: int, what: str) -> int:
-    """Check a number. Raises InvalidRequest."""
+    """Return `given` if it is an int from 0 to 2**63 - 1. Otherwise raise InvalidRequest, which names `what`."""
     if type(given) is not int or not 0 <= given <= _NUMBER_MAX:
         raise InvalidRequest(f"{what} must be a number from 0 to {_NUMBER_MAX}, not {given!r}")
     return given

@@ -110,7 +110,7 @@ class AdminCalls:
         self._in_flight: dict[int, _Call] = {}  # by the id of each message that awaits a reply
 
     def submit(self, request: AdminRequest[object], now_ms: int) -> None:
-        """Start a request. It ends by its deadline."""
+        """Register a request, which the next `tick` begins. It gets a result or an error by its deadline."""
         self._calls[self._new_id()] = _Call(request, now_ms)
 
     def next_ms(self) -> int:
@@ -163,7 +163,11 @@ class AdminCalls:
             self._map_cache.version_seen(answer.version, address, now_ms)
 
     def rejected(self, answer: m.AdminError, now_ms: int) -> None:
-        """The coordinator has rejected the command. Retry it if that can help."""
+        """Handle the coordinator's rejection of a command: retry after Unavailable, or else end with the error.
+
+        NoSuchTable does not end a drop whose earlier attempt may have dropped the table, or which must look up the
+        table's id again.
+        """
         call = self._in_flight.pop(answer.id, None)
         if call is None:
             return
@@ -201,7 +205,7 @@ class AdminCalls:
         return True
 
     def result_received(self, answer: m.PlanAnswer | QuotaAnswer | SpreadAnswer) -> None:
-        """A coordinator has computed a plan, or listed quotas or sizes."""
+        """End the request for a plan, for quotas or for shard sizes, with the coordinator's answer as its result."""
         call = self._in_flight.get(answer.id)
         if call is not None:
             self._results.complete(call.request.token, answer)
@@ -217,7 +221,7 @@ class AdminCalls:
             self._forget(call)
 
     def stats_received(self, answer: m.StatusAnswer, name: str) -> None:
-        """The process `name` has sent its statistics."""
+        """Store the statistics of the process `name` in the request that asked for them; None if they are invalid."""
         call = self._in_flight.pop(answer.id, None)
         if call is None or answer.id not in call.unanswered:
             return

@@ -141,5 +141,5 @@ class Attempt:
         return f"{leader.node}, the last known leader of the shard, through {self.address}"
 
     def live_parts(self) -> list[SubRequest]:
-        """The unfinished parts that still have the items that were sent."""
+        """Return the parts of this attempt that have not ended, and were not cut since it was sent."""
         return [part for part, count in self.spans if not part.done and len(part.items) == count]

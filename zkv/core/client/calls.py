@@ -227,7 +227,10 @@ class Machine(Protocol):
 
 
 class StepCalls:
-    """The client methods that need several requests, the clock or random numbers. Each returns its Steps."""
+    """The client methods that need several requests, the clock or random numbers.
+
+    Each method sends nothing itself. It returns its Steps and the timeout, and the client runs the steps.
+    """
 
     def __init__(self, machine: Machine) -> None:
         self._machine = machine

@@ -24,9 +24,10 @@ def kind_of(value: object) -> str:
 
 
 def changed_part(given: Any, decoded: Any, place: str = "value") -> str:
-    """Describe the first part that differs, as in "value['at'] (datetime) as str". Returns "" if none does.
+    """Describe the first part of `given` that encoding and decoding has changed, or return "" if none.
 
-    NaN equals NaN, and classes without `__eq__` are compared by their fields.
+    An example is "value['at'] (datetime) as str". NaN equals NaN, and classes without `__eq__` are compared by their
+    fields.
     """
     if given == decoded:
         return ""

@@ -44,7 +44,7 @@ class ValueCodec(Generic[T]):
         self._reads_counters = codec in ("bytes", "text", "json", int)
 
     def encode(self, key: bytes | str, value: T) -> bytes:
-        """The bytes of the value for this key. Raises CodecError."""
+        """Encode `value` as bytes. A failure raises CodecError; `key` only serves to name the row in that error."""
         try:
             return _bytes(self._encode(value))
         except Exception as error:
@@ -54,7 +54,7 @@ class ValueCodec(Generic[T]):
             raise self._error(key, "encoded", cause, f"convert the value, or {self._other_codec}") from error
 
     def decode(self, key: bytes | str, data: bytes) -> T:
-        """The value of the bytes under this key. Raises CodecError."""
+        """Decode the stored `data`. A failure raises CodecError; `key` only serves to name the row in that error."""
         try:
             value: T = self._decode(data)
         except Exception as error:

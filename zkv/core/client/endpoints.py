@@ -90,7 +90,10 @@ class Endpoint:
         return max(self.round_trip_ms - self.fastest_ms, 0.0)
 
     def record_round_trip(self, round_trip_ms: int) -> None:
-        """Update the moving average. It rises faster than it falls, because early retries add load to a slow node."""
+        """Add a measured round trip to the moving average, and keep it if it is the shortest so far.
+
+        The average rises faster than it falls, because early retries add load to a slow node.
+        """
         self.fastest_ms = min(self.fastest_ms, round_trip_ms)
         change = round_trip_ms - self.round_trip_ms
         self.round_trip_ms += change * (_WEIGHT_SLOWER if change > 0 else _WEIGHT_FASTER)
@@ -159,7 +162,10 @@ class Endpoints:
             self.changes += 1
 
     def use(self, info: NodeInfo | None, now_ms: int) -> Endpoint | None:
-        """The endpoint of a node. On first use, the client connects to it, unless it only uses the given addresses."""
+        """Return the endpoint of a node, and add it on first use, so that the client connects to it.
+
+        Returns None without `info`, and for a new address if the client only uses the given addresses.
+        """
         if info is None:
             return None
         endpoint = self.by_address.get(info.address)
@@ -172,7 +178,7 @@ class Endpoints:
         return endpoint
 
     def is_connecting(self, endpoint: Endpoint | None, now_ms: int) -> bool:
-        """Whether requests wait for the first connection to this endpoint."""
+        """Whether requests should still wait for the first connection to this endpoint, at most FIRST_USE_MS."""
         if endpoint is None or endpoint.address not in self._connecting_until_ms:
             return False
         if endpoint.connected or now_ms >= self._connecting_until_ms[endpoint.address]:
@@ -196,9 +202,10 @@ class Endpoints:
         return bool(endpoint.cluster) and (self.cluster or self.expected_cluster) not in (0, endpoint.cluster)
 
     def greetings(self, now_ms: int) -> list[tuple[str, Hello]]:
-        """Return a Hello for each connected process that has stated no cluster.
+        """Return (address, Hello) for each connected process that has stated no cluster, and note the time.
 
-        The process may have joined a cluster since it was last asked, or its reply may have been lost.
+        The process may have joined a cluster since it was last asked, or its reply may have been lost. It is asked at
+        most once in GREET_AGAIN_MS.
         """
         unknown = [one for one in self.by_address.values() if one.connected and not one.cluster]
         due = [one for one in unknown if not one.reject_reason and now_ms - one.greeted_ms >= GREET_AGAIN_MS]
@@ -207,16 +214,17 @@ class Endpoints:
         return [(endpoint.address, Hello(0, versions.PROTOCOL_VERSION, self.cluster)) for endpoint in due]
 
     def replied(self, endpoint: Endpoint) -> None:
-        """A message from this address arrived, after a silence."""
+        """Mark a silent endpoint as replying again, cancel its reconnection, and forget its shortest round trip."""
         endpoint.silent_since_ms = None
         endpoint.fastest_ms = inf
         self.has_news = True
         self.to_reconnect.discard(endpoint.address)
 
     def handshake_failed(self, address: str) -> None:
-        """The port is open, but a handshake failed without a reason.
+        """Note that the port of a given address is open, but that a handshake failed without a reason.
 
-        The port can be one of another protocol. A paused process or a proxy looks the same, so only errors mention it.
+        The port can be one of another protocol. A paused process or a proxy looks the same, so this changes only error
+        texts.
         """
         if address in self.seed_addresses:
             self._without_handshake.add(address)
@@ -246,7 +254,7 @@ class Endpoints:
         return min(silent) + SILENT_MS if silent else None
 
     def first_usable(self, role: str = "") -> Endpoint | None:
-        """A usable address with this role ("": any role); if there is none, a connected one."""
+        """Return a usable endpoint with this role ("": any role), or else a connected but silent one, or None."""
         connected = [
             endpoint
             for endpoint in self.by_address.values()
@@ -255,7 +263,10 @@ class Endpoints:
         return next((endpoint for endpoint in connected if endpoint.usable), connected[0] if connected else None)
 
     def redirected(self, endpoint: Endpoint, leader: str, now_ms: int) -> None:
-        """This coordinator is not the leader. `leader` is the leader's address, perhaps a new one, or ""."""
+        """Note that the coordinator at `endpoint` does not lead, and connect to the `leader` that it names.
+
+        `leader` is an address, or "" if that coordinator knows no leader.
+        """
         endpoint.role = "coordinator"
         self.coordinators.redirected(endpoint.address, leader)
         if leader and leader not in self.by_address:
@@ -264,7 +275,7 @@ class Endpoints:
             self.changes += 1
 
     def coordinator(self) -> Endpoint | None:
-        """Return the coordinator of this cluster that probably leads. If none is usable, return a connected one."""
+        """Return the usable coordinator of this cluster that probably leads, or else a connected one, or None."""
         connected = {
             one.address: one
             for one in self.by_address.values()
@@ -277,9 +288,10 @@ class Endpoints:
     def target(
         self, info: ShardDescriptor, nodes: Mapping[NodeId, NodeInfo], now_ms: int, *, any_replica: bool
     ) -> RequestTarget | None:
-        """The destination of a request for this shard; None if there is no connection.
+        """Choose the node for a request to this shard: normally its leader, or else another node that replies.
 
-        `any_replica`: the reader accepts stale data, so requests are spread over the replicas.
+        Returns None if there is no connection yet. With `any_replica`, the reader accepts stale data, so requests are
+        spread over the replicas. A node that is needed for the first time is added to the connections.
         """
         if not self.direct:
             return self.forwarding_target()
@@ -317,7 +329,7 @@ class Endpoints:
         return ProtocolError(self.unreachable_reason()) if self.all_rejected else None
 
     def no_coordinator_reason(self) -> str:
-        """Why `coordinator` returns none."""
+        """Explain, for an error text, why no coordinator can take a command."""
         for one in self.by_address.values():
             if one.role == "coordinator" and one.connected and one.reject_reason:
                 return f"coordinator {one.address} {one.reject_reason}"
@@ -346,7 +358,10 @@ class Endpoints:
         return [] if self.cluster else sorted(self._without_handshake)
 
     def forwarding_target(self) -> RequestTarget | None:
-        """The destination of all requests if the client only uses the given addresses."""
+        """Choose the node that forwards all requests of a client that only uses the given addresses.
+
+        It is the first given node that is usable, or else the first connected one. Returns None if none is connected.
+        """
         endpoints = [self.by_address[address] for address in self.seed_addresses]
         connected = [one for one in endpoints if one.connected and not one.reject_reason and one.role != "coordinator"]
         chosen = next((endpoint for endpoint in connected if endpoint.usable), connected[0] if connected else None)

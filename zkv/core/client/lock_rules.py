@@ -46,15 +46,18 @@ class Renewable:
         raise NotImplementedError
 
     def renew(self) -> Steps[None]:
-        """Begin the TTL again."""
+        """Reset the time to live of the lock, lease or job to the whole TTL."""
         raise NotImplementedError
 
     def release(self) -> Steps[None]:
-        """Give it up. Raises ConditionFailed if it was lost before."""
+        """Give up the lock, lease or job. Raises ConditionFailed if it was lost before."""
         raise NotImplementedError
 
     def leave(self, error: BaseException | None) -> Steps[None]:
-        """Release it at the end of its `with` block. An error of the release does not replace the block's exception."""
+        """Release the lock, lease or job at the end of its `with` block, if it is still held.
+
+        `error` is the exception of the block, or None. An error of the release is raised only if the block had none.
+        """
         try:
             if self.is_held:
                 yield from self.release()
@@ -143,11 +146,11 @@ class LockState(Renewable):
                 call.is_waiting = False
 
     def renew(self) -> Steps[None]:
-        """Begin the TTL again. Raises ConditionFailed if the lock was lost."""
+        """Let the lock expire one whole TTL from now. Raises ConditionFailed if it was lost."""
         return self.extend(self.ttl_ms)
 
     def extend(self, ttl_ms: int) -> Steps[None]:
-        """The lock expires `ttl_ms` from now. Raises ConditionFailed if it was lost."""
+        """Let the lock expire `ttl_ms` from now, even if that is earlier. Raises ConditionFailed if it was lost."""
         token, began_ms = self._held(), self._clock()
         if token == self._lost_token and token:
             raise lost_lock(self.name)
@@ -161,7 +164,7 @@ class LockState(Renewable):
             self._renewed_ms, self._expires_ms = began_ms, began_ms + ttl_ms
 
     def release(self) -> Steps[None]:
-        """Free the lock. Raises ConditionFailed if it was lost before."""
+        """Free the lock by deleting its row. Raises ConditionFailed if it was lost, and InvalidRequest if not held."""
         token, self.token = self._held(), None
         try:
             yield from result_of(ops.delete(self.name, table=self._table, if_version=token))
@@ -169,7 +172,7 @@ class LockState(Renewable):
             raise lost_lock(self.name, error.version) from error
 
     def owned(self) -> Steps[bool]:
-        """Whether the row has the version `token` now."""
+        """Read the lock's row, and return whether this holder still has the lock: the row's version is `token`."""
         if self.token is None:
             return False
         entry = yield from result_of(ops.get_entry(self.name, table=self._table))
@@ -218,7 +221,7 @@ class LockState(Renewable):
 
 
 def lock_timeout(name: bytes, wait_s: float) -> Timeout:
-    """The error of a block that did not get the lock."""
+    """Return the Timeout for a `with` block whose lock did not become free within `wait_s`."""
     what = f"the lock {name.decode(errors='replace')} was not free within {wait_s:g} s"
     return Timeout(what, effect="none", advice="try again, or read its entry to see which process holds it")
 

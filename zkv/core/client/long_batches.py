@@ -22,7 +22,11 @@ _READ_GROWTH: Final = 8  # from one round to the next, at most
 
 
 def in_rounds(batch: LongBatch[Any], cached: Cached) -> Steps[object]:
-    """Send the batch in rounds. Returns its results by key, or one error whose `results` has them."""
+    """Send the batch in rounds, until all rows are sent or a round has a failure.
+
+    Returns the results by key, or returns one error whose `results` has them. `cached` answers a read from the read
+    cache, or returns MISS.
+    """
     results: dict[bytes, object] = {}
     failures: list[ZkvError] = []
     rows_max = limits.ROUND_ROWS_MAX if batch.kind == WRITE else _FIRST_READ_ROWS
@@ -65,7 +69,7 @@ def _parts(batch: LongBatch[Any], start: int, rows_max: int) -> list[KeyRequest[
 
 
 def _round(parts: list[KeyRequest[Any]], cached: Cached | None) -> Steps[dict[bytes, object]]:
-    """The result or error of each key, in the order of the parts."""
+    """Send the parts that the cache cannot answer, all at once. Returns the result or error of each key."""
     hits: list[Any] = [MISS if cached is None else cached(part) for part in parts]
     missed = [part for part, hit in zip(parts, hits, strict=True) if hit is MISS]
     answers = iter((yield Together(missed) if missed else Pause(0)) or ())

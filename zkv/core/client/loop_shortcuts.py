@@ -106,7 +106,7 @@ class LoopShortcuts:
         return is_usual
 
     def next_ms(self) -> int:
-        """When `hand_over` is due."""
+        """Return when the oldest open call has waited LOOK_MS, so that `hand_over` is due; NEVER without a call."""
         return next(iter(self.open.values()))[2] + LOOK_MS if self.open else NEVER
 
     def hand_over(self, now_ms: int) -> None:

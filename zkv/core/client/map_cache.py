@@ -52,7 +52,7 @@ class MapCache:
             self._schedule(now_ms + GRACE_MS, "")
 
     def learn(self, info: ShardDescriptor) -> bool:
-        """Adopt a descriptor from a rejection. Returns whether it is newer than the map."""
+        """Put the shard descriptor of a rejection into the map if it is newer. Returns whether the map has changed."""
         shard_map = self.map
         if shard_map is None or not shard_map.update_shard(info):
             return False
@@ -67,7 +67,10 @@ class MapCache:
             self._schedule(now_ms + GRACE_MS, address)
 
     def request_refresh(self, now_ms: int, address: str = "") -> int:
-        """Request the map now, from `address` if possible. Returns the request's number."""
+        """Schedule a request for the whole map, to `address` if possible, and return that request's number.
+
+        It is due now, or GRACE_MS after the previous request if that is later.
+        """
         self._needed = self._requested + 1
         self._schedule(now_ms, address)
         return self._needed
@@ -91,7 +94,10 @@ class MapCache:
         return self._due_ms if self._due_ms is not None and self._is_stale() else None
 
     def request_sent(self, now_ms: int) -> tuple[int, str]:
-        """A request is sent now. Returns its number and the preferred address ("": any)."""
+        """Note that a request for the map is sent now, and schedule its repetition after RETRY_MS.
+
+        Returns the number of the request and the preferred address ("": any).
+        """
         self._requested += 1
         self._requested_ms = now_ms
         self._due_ms = now_ms + RETRY_MS
@@ -103,11 +109,11 @@ class MapCache:
         self._due_ms = now_ms + GRACE_MS
 
     def prefer(self, address: str) -> None:
-        """Send the next request to this address."""
+        """Let the next request for the map go to this address, if it is usable. This schedules no request."""
         self._preferred = address
 
     def snapshot_received(self, answer: MapAnswer, now_ms: int) -> None:
-        """Adopt a whole map."""
+        """Take in the answer to a request for the whole map, and schedule another if a change is still missing."""
         self.answered = max(self.answered, answer.id)
         before, shards = self._state(), self.map.shards if self.map is not None else {}
         self.follower.on_snapshot(answer.map)

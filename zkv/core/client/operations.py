@@ -285,7 +285,7 @@ def mget(
 
 
 def with_receipt(request: KeyRequest[T]) -> KeyRequest[Receipt[T]]:
-    """Change a request for one key so that its result is a Receipt. Raises InvalidRequest for a batch."""
+    """Return a copy of a request for one key whose result is a Receipt. Raises InvalidRequest for a batch."""
     if not isinstance(request, KeyRequest) or not request.single or request.kind == SCAN:
         raise InvalidRequest("receipt needs a request for one key")
     inner = request.convert
@@ -303,7 +303,7 @@ def with_receipt(request: KeyRequest[T]) -> KeyRequest[Receipt[T]]:
 
 
 def with_receipts(request: KeyRequest[dict[bytes, T]]) -> KeyRequest[dict[bytes, Receipt[T]]]:
-    """Change a batch so that its result is key -> Receipt. Raises InvalidRequest for a request for one key."""
+    """Return a copy of a batch whose result is key -> Receipt. Raises InvalidRequest for a request for one key."""
     if request.single:
         raise InvalidRequest("receipts need a batch")
     inner = request.convert
@@ -327,7 +327,7 @@ def with_receipts(request: KeyRequest[dict[bytes, T]]) -> KeyRequest[dict[bytes,
 
 
 def operation_of(request: KeyRequest[T]) -> Operation:
-    """The only operation of a write, for a transaction."""
+    """Return the only operation of a write request, so that it can become part of an atomic batch or a commit."""
     (operation,) = request.items
     return cast(Operation, operation)
 
@@ -430,7 +430,7 @@ def copies_of(w: Level) -> int:
 
 
 def read_level(r: str) -> int:
-    """LINEARIZABLE or ANY_REPLICA. Raises InvalidRequest."""
+    """Convert the argument `r` to LINEARIZABLE or ANY_REPLICA. Raises InvalidRequest for another value."""
     if r == "linearizable":
         return LINEARIZABLE
     if r == "any":
@@ -455,7 +455,7 @@ def _batch(
 
 
 def _condition(if_version: int | None, *, if_absent: bool) -> int:
-    """The version that a put expects."""
+    """Return the version that a put requires: 0 for no row, or ANY_VERSION if it has no condition."""
     if if_absent and if_version not in (None, 0):
         raise InvalidRequest("if_absent and if_version cannot be combined")
     return 0 if if_absent else ANY_VERSION if if_version is None else _expected(if_version, least=0)
@@ -513,7 +513,10 @@ def _entry(raw: object, reply: ReplyInfo) -> object:
 
 
 def failed(raw: object) -> ZkvError:
-    """The error for a failed condition."""
+    """Return the error for a write whose result is `Failed`, which is normally ConditionFailed.
+
+    A large value gives Unavailable if pieces are missing, and NotPossible if its key is at the border of a shard.
+    """
     assert isinstance(raw, Failed), f"unexpected result of a write: {raw!r}"
     if raw.reason == ConditionError.PIECES:
         return Unavailable("the shard does not have all pieces of the large value", advice="write the value again")

@@ -47,12 +47,12 @@ class ScanPages(Generic[Pending]):
         return None
 
     def _next_page(self) -> Pending | None:
-        """The next page; None if there is none."""
+        """Return the future of the next page: the prefetched one, or a new request. None means the end of the scan."""
         prefetched, self._prefetched = self._prefetched, None
         return self._request_next() if prefetched is None else prefetched
 
     def _start_page(self, page: ScanPage) -> None:
-        """Return rows from this page next, and prefetch the one after it."""
+        """Make this the page from which rows are returned, and request the page after it in advance."""
         self._scan.add_page(page)
         self._page, self._rows, self._last = page, iter(page.rows), None
         self._prefetched = self._request_next()

@@ -35,7 +35,7 @@ def quota_change(names: Iterable[str], max_bytes: int | None, when_full: str | N
 
 
 def table_quotas() -> Steps[dict[str, TableQuota]]:
-    """The result of `client.quotas`."""
+    """Ask the coordinator for the quota and size of each table that has a limit, and return them by name."""
     found = (yield from result_of(admin.quotas())).tables
     return {one.name: TableQuota(one.max_bytes, one.when_full.text, size) for one, size in found if one.max_bytes}
 

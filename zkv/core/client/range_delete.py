@@ -27,7 +27,7 @@ class RangeDelete:
         self._rows: tuple[ScanRow, ...] = ()
 
     def run(self) -> Steps[int]:
-        """Delete all rows. Returns their number."""
+        """Delete the rows of the range page by page, and return their number. A row that changes meanwhile is kept."""
         while (request := self.next_request()) is not None:
             try:
                 self.add_result((yield request))
@@ -36,11 +36,11 @@ class RangeDelete:
         return self.deleted
 
     def next_request(self) -> KeyRequest[object] | None:
-        """Return the next request; None: all rows are deleted."""
+        """Return the deletion of the page that was just read, or else the scan of the next page; None at the end."""
         return _delete_versions(self._table, self._rows) if self._rows else self._scan.next_request()
 
     def add_result(self, result: object) -> None:
-        """Continue with the result of the last request."""
+        """Take the result of the last request: keep the rows of a page for deletion, or count the deleted rows."""
         if isinstance(result, ScanPage):
             self._scan.add_page(result)
             self._rows = result.rows
@@ -49,7 +49,11 @@ class RangeDelete:
             self._rows = ()
 
     def failure(self, error: ZkvError) -> ZkvError:
-        """Return the error for the caller. It states how many rows were deleted before."""
+        """Return the error for the caller: `error` itself if no row can have been deleted.
+
+        Otherwise it is an error of the same type with the effect "unknown", which states how many rows were deleted
+        before.
+        """
         deleted = self.deleted + sum(result is True for result in error.results.values())
         if not deleted and error.effect == "none":
             return error
@@ -60,7 +64,10 @@ class RangeDelete:
 
 
 def _delete_versions(table: str, rows: tuple[ScanRow, ...]) -> KeyRequest[object]:
-    """Delete these versions of the rows. The result is key -> whether that version was deleted."""
+    """Return a request that deletes each row only if it still has the version that the scan has read.
+
+    Its result is key -> whether the row was deleted.
+    """
     operations = tuple([Delete(key, version) for key, version, _ in rows])
     size = sum([len(key) + OPERATION_BYTES for key, _, _ in rows])
     return KeyRequest(WRITE, table, MAJORITY, operations, _were_deleted, size, single=False)

@@ -71,7 +71,7 @@ class ReplyHandler:
         self.unexpected = 0
 
     def handle(self, address: str, message: ReplyFrame, now_ms: int) -> None:
-        """Handle all replies that one node sent in one turn."""
+        """End or retry the attempts that a node's frame answers, and note the node's map version and round trip."""
         self._map_cache.version_seen(message.map_version, address, now_ms)
         attempts = self._in_flight.attempts
         sent_ms, of_holder = now_ms, 0
@@ -146,7 +146,7 @@ class ReplyHandler:
         return True
 
     def _wait_again(self, attempt: Attempt, now_ms: int) -> bool:
-        """Repeat a wait without a change until its deadline is near. Returns False if it has ended."""
+        """Send a wait again whose reply shows no change. Returns False instead if its deadline is near."""
         live = attempt.live_parts()
         if not live or live[0].request.deadline_ms - now_ms < _LAST_WAIT_MS:
             return False
@@ -232,7 +232,10 @@ class ReplyHandler:
         self._redirect(part, now_ms)
 
     def _reject_endpoint(self, address: str, rule: RetryRule) -> RetryRule:
-        """A node of another cluster has this address. Stop using it; fail if every address is of another cluster."""
+        """Stop using this address, because a node of another cluster has it, and return the retry rule to follow.
+
+        The action of `rule` becomes FAIL if every address is rejected.
+        """
         endpoint = self._endpoints.by_address.get(address)
         if endpoint is not None:
             endpoint.reject_reason = FOREIGN
@@ -269,7 +272,11 @@ class ReplyHandler:
             self._routing.place(part, now_ms)
 
     def _renumber(self, part: SubRequest, rule: RetryRule, rejection: Rejected, now_ms: int) -> None:
-        """The shard has evicted the session. Only a write that cannot have taken effect gets new numbers (rule 13)."""
+        """Handle a write whose session the shard has evicted: send it again in a new session, or end it.
+
+        It ends with an error if it may have taken effect (rule 13), or if it is part of a transaction over several
+        shards.
+        """
         if part.sequences is None or part.outcome_unknown or rejection.effect != EFFECT_NONE:
             self._results.part_done(part, rejection_error(part, rejection.effect, rule))
             return
@@ -284,7 +291,10 @@ class ReplyHandler:
         self._redirect(part, now_ms)
 
     def _halve(self, part: SubRequest, rule: RetryRule, rejection: Rejected, now_ms: int, *, shared: bool) -> None:
-        """Handle a request group that was too large: send each part alone, and cut a part in two if it was alone."""
+        """Handle a part whose request group was too large: send it alone, or cut it in two if it was alone.
+
+        A part that was alone and cannot be cut ends with an error.
+        """
         if not shared and (len(part.items) == 1 or part.request.is_atomic):
             self._results.part_done(part, rejection_error(part, rejection.effect, rule))
             return

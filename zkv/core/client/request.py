@@ -299,7 +299,10 @@ class CommitRequest(Request[T_co]):
         self.reservation: Holding | None = None
 
     def extend(self, now_ms: int) -> None:
-        """Give the next step the whole timeout again, because a step has succeeded."""
+        """Postpone the deadline to a whole timeout from now, because a step of the commit has succeeded.
+
+        All postponements together are limited by `extension_ms`. A deadline that has passed stays.
+        """
         if now_ms < self.deadline_ms:
             added_ms = max(0, min(now_ms + self.timeout_ms - self.deadline_ms, self.extension_ms))
             self.deadline_ms += added_ms
@@ -307,7 +310,7 @@ class CommitRequest(Request[T_co]):
 
 
 class NewUploadId(Request[int]):
-    """Get a random id for an upload. Nothing is sent."""
+    """A request whose result is a random id for the upload of a large value. The router sends nothing for it."""
 
     __slots__ = ()
 

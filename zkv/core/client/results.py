@@ -26,7 +26,7 @@ class Results:
         self.polls: list[tuple[InnerToken, object]] = []  # results of the requests of changefeeds
 
     def group_done(self, attempt: Attempt, results: Sequence[object], reply: ReplyInfo) -> None:
-        """Distribute the results of an answered request group to its parts."""
+        """End each live part of an answered attempt with its share of `results`, converted for the caller."""
         position = 0
         finished = self.finished
         for part, count in attempt.spans:
@@ -67,7 +67,7 @@ class Results:
             self._add(part.request, part, results)
 
     def complete(self, token: object, result: object) -> None:
-        """End a request with this result or error."""
+        """End the request with this token: queue its result or error for the caller, or for the router's own step."""
         if isinstance(token, InnerToken):
             (self.polls if token.is_poll else self.inner).append((token, result))
             return

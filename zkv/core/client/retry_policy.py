@@ -90,17 +90,23 @@ def pause_ms(tries: int, hint_ms: int, rng: Rng) -> int:
 
 
 def budget_of(left_ms: int) -> int:
-    """Return the time limit that a request group states. A node would drop the whole frame for an invalid one."""
+    """Clamp the time that is left to the range that a request group may state as its time limit.
+
+    A node would drop the whole frame for a limit outside that range.
+    """
     return min(max(left_ms, 0), limits.DEADLINE_MS_MAX)
 
 
 def attempt_ms(round_trip_ms: float, lost: int) -> int:
-    """The timeout of an attempt. It grows with the usual round trip and doubles with each lost attempt."""
+    """Return how long an attempt waits for its reply: four round trips, between ATTEMPT_MS and ATTEMPT_MS_MAX.
+
+    `lost` counts the previous attempts in a row without a reply. Each doubles the time, up to the same maximum.
+    """
     return min(ATTEMPT_MS_MAX, max(ATTEMPT_MS, int(round_trip_ms * _ROUND_TRIPS)) << min(lost, 3))
 
 
 def record_rejection(part: SubRequest, effect: int, rule: RetryRule, detail: str) -> None:
-    """Update a part after the rejection of an attempt."""
+    """Count a rejected attempt of the part, and note its error and whether it may have taken effect."""
     part.in_flight -= 1
     if rule.action is not RetryAction.REROUTE:  # a redirect does not show that the leader replies
         part.lost = 0
@@ -141,7 +147,7 @@ def deadline_error(part: SubRequest, waited_ms: int, unreachable: str) -> ZkvErr
 
 
 def effect_of(part: SubRequest) -> Effect:
-    """The effect of a part without a result. Reads have none."""
+    """Return the effect for the error of a part: "unknown" if it is a write that may be applied, else "none"."""
     return "unknown" if part.request.kind == WRITE and part.outcome_unknown else "none"
 
 

@@ -181,7 +181,7 @@ class Router:
             self._replies.handle(attempt.address, frame, now_ms)
 
     def submit_part(self, part: SubRequest, now_ms: int) -> None:
-        """Start a request whose only part has its sequence numbers already."""
+        """Start a request by queuing its only part, which has its sequence numbers already."""
         self._results.awaited += 1
         self._routing.place(part, now_ms)
 
@@ -202,7 +202,7 @@ class Router:
         return bool(self._routing.nonempty)
 
     def finished(self) -> list[Finished]:
-        """(token, result or ZkvError) of each request that has ended since the last call."""
+        """Remove and return (token, result or ZkvError) for each request that has ended since the last call."""
         if self.transfers.running:
             self.transfers.take_answers()
         finished, self._results.finished = self._results.finished, []
@@ -211,21 +211,31 @@ class Router:
         return finished
 
     def abandon(self) -> list[Finished]:
-        """End every request now, because the client closes. The errors state the effect as at a deadline."""
+        """End every request now, because the client closes, and return (token, result or error) for each.
+
+        An unfinished request gets Unavailable, with the effect that it would have at its deadline.
+        """
         ended = self.finished()
         self._holder.close()
         self.tick(NEVER)
         return ended + [(token, _closed(result)) for token, result in self.finished()]
 
     def last_messages(self) -> list[tuple[str, Message]]:
-        """The client closes: empty the cache, and return the releases, so that no write waits for its leases."""
+        """Empty the read cache of a closing client, and return (address, message) for all that is left to send.
+
+        The messages release the cache's grants, so that no write waits for their leases to end.
+        """
         self._holder.close()
         return self._take_outbox()
 
     # Messages and connections -----------------------------------------------------------------------------------------
 
     def receive(self, address: str, message: ToClient, now_ms: int) -> None:
-        """Handle a message from `address`. Unexpected messages are dropped; none raises."""
+        """Handle a reply or other message from `address`, and mark that address as replying.
+
+        The results of the requests that it ends appear in `finished`. An unexpected message is dropped without an
+        exception.
+        """
         endpoint = self.endpoints.by_address.get(address)
         if endpoint is None:
             return
@@ -271,11 +281,11 @@ class Router:
                 self._admin.stats_received(message, endpoint.node or address)
 
     def on_broadcast(self, message: MapDelta | MapVersion | CoordinatorAddresses, now_ms: int) -> None:
-        """Handle a broadcast."""
+        """Apply a coordinator's broadcast to the shard map. If it shows a missed change, request the whole map."""
         self.map_cache.on_broadcast(message, now_ms)
 
     def connected(self, address: str, now_ms: int) -> None:
-        """A connection was established. Ask for the process's role, and for the map if there is none."""
+        """Note a new connection, greet the process, begin the login if any, and ask for the map if there is none."""
         endpoint = self.endpoints.by_address.get(address)
         if endpoint is None:
             return
@@ -291,7 +301,7 @@ class Router:
         self._timeouts.wake(now_ms)
 
     def disconnected(self, address: str, now_ms: int) -> None:
-        """The connection is lost, and with it every reply that was to arrive over it."""
+        """Mark the address as disconnected, and retry the attempts whose replies were to arrive from it."""
         endpoint = self.endpoints.by_address.get(address)
         if endpoint is not None:
             endpoint.connected, self.endpoints.has_news = False, True
@@ -301,14 +311,17 @@ class Router:
         self._reservations.connection_lost(address)
 
     def refused(self, address: str, reason: str) -> None:
-        """The process refuses the connection. `reason`: the rest of a sentence that begins with the address."""
+        """Stop using an address that refuses the connection. If no address is left, end the unsent requests.
+
+        `reason` is the rest of a sentence that begins with the address.
+        """
         endpoint = self.endpoints.by_address.get(address)
         if endpoint is not None:
             endpoint.reject_reason, self.endpoints.has_news = reason, True
             self._end_if_all_rejected()
 
     def send_failed(self, address: str, message: Message, now_ms: int) -> None:
-        """The message could not be sent, so its requests have no effect."""
+        """Retry the requests of a message that could not be sent, after a pause. That attempt has had no effect."""
         if isinstance(message, m.MapRequest):
             self.map_cache.request_failed(now_ms)
         elif isinstance(message, RequestFrame):
@@ -317,7 +330,7 @@ class Router:
     # Turns ----------------------------------------------------------------------------------------------------------
 
     def tick(self, now_ms: int) -> None:
-        """Handle what is due: timeouts, pauses, deadlines, and requests for the map."""
+        """Do all work that is due: retries, deadlines, the next steps of longer calls, logins, and map requests."""
         self._timeouts.tick(now_ms)
         self._commits.advance(now_ms)
         if now_ms >= self._reservations.next_ms:

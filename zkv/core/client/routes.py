@@ -58,7 +58,7 @@ class Routes:
 
 
 class RouteSource:
-    """Holds the latest routes."""
+    """The shared reference through which the router publishes its latest `Routes` to shortcuts in any thread."""
 
     __slots__ = ("routes",)
 

@@ -73,7 +73,10 @@ def bounds(window: ScanWindow, partitioner: Partitioner) -> tuple[bytes, bytes]:
 
 
 def owner(shards: tuple[ShardDescriptor, ...], low: bytes, high: bytes, *, reverse: bool) -> ShardDescriptor | None:
-    """The shard that has the next page; None if the map has no shard there."""
+    """Return the shard with the next page of a scan of [low, high), or None if the map has a gap there.
+
+    It is the shard that owns `low`, or with `reverse` the shard just below `high`.
+    """
     if reverse:
         below = [info for info in shards if not high or info.start < high]
         last = below[-1] if below else None
@@ -87,7 +90,10 @@ def rows_asked(window: ScanWindow, partitioner: Partitioner) -> int:
 
 
 def page_of(window: ScanWindow, page: Page, info: ShardDescriptor, partitioner: Partitioner) -> ScanPage:
-    """Convert a reply into the caller's page. `info`: the shard that was scanned."""
+    """Convert the reply of the shard `info` into a ScanPage, with the position at which the scan continues.
+
+    In a hash table, this also drops the rows outside the scan's start and end.
+    """
     low, high = bounds(window, partitioner)
     rows = cast(tuple[ScanRow, ...], page.rows)  # with a LargeValue only for a request that keeps headers
     if _filters_rows(window, partitioner):
@@ -166,7 +172,7 @@ class Scan:
         return request
 
     def pages(self) -> Steps[list[ScanPage]]:
-        """Read all pages."""
+        """Read the remaining pages of the scan one after the other, and return them as a list."""
         pages: list[ScanPage] = []
         while (request := self.next_request()) is not None:
             pages.append((yield request))
@@ -174,18 +180,21 @@ class Scan:
         return pages
 
     def add_page(self, page: ScanPage) -> None:
-        """Adopt a page, so that the next one can be requested before the rows of this one are returned."""
+        """Move the position of the next request past this page, and count its rows against the limit.
+
+        The cursor does not move, so the next page can be requested before the caller has the rows of this one.
+        """
         self._position = page.position
         if self._unrequested is not None:
             self._unrequested -= len(page.rows)
         self._finished = page.position is None or self._unrequested == 0
 
     def row_returned(self, page: ScanPage, row: ScanRow) -> None:
-        """The caller has got this row."""
+        """Move the cursor past this row, which the caller has got."""
         self._returned = _position_after(row, page.partitioner, reverse=self._reverse)
 
     def page_returned(self, page: ScanPage) -> None:
-        """The caller has got every row of this page."""
+        """Move the cursor past this page, whose rows the caller has all got. After the last page, it becomes None."""
         if page.position is None:
             self._exhausted = True
         else:
@@ -198,7 +207,7 @@ def _filters_rows(window: ScanWindow, partitioner: Partitioner) -> bool:
 
 
 def _position_after(row: ScanRow, partitioner: Partitioner, *, reverse: bool) -> bytes:
-    """The position after this row."""
+    """Return the partition key from which a scan in this direction continues after the row."""
     key = partition_key(partitioner, row[0])
     return key if reverse else key + b"\0"
 

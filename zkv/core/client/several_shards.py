@@ -1,4 +1,4 @@
-"""An error of the router. It has a module of its own, because it must not be compiled."""
+"""The error for an atomic batch over several shards. It has its own module, because it must not be compiled."""
 
 from zkv.errors import Unavailable
 

@@ -131,7 +131,7 @@ class ShardRouting:
                 self._results.part_done(part, missing)
 
     def expired(self, now_ms: int) -> list[SubRequest]:
-        """The waiting parts with an expired deadline. Sets the time of the next sweep."""
+        """Return the waiting parts whose deadline has passed, for the caller to end, and schedule the next sweep."""
         waiting = [*self.without_shard, *(part for part, _ in self.without_table)]
         for queue in self.nonempty.values():
             waiting += queue.waiting()
@@ -243,7 +243,7 @@ def restart(part: SubRequest) -> None:
 
 
 def extent(operation: AtomicOperation, partitioner: Partitioner) -> tuple[bytes, bytes]:
-    """[start, end) of the partition keys that the operation needs. An `end` of b"" means no end."""
+    """Return the range [start, end) of partition keys that the operation touches. An `end` of b"" means no end."""
     if isinstance(operation, CheckRange):
         return operation.start, operation.end
     key = partition_key(partitioner, operation.key)

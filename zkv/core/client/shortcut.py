@@ -164,7 +164,11 @@ class Shortcut:
         return frame if routes.token is None else UserRequest(routes.token, frame)
 
     def end(self, reply: GroupReply, frame: ReplyFrame) -> object:
-        """Return the result or ZkvError for the reply with `id`. After UNUSUAL, give the reply to `hand_over`."""
+        """Convert the reply to the current call into its result or ZkvError, or return UNUSUAL.
+
+        UNUSUAL means that only the router can handle the reply, such as a rejection. The caller then passes it to
+        `hand_over`.
+        """
         request = self._request
         if frame.map_version > self._routes.map_version:
             return UNUSUAL  # the router requests the newer map
@@ -268,7 +272,7 @@ class Shortcut:
 
 
 def is_current(routes: Routes, table: str, info: ShardDescriptor, route: Route) -> bool:
-    """Whether the requests for this shard still take this route."""
+    """Whether `routes` still has the shard `info` at its start key, and sends its requests to `route.address`."""
     found = routes.tables.get(table)
     if found is None:
         return False

@@ -44,6 +44,6 @@ class Pause(Request[None]):
 
 
 def result_of(request: Request[T]) -> Steps[T]:
-    """Send one request: `yield request` with the type of its result."""
+    """Send one request and return its result. `yield from` this is like `yield request`, but has a known type."""
     result: T = yield request
     return result

@@ -73,12 +73,12 @@ class RowCodec(Generic[K, T]):
         self._is_text = all(isinstance(bound, str | None) for bound in bounds)
 
     def row(self, key: bytes, data: bytes) -> tuple[K, T]:
-        """The key and the value. Raises CodecError."""
+        """Decode a scanned row into its key, as str or bytes, and its value. Raises CodecError."""
         given = self._key(key)
         return given, self._codec.decode(given, data)
 
     def change(self, change: Change) -> TableChange[K, T]:
-        """The change with its key and value. Raises CodecError."""
+        """Decode a change into a TableChange, whose value is None for a deletion. Raises CodecError."""
         key = self._key(change.key)
         return TableChange(key, self._codec.value(key, change.value, None), change)
 

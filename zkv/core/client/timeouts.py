@@ -34,7 +34,7 @@ class TimeoutHandler:
         self._probes = state.probes
 
     def tick(self, now_ms: int) -> None:
-        """Handle everything that is due."""
+        """Retry attempts that have timed out, queue due probes and paused parts, and end late parts."""
         for attempt in self._in_flight.due(now_ms):
             self._on_timer(attempt, now_ms)
         for part in self._probes.due(now_ms):
@@ -61,7 +61,7 @@ class TimeoutHandler:
         self._retry_all({address}, f"the connection to {address} was lost", now_ms)
 
     def nodes_down(self, addresses: set[str], now_ms: int) -> None:
-        """The map newly marks the nodes at these addresses as down."""
+        """Mark these addresses as silent and retry the attempts sent to them, because the map shows them as down."""
         for address in sorted(addresses):
             self._suspect(address, now_ms)
         self._retry_all(addresses, "the map marks the node as down", now_ms)
@@ -73,7 +73,7 @@ class TimeoutHandler:
                 self._retry(attempt, "the shard's leader has changed", now_ms)
 
     def send_failed(self, address: str, message: RequestFrame, now_ms: int) -> None:
-        """The message was not sent, so its attempts have no effect."""
+        """Forget the attempts of a frame that was not sent, and retry their parts after a pause."""
         for group in message.groups:
             attempt = self._in_flight.attempts.pop(group.id, None)
             live = attempt.live_parts() if attempt is not None else []
@@ -96,7 +96,7 @@ class TimeoutHandler:
         """Let parts wait for which no node can be reached, until a new map or connection wakes them.
 
         Otherwise they are retried together every _UNREACHABLE_RETRY_MS. Separate timers for many parts would keep the
-        process busy while the cluster is down.
+        process busy while the cluster is down. `detail` is the text of their error if the deadline comes first.
         """
         for part in parts:
             part.detail, part.last_error, part.redirects = detail, Unavailable, 0

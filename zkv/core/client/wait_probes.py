@@ -31,7 +31,7 @@ class _Unchanged:
         self._in_flight = in_flight
 
     def confirm(self, results: Sequence[object], reply: ReplyInfo) -> None:
-        """The leader has answered the probe. Mark the waits that it still holds."""
+        """Mark the waits that are still in flight as unchanged, because their leader has answered the probe."""
         for attempt in self.attempts:
             if attempt.id in self._in_flight.attempts and not attempt.superseded:
                 cast(AtomicRequest[object], attempt.spans[0][0].request).is_unchanged = True
@@ -45,7 +45,7 @@ class WaitProbes:
         self._timers: list[tuple[int, int]] = []  # heap of (ms, attempt id); entries of ended attempts are skipped
 
     def sent(self, attempt: Attempt) -> None:
-        """An attempt of a wait was sent."""
+        """Schedule a probe near the deadline of a caller's wait that was just sent, unless it is repeated before."""
         request = attempt.spans[0][0].request
         due_ms = request.deadline_ms - min(_PROBE_MS, (request.deadline_ms - attempt.sent_ms) // 2)
         if due_ms >= attempt.timeout_ms or isinstance(request.token, InnerToken):

@@ -91,26 +91,29 @@ class ClientSessions:
         self._of_parts: ClientSession | None = None
 
     def open(self, now_ms: int) -> ClientSession:
-        """The session for new numbers. A blocked session is replaced, so that one stuck write delays no others."""
+        """Return the session for new writes. A blocked one is replaced first, so a stuck write delays no others."""
         if self.current.is_blocked:
             self.renew(self.current, self.current.client, now_ms)
         return self.current
 
     def for_parts(self, count: int, now_ms: int) -> ClientSession:
-        """A session with room for a large transaction. It is not the current one, so other writes need not wait."""
+        """Return the session for large transactions, and replace it first if it has no room for `count` numbers.
+
+        It is not the current session, so other writes need not wait.
+        """
         if self._of_parts is None or self._of_parts.room() < count:
             self._of_parts = ClientSession(self.id_above(self.current.client, now_ms), limits.PARTS_WINDOW_SEQUENCES)
         return self._of_parts
 
     def renew(self, expired: ClientSession, floor: bytes, now_ms: int) -> None:
-        """A shard has evicted this session. New numbers come from a session created after the shard's floor."""
+        """Replace the evicted session `expired` by one above the shard's `floor`, if it is still in use."""
         if expired is self.current:
             self.current = ClientSession(self.id_above(floor, now_ms))
         elif expired is self._of_parts:
             self._of_parts = ClientSession(self.id_above(floor, now_ms), limits.PARTS_WINDOW_SEQUENCES)
 
     def wall_ms(self, now_ms: int) -> int:
-        """The milliseconds since 1970."""
+        """Convert the router's time `now_ms` to milliseconds since 1970."""
         return self._wall_offset_ms + now_ms
 
     def id_above(self, floor: bytes, now_ms: int) -> ClientId:

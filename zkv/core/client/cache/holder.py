@@ -63,7 +63,10 @@ class Holder:
         self._ticked_ms = 0
 
     def open(self, table: str, info: ShardDescriptor, address: str, now_ms: int) -> ShardLease:
-        """Return the shard's lease from the node at `address`. If it is new, its request is sent before the read."""
+        """Return the shard's lease from the node at `address`, and request a new one if there is none.
+
+        A lease from another node is ended first. The request for a new lease is sent before the caller's read.
+        """
         lease = self.leases.get(info.shard)
         if lease is not None and lease.address == address:
             return lease
@@ -155,7 +158,7 @@ class Holder:
             self.next_ms = now_ms + limits.CACHE_RENEW_MS
 
     def follow_map(self, shard_map: ShardMap) -> None:
-        """End the leases of merged shards and of dropped tables."""
+        """End the leases of merged shards and of dropped tables, and update the range version of the others."""
         for lease in list(self.leases.values()):
             info, table = shard_map.shards.get(lease.shard), shard_map.tables_by_name.get(lease.table)
             if info is None or table is None or table.table != lease.table_id:
@@ -164,7 +167,7 @@ class Holder:
                 lease.range_version = info.range_version
 
     def close(self) -> None:
-        """Drop all rows, and end all leases."""
+        """Drop all cached rows, end all leases, and queue their releases for the leaders."""
         for lease in list(self.leases.values()):
             self._end(lease)
 

@@ -143,7 +143,7 @@ class ReadCache:
         return row.stored
 
     def statistics(self) -> CacheStatistics:
-        """The counters since the cache was created."""
+        """Return the hits, misses and invalidations since the cache was created, and its present size."""
         return CacheStatistics(self._hits, self._misses, self._invalidations, len(self._by_age), self._size)
 
     def add(self, row: CachedRow) -> list[CachedRow]:

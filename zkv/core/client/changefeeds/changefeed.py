@@ -164,17 +164,17 @@ class Changefeed:
         self.is_resumed = after is not None
 
     def start_request(self) -> "ChangesRequest":
-        """The request that returns, without changes, when the position of each shard is known."""
+        """Return the request that opens the feed. It ends when the position of each shard is known."""
         return ChangesRequest(self, is_start=True)
 
     def next_request(self) -> "ChangesRequest":
-        """The request for the next changes. At its deadline, it returns none."""
+        """Return the request that waits for the next changes. At its deadline, its result is an empty batch."""
         return ChangesRequest(self, is_start=False)
 
     def add_page(self, place: int, page: ChangePage) -> None:
-        """Record a shard's reply for the range at `place`.
+        """Record a shard's reply for the range at index `place`: keep its changes, or only advance the position.
 
-        If the shard has only its first keys, the range is cut there.
+        If the shard covers only the first keys of the range, the range is cut in two there.
         """
         key_range = self.ranges[place]
         if page.end and page.end != key_range.end:
@@ -186,7 +186,7 @@ class Changefeed:
             key_range.position = page.position
 
     def take_batch(self) -> ChangeBatch:
-        """Hand the changes that have arrived to the caller."""
+        """Remove and return the changes that have arrived, and move the feed's positions past them."""
         changes: list[Change] = []
         causes = b""
         for place, key_range in enumerate(self.ranges):
@@ -210,7 +210,7 @@ class Changefeed:
 
 
 class ChangesRequest(Request[ChangeBatch]):
-    """Read the next changes of a feed."""
+    """A request for the next changes of a feed, or with `is_start` for its starting position in each shard."""
 
     __slots__ = ("feed", "is_start")
 

@@ -44,7 +44,7 @@ def encode_cursor(table: int, ranges: Iterable[RangePosition]) -> str:
 
 
 def decode_cursor(cursor: object) -> tuple[int, tuple[RangePosition, ...]]:
-    """The table id and the ranges, which cover all keys in order. Raises InvalidRequest."""
+    """Decode a cursor into the table's id and the position of each range of keys. Raises InvalidRequest."""
     if not isinstance(cursor, str):
         raise InvalidRequest(f"the cursor must be a str, not {type(cursor).__name__}")
     try:

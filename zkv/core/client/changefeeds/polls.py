@@ -54,7 +54,7 @@ class ChangefeedPolls:
         self._requests: dict[Changefeed, ChangesRequest] = {}
 
     def submit(self, request: ChangesRequest, now_ms: int) -> None:
-        """Start a request. `request.token` gets the result."""
+        """Start to wait for the changes of a feed. A second request for the same feed ends with InvalidRequest."""
         feed = request.feed
         if feed in self._requests:
             self._results.complete(request.token, InvalidRequest("another request of this changefeed is in progress"))
@@ -67,7 +67,7 @@ class ChangefeedPolls:
         return min([request.deadline_ms for request in self._requests.values()], default=NEVER)
 
     def advance(self, now_ms: int) -> None:
-        """Handle the replies that have arrived, and the requests whose time has passed."""
+        """Pass the shards' replies to their feeds, poll again, and end the requests that are ready or late."""
         polls, self._results.polls = self._results.polls, []
         for token, result in polls:
             assert isinstance(token, Poll)
@@ -136,7 +136,7 @@ class ChangefeedPolls:
         self._routing.place(SubRequest(request, request.items, request.size), now_ms)
 
     def _cut(self, feed: Changefeed, table: TableInfo | None) -> None:
-        """Cut the ranges between shards, so that all shards are asked at once."""
+        """Split the feed's idle ranges at the borders of the table's shards, so that all shards are asked at once."""
         shard_map = self._map_cache.map
         if table is None or shard_map is None:
             return
@@ -154,7 +154,10 @@ class ChangefeedPolls:
         return all(key_range.position or not _is_needed(feed, key_range, table) for key_range in feed.ranges)
 
     def _late(self, request: ChangesRequest) -> object:
-        """The result at the deadline: no changes, or the error of a shard that did not reply in time."""
+        """Return the result of a request at its deadline, which is normally an empty batch.
+
+        If the last poll of a shard has failed, it is that error. A request that opens the feed gets Timeout.
+        """
         feed = request.feed
         errors = [key_range.error for key_range in feed.ranges if key_range.error is not None]
         if errors:

@@ -27,18 +27,18 @@ class ValueReading:
         self._buffer, self._buffer_start = b"", 0
 
     def open(self) -> Steps[None]:
-        """Read the row. Raises ConditionFailed if there is none."""
+        """Read the row's size and version, without loading a large value. Raises ConditionFailed without a row."""
         header = yield from result_of(self._request)
         if header is None:
             raise ConditionFailed("there is no row under the key")
         self._value, self.size, self.version = header.value, size_of(header.value), header.version
 
     def close(self) -> None:
-        """Free the pieces."""
+        """Drop the value and the buffered pieces from memory. Later reads raise InvalidRequest."""
         self._value, self._buffer = None, b""
 
     def seek(self, offset: int, whence: int) -> int:
-        """Set the position, and return it."""
+        """Move to `offset` from the start, the position or the end, as `whence` says. Returns the new position."""
         base = {_FROM_START: 0, _FROM_POSITION: self.position, _FROM_END: self.size}.get(whence)
         if base is None or type(offset) is not int or base + offset < 0:
             raise InvalidRequest(f"seek({offset!r}, {whence!r}) names no position in the value")
@@ -46,7 +46,10 @@ class ValueReading:
         return self.position
 
     def read(self, size: int | None) -> Steps[bytes]:
-        """The next bytes; all of them if `size` is None or negative. After an error, the position is unchanged."""
+        """Return up to `size` bytes from the position, and move past them. Pieces are loaded as needed.
+
+        If `size` is None or negative, this reads to the end. After an error, the position is unchanged.
+        """
         if self._value is None:
             raise InvalidRequest(_CLOSED)
         end = self.size if size is None or size < 0 else min(self.size, self.position + size)
@@ -82,7 +85,7 @@ class ValueWriting:
         self._put(b"")  # checks the options before the upload
 
     def write(self, data: bytes | bytearray | memoryview) -> Steps[int]:
-        """Add the bytes, and return their number."""
+        """Append the bytes to the upload, which sends full pieces, and return their number. The row is unchanged."""
         if not self.is_open:
             raise InvalidRequest(_CLOSED)
         before = self.upload.size

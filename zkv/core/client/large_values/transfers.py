@@ -61,7 +61,10 @@ class Transfers:
         self._now_ms = 0
 
     def write(self, request: Write, now_ms: int) -> None:
-        """Start a write for which `needs_pieces` holds. `request.token` gets the result."""
+        """Start a transfer that uploads the large values of a write, and then sends the write with their headers.
+
+        `request.token` gets the result. After a failure, the uploaded pieces are discarded.
+        """
         unfinished: list[Upload] = []
         timeout_ms = request.deadline_ms - now_ms
 
@@ -73,7 +76,7 @@ class Transfers:
         self._start(write_in_pieces(request, unfinished), done, timeout_ms)
 
     def send_batch(self, batch: LongBatch[object], now_ms: int) -> None:
-        """Start a long batch. `batch.token` gets the result."""
+        """Start a transfer that sends a long batch in rounds. `batch.token` gets the result."""
         steps = in_rounds(batch, partial(self._cached, now_ms))
         self._start(steps, partial(self._complete, batch), batch.deadline_ms - now_ms)
 

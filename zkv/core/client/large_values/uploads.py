@@ -49,7 +49,10 @@ class Upload:
         self._is_open = True  # also False during a call, so that an error or an interrupt ends the upload
 
     def write(self, data: bytes | bytearray | memoryview) -> Steps[None]:
-        """Add bytes. Raises TooLarge above limits.LARGE_VALUE_BYTES_MAX. After any error, the upload has ended."""
+        """Append bytes to the value, and send its full pieces as soon as there are PIECES_AT_ONCE.
+
+        Raises TooLarge above limits.LARGE_VALUE_BYTES_MAX. After any error, the upload has ended.
+        """
         self._begin_call()
         try:
             view = memoryview(data).cast("B")

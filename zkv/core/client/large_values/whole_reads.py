@@ -32,7 +32,7 @@ class _Values:
         self._loaded: dict[bytes, tuple[LargeValue, bytes]] = {}
 
     def load(self, key: bytes, value: StoredValue) -> Steps[bytes]:
-        """The whole value. Raises ValueReplaced."""
+        """Return the whole value: read the pieces of a large one, unless they are loaded. Raises ValueReplaced."""
         if not isinstance(value, LargeValue):
             return value
         if key not in self._loaded or self._loaded[key][0] != value:
@@ -41,7 +41,10 @@ class _Values:
 
 
 def read_part(part: SubRequest) -> Steps[list[object]]:
-    """The caller's result for each item of a read of keys, of a scan, or of a changefeed."""
+    """Repeat a read of keys, a scan or a poll that has met a large value, and load the pieces of such values.
+
+    Returns the caller's result for each item of the part.
+    """
     if part.request.kind == READ:
         return _until_loaded(part, _read_rows)
     return _until_loaded(part, _read_page) if part.request.kind == SCAN else _read_changes(part)
@@ -60,7 +63,7 @@ def read_snapshot_page(request: PageRequest) -> Steps[EntryPage]:
 
 
 def _until_loaded(part: SubRequest, read: Callable[[SubRequest, int, _Values], Steps[T]]) -> Steps[T]:
-    """Repeat the read while its large values are replaced meanwhile.
+    """Run `read`, and repeat it if a large value is replaced meanwhile. Raises Timeout after _TRIES tries.
 
     After the first try, only the leader is asked, because another replica may have an old header.
     """
@@ -94,7 +97,7 @@ def _read_rows(part: SubRequest, level: int, values: _Values) -> Steps[list[obje
 
 
 def _whole_row(key: bytes, raw: bytes, values: _Values) -> Steps[bytes]:
-    """The row as a node would send it if it had the value."""
+    """Load the large value whose header is in `raw`, and return the stored row with the value in its place."""
     header = unpack_row_with_ttl(raw)[0].value
     head = bytearray(raw[: -len(header)])
     head[FLAGS_AT] &= ~LARGE_HEADER

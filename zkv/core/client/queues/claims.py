@@ -94,7 +94,10 @@ class Claims:
                 was_woken = yield from self._wait(survey.conditions, min(end_ms, due_ms))
 
     def _look(self, wanted: int) -> Steps[Survey]:
-        """Read `wanted` ready jobs, or all if there are fewer."""
+        """Read at least the first `wanted` ready jobs. Also survey held and delayed ones, unless there is a backlog.
+
+        With a backlog of ready jobs, the whole survey is repeated only every `survey_ms`.
+        """
         if self._now_ms() < self._survey_ms:
             page = yield from result_of(self._rows.page(self._rows.ready, wanted))
             if page.rows:
@@ -149,7 +152,11 @@ class Claims:
         return -inf
 
     def _take(self, row: ScanRow, place: Place | None) -> Steps[HeldJob | None]:
-        """Claim the job of a ready or expired record. Returns None if it has changed, or is a dead letter now."""
+        """Claim the job of a ready or expired record, and give up the worker's `place` in the line with it.
+
+        Returns None if another worker was faster. It also does so if the job's last attempt has expired, and then makes
+        it a dead letter.
+        """
         rows, record = self._rows, self._rows.record(row)
         held_key = rows.held_key(record.id)
         unclaimed = (Delete(row[0], row[1]), CheckVersion(held_key + LEASE, 0))

@@ -55,7 +55,7 @@ class HeldJob(Renewable):
         return min(super().pause_s, left_s / 2) if left_s else super().pause_s
 
     def renew(self) -> Steps[None]:
-        """Begin the lease again. Raises LeaseLost."""
+        """Reset the TTL of the job's lease row to its whole length. Raises LeaseLost if the lease has ended."""
         began_ms, ttl_ms = self._clock(), self.ttl_ms
         self._expires_ms = min(self._expires_ms, began_ms + ttl_ms)  # it can take effect without a reply
         if (yield self._rows.batch(ExtendTtl(self.lease_key, ttl_ms, self.token))) is None:
@@ -71,7 +71,10 @@ class HeldJob(Renewable):
         return self.renew()
 
     def ack(self, transaction: TransactionBuffer | None = None) -> Steps[None]:
-        """Delete the job, now or at the commit of a transaction. Both raise LeaseLost."""
+        """Delete the finished job, now or at the commit of `transaction`.
+
+        If the lease has ended, this call or that commit raises LeaseLost.
+        """
         rows, job_id = self._rows, self.record.id
         deletions = Delete(rows.held_key(job_id)), Delete(rows.body_key(job_id))
         if transaction is None:
@@ -83,7 +86,10 @@ class HeldJob(Renewable):
             self._transaction = transaction
 
     def retry(self, delay_s: Duration | None, error: str) -> Steps[None]:
-        """Put the job back with a delay; None: the backoff. After its last attempt, it becomes a dead letter."""
+        """Put the job back into the queue after `delay_s`, or after the policy's backoff if that is None.
+
+        After its last attempt, the job becomes a dead letter with the text `error` instead. Raises LeaseLost.
+        """
         wait_ms = self._policy.retry_ms(self.record.attempts) if delay_s is None else delay_ms(delay_s)
         if self.record.attempts >= self._policy.max_attempts:
             yield from self.fail(error)
@@ -92,7 +98,7 @@ class HeldJob(Renewable):
             yield from self._finish(Delete(self._rows.held_key(self.record.id)), again)
 
     def fail(self, error: str) -> Steps[None]:
-        """Make the job a dead letter."""
+        """End the lease, and make the job a dead letter with the text `error`. Raises LeaseLost."""
         return self._finish(Delete(self._rows.held_key(self.record.id)), dead_letter(self._rows, self.record, error))
 
     def release(self) -> Steps[None]:

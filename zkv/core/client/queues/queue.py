@@ -36,7 +36,10 @@ class QueueCounts(NamedTuple):
 
 
 def counts_of(*, ready: int, timed: int, due: int, held: int, leases: int, dead: int) -> QueueCounts:
-    """Convert numbers of rows. A delayed job that is `due` counts as ready, and so does a held job without a lease."""
+    """Compute a queue's counts of jobs from its numbers of rows of each kind.
+
+    A delayed job that is `due` counts as ready, and so does a held job without a lease.
+    """
     return QueueCounts(ready + due + max(held - leases, 0), max(timed - due, 0), leases, dead)
 
 
@@ -105,7 +108,7 @@ class WorkQueue(Generic[T]):
             yield Pause(_OUTAGE_PAUSE_S)
 
     def value_of(self, job: HeldJob) -> T:
-        """The value of a job. Raises CodecError."""
+        """Decode the value of a claimed job with the queue's codec. Raises CodecError."""
         return self._codec.decode(self._rows.body_key(job.record.id), job.data)
 
     def counts(self) -> Steps[QueueCounts]:
@@ -122,7 +125,7 @@ class WorkQueue(Generic[T]):
         return counts_of(ready=ready, timed=timed, due=due, held=held, leases=leases, dead=dead)
 
     def dead_letters(self, limit: int, after: str | None) -> Steps[list[DeadLetter[T]]]:
-        """The first dead letters in the order of their ids, or the first ones after an id."""
+        """Return up to `limit` dead letters in the order of their ids, from the first or after the id `after`."""
         if type(limit) is not int or limit < 1:
             raise InvalidRequest(f"limit must be an integer of at least 1, not {limit!r}")
         rows, letters = self._rows, list[DeadLetter[T]]()
@@ -159,7 +162,7 @@ class WorkQueue(Generic[T]):
             return False
 
     def _count(self, span: Span) -> Steps[tuple[int, int]]:
-        """The records and the leases of a span."""
+        """Scan the span, and return its number of job records and its number of lease rows."""
         start: bytes | None = span.start
         found = leases = 0
         while start is not None:

@@ -102,7 +102,7 @@ class QueueRows:
         return self.timed.start + due_ms.to_bytes(_TIME_BYTES) + job_id.encode()
 
     def due_ms(self, key: bytes) -> int:
-        """The time in a key of `timed_key`."""
+        """Return the time of the queue at which a delayed job is due, which is a part of its record's `key`."""
         return int.from_bytes(key[len(self.timed.start) :][:_TIME_BYTES])
 
     def waiter_key(self, number: int) -> bytes:
@@ -110,7 +110,7 @@ class QueueRows:
         return self._prefix + b"waiter/%d" % number
 
     def record(self, row: ScanRow) -> Record:
-        """The record in a row. Raises CodecError if another program has written the row."""
+        """Decode the job record in a scanned row. Raises CodecError if another program has written the row."""
         key, _, value = row
         try:
             return msgspec.msgpack.decode(value, type=Record)
@@ -119,15 +119,19 @@ class QueueRows:
             raise CodecError(what, table=self.table, key=key, advice="delete it, or use another table") from error
 
     def enqueue(self, record: Record, delay_ms: int) -> Steps[AtomicOperation]:
-        """The operation that puts a record at the end of the queue, or among the delayed jobs."""
+        """Return the operation that puts a record at the end of the queue, or among the delayed jobs.
+
+        The caller sends it. With a delay, this first sends requests to learn the time of the queue.
+        """
         if not delay_ms:
             return Append(self.ready.start, record.encode())
         return (yield from self.enqueue_by_key(record, delay_ms))
 
     def enqueue_by_key(self, record: Record, delay_ms: int) -> Steps[Put]:
-        """Return a put that enqueues the record under an explicit key.
+        """Return a put that enqueues the record under an explicit key, for the caller to send.
 
-        Transactions use it in place of `enqueue`, because a transaction over several shards cannot append.
+        To get that key, this first writes the queue's `version` row, or with a delay reads its time. Transactions use
+        it in place of `enqueue`, because a transaction over several shards cannot append.
         """
         if delay_ms:
             return Put(self.timed_key((yield from self._start_ms()) + delay_ms + 1, record.id), record.encode())
@@ -135,7 +139,10 @@ class QueueRows:
         return Put(self.ready.start + version.to_bytes(_TIME_BYTES) + record.id.encode(), record.encode())
 
     def now_ms(self) -> Steps[int]:
-        """The time of the queue. It passes by the shard clock (rule 34), and can go back at a change of leader."""
+        """Read the time of the queue from its clock row, and create that row if it is missing.
+
+        The time passes by the shard clock (rule 34), and can go back at a change of leader.
+        """
         while True:
             clock = yield from result_of(ops.get_entry(self._clock, table=self.table))
             if clock is not None and clock.ttl_s is not None:

@@ -17,7 +17,10 @@ class Policy(NamedTuple):
     backoff_ms: int
 
     def retry_ms(self, attempt: int) -> int:
-        """The delay after this failed attempt. It doubles with each one."""
+        """Return the delay after the failed attempt with this number: `backoff_ms`, doubled for each earlier one.
+
+        It grows no further than limits.QUEUE_BACKOFF_MS_MAX.
+        """
         most_ms = max(self.backoff_ms, limits.QUEUE_BACKOFF_MS_MAX)
         return min(self.backoff_ms << min(attempt - 1, 32), most_ms)
 
@@ -38,7 +41,7 @@ class Surroundings(NamedTuple):
 
 
 def policy_of(lease_s: Duration, max_attempts: int, backoff_s: Duration) -> Policy:
-    """Check the arguments of a caller. Raises InvalidRequest."""
+    """Check a caller's options of a queue, and return them as a Policy. Raises InvalidRequest."""
     if type(max_attempts) is not int or max_attempts < 1:
         raise InvalidRequest(f"max_attempts must be an integer of at least 1, not {max_attempts!r}")
     return Policy(lease_ms(lease_s), max_attempts, delay_ms(backoff_s, "backoff_s"))

@@ -127,7 +127,7 @@ class ReadViews:
         self._now_ms = 0
 
     def submit(self, request: Request[object], now_ms: int) -> None:
-        """Start a request."""
+        """Start a request that takes a snapshot, reads a page of one, or closes one. A close ends at once."""
         self._now_ms = now_ms
         if isinstance(request, SnapshotRequest):
             self._openings.append(_Opening(request, now_ms))
@@ -140,7 +140,7 @@ class ReadViews:
             self._results.complete(request.token, None)
 
     def receive(self, reply: GroupReply, now_ms: int) -> bool:
-        """Handle a reply. False: it belongs to no snapshot."""
+        """Pass a reply to the snapshot call that awaits it. Returns False if there is no such call."""
         self._now_ms = now_ms
         return self._calls.receive(reply, now_ms)
 
@@ -151,7 +151,10 @@ class ReadViews:
         return min([self._calls.next_ms(), *due_ms])
 
     def tick(self, now_ms: int) -> None:
-        """Begin attempts, repeat requests, renew open snapshots."""
+        """Repeat unanswered calls, begin or time out attempts to take snapshots, and renew the open snapshots.
+
+        A snapshot that its caller has dropped is closed instead of renewed.
+        """
         self._now_ms = now_ms
         self._calls.tick(now_ms)
         for opening in list(self._openings):
@@ -173,7 +176,10 @@ class ReadViews:
     # Taking a snapshot ----------------------------------------------------------------------------------------------
 
     def _begin(self, opening: _Opening, now_ms: int) -> None:
-        """Pause the writes of all shards."""
+        """Begin an attempt to take the snapshot by asking its shards to pause their writes.
+
+        If the map does not show all tables and shards yet, a later `tick` tries again.
+        """
         opening.next_ms = now_ms + _RETRY_MS
         tables = self._tables(opening, now_ms)
         if tables is None:
@@ -199,7 +205,10 @@ class ReadViews:
             self._call(attempt, ShardCall(info, NodeId(""), make, done, deadline_ms))
 
     def _tables(self, opening: _Opening, now_ms: int) -> list[TableInfo] | None:
-        """The tables of the request. None: the map does not have them yet, or the request has ended."""
+        """Return the tables that the snapshot includes, or None if the map lacks one of them.
+
+        For a missing table, this requests the map, and ends the request with NoSuchTable if the new map lacks it too.
+        """
         shard_map = self._map_cache.map
         if shard_map is None:
             return None
@@ -274,7 +283,10 @@ class ReadViews:
         self._complete(opening, snapshot)
 
     def _retry(self, opening: _Opening, detail: str | AccessDeniedError) -> None:
-        """Resume the writes, and try again after a random pause, unless the user has no right."""
+        """Abandon the attempt, so that writes resume, and schedule another after a random pause.
+
+        If `detail` is an AccessDeniedError, the request ends with it instead.
+        """
         self._give_up(opening)
         if isinstance(detail, AccessDeniedError):
             self._complete(opening, detail)

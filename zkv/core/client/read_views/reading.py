@@ -32,7 +32,7 @@ class ViewPages(Generic[Pending]):
         self._timeout_s = timeout_s
 
     def next_page(self) -> Pending | None:
-        """The page to wait for; None: all were taken."""
+        """Return the future of the next page, or None after the last. Up to four readers are asked in advance."""
         while self._waiting and len(self._asked) < _SHARDS_AT_A_TIME:
             self._ask(self._waiting.popleft())
         return self._asked[0][1] if self._asked else None

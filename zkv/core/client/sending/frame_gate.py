@@ -40,7 +40,7 @@ class FrameGate:
         self.next_ms = NEVER
 
     def begin_turn(self) -> None:
-        """Begin a turn, in which the requests that were held back are checked again."""
+        """Begin a new turn: later attempts count as a new frame, and `next_ms` is reset until `holds` sets it."""
         self._turn += 1
         self.next_ms = NEVER
 

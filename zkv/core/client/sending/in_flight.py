@@ -25,7 +25,10 @@ class InFlight:
         return attempt
 
     def start(self, attempt: Attempt, now_ms: int, timeout_ms: int) -> None:
-        """The attempt is sent now; its parts are in flight."""
+        """Register an attempt that is sent now, count its parts as in flight, and set its timer.
+
+        The timer is due after `timeout_ms`, or at the first deadline of a part if that is sooner.
+        """
         attempt.sent_ms = now_ms
         attempt.timeout_ms = now_ms + timeout_ms
         soonest = attempt.timeout_ms
@@ -53,7 +56,7 @@ class InFlight:
         heappush(self._timers, (soonest, attempt.id))
 
     def next_ms(self) -> int:
-        """The next timer; it may belong to an attempt that ends before."""
+        """Return when the first attempt in flight times out or reaches a deadline; NEVER without an attempt."""
         timers = self._timers
         while timers and timers[0][1] not in self.attempts:
             heappop(timers)

@@ -21,7 +21,7 @@ class Outbox:
         self._full: list[tuple[RequestTarget, list[Group]]] = []
 
     def add_message(self, address: str, message: Message) -> None:
-        """Send a message that is not a request group."""
+        """Queue a message for `address` that travels alone, outside the frames of request groups."""
         self._messages.append((address, message))
 
     def add_group(self, target: RequestTarget, group: Group, size: int) -> None:
@@ -43,7 +43,10 @@ class Outbox:
         self._groups, self._sizes = {}, {}
 
     def take(self, cluster: int, map_version: int) -> list[tuple[str, Message]]:
-        """Remove and return all messages in sending order."""
+        """Remove and return (address, message) for all that is queued: single messages first, then frames.
+
+        Each frame states the client's `cluster` and `map_version`.
+        """
         messages, self._messages = self._messages, []
         for target, groups in [*self._full, *self._groups.items()]:
             messages.append((target.address, RequestFrame(cluster, map_version, tuple(groups), target.forwarding)))

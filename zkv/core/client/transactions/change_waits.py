@@ -13,7 +13,10 @@ from zkv.errors import InvalidRequest
 
 
 def wait(key: Bytes | None, prefix: Bytes | None, version: int | None, table: str) -> Steps[bool]:
-    """Wait until the row has another version than `version` (None: the present one), or a row of the prefix changes."""
+    """Wait until the row `key`, or any row with `prefix`, changes. Returns False if none has changed in time.
+
+    The row is compared with `version`, or with its present version if that is None.
+    """
     if (key is None) == (prefix is None):
         raise InvalidRequest("wait needs either a key or a prefix")
     if key is None:
@@ -29,12 +32,18 @@ def wait(key: Bytes | None, prefix: Bytes | None, version: int | None, table: st
 
 
 def wait_for_row(table: str, key: bytes, version: int) -> AtomicRequest[bool]:
-    """Wait until the row has another version; 0: until there is a row."""
+    """Return a request that waits until the row's version is not `version` (0: no row).
+
+    Its result is False if that has not happened by its deadline.
+    """
     return _wait(table, CheckVersion(key, version))
 
 
 def wait_for_range(table: str, start: bytes, end: bytes, rows: Sequence[VersionedRow]) -> AtomicRequest[bool]:
-    """Wait until the keys [start, end) have other rows or versions than `rows`."""
+    """Return a request that waits until [start, end) has other rows or versions than `rows`.
+
+    Its result is False if that has not happened by its deadline.
+    """
     return _wait(table, CheckRange(start, end, len(rows), max((row.version for row in rows), default=0)))
 
 

@@ -52,7 +52,10 @@ class Commits:
         self._large = LargeCommits(state, reservations, self._begin, self._probe)
 
     def submit(self, request: CommitRequest[object], now_ms: int) -> None:
-        """Start a commit. `request.token` gets the result."""
+        """Start to commit a transaction. `request.token` gets the result.
+
+        A transaction that only checks existing rows is validated by reading them again. An empty one ends at once.
+        """
         request.submitted_ms, request.timeout_ms = now_ms, request.deadline_ms - now_ms
         if request.items and can_validate(request.items):
             self._read(Validation(request), now_ms)
@@ -113,7 +116,10 @@ class Commits:
         self._send(commit.parts[0], now_ms)
 
     def _begin(self, commit: Commit, now_ms: int) -> None:
-        """Find the shards by the present map, and send the first batches."""
+        """Begin an attempt to commit: find the shards, and send the prepares, or the only batch.
+
+        A large transaction goes to `LargeCommits`. A commit over several shards waits if its session has no room.
+        """
         if commit.request.deadline_ms <= now_ms:
             self._complete(commit, Timeout("the transaction could not begin in time", effect="none"))
             return
@@ -134,7 +140,10 @@ class Commits:
             self._send(part, now_ms)
 
     def _number(self, parts: Sequence[Part], map_version: int, now_ms: int) -> bool:
-        """Allot the sequence numbers of all batches, the commit first. They are never replaced (rule 29)."""
+        """Allot the sequence numbers of all batches, and link the participants with the commit shard.
+
+        Returns False if the session has no room for them. The numbers are never replaced (rule 29).
+        """
         session = self._sessions.open(now_ms)
         if session.room() < _count(parts):
             return False
@@ -224,7 +233,10 @@ class Commits:
             self._begin(commit, now_ms)
 
     def _after_commit(self, commit: Commit, home: Part, now_ms: int) -> None:
-        """The commit shard has replied, or the deadline has passed. Only its reply counts (rule 31)."""
+        """End the transaction with the commit shard's result, or give up the attempt if it had no effect.
+
+        Only that shard's reply decides the outcome (rule 31).
+        """
         if home.error is not None and home.error.effect != "none":
             self._complete(commit, home.error)
         elif home.error is not None or home.has_failed:

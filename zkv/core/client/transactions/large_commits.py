@@ -112,16 +112,16 @@ class LargeCommits:
         self.planning: deque[tuple[Commit, Plan]] = deque()
 
     def begin(self, commit: Commit, now_ms: int) -> None:
-        """Begin with the first slice of the plan."""
+        """Begin to cut the transaction into parts. `plan` continues that work, and the parts are sent after it."""
         self._plan(commit, plan_parts(commit.request.items, self._map_cache.map), now_ms)
 
     def plan(self, now_ms: int) -> None:
-        """Continue each plan by one slice."""
+        """Continue to cut each transaction in `planning` into parts, and start to send those that are complete."""
         for _ in range(len(self.planning)):
             self._plan(*self.planning.popleft(), now_ms)
 
     def ended(self, part: LargePart, result: object, now_ms: int) -> None:
-        """A part has its reply, or an error."""
+        """Record the reply or error of a part, and then send further parts, give up, or end the transaction."""
         attempt = part.attempt
         del attempt.in_flight[part]
         if part.is_release:

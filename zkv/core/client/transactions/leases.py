@@ -57,7 +57,10 @@ class LeaseKeys(Renewable):
         return max(0, expires_ms - self._clock())
 
     def put(self, key: Bytes, value: Value, table: str, if_version: int | None, *, if_absent: bool) -> Steps[int]:
-        """Write a row that expires with the others. Returns its version."""
+        """Write a row that expires with the lease, add its key to the lease, and return its version.
+
+        Raises ConditionFailed if the lease has ended or a condition does not hold, and TooLarge above KEYS_MAX keys.
+        """
         self._check()
         expires_ms = self._expires_ms
         ttl_s = max(expires_ms - self._clock(), 1) / 1_000
@@ -82,7 +85,7 @@ class LeaseKeys(Renewable):
         return version
 
     def renew(self) -> Steps[None]:
-        """Extend all rows to the whole TTL. Raises ConditionFailed if the lease has ended."""
+        """Reset the TTL of each key that the lease has written. Raises ConditionFailed if the lease has ended."""
         self._check()
         began_ms = self._clock()
         self._expires_ms = began_ms + self.ttl_ms
@@ -116,7 +119,10 @@ class LeaseKeys(Renewable):
             raise _ended()
 
     def _extend(self, rows: dict[RowKey, LeasedRow]) -> Steps[list[ZkvError]]:
-        """Give these rows the whole TTL. Returns the errors of rows that need another attempt."""
+        """Reset the TTL of these rows of the lease, and return the errors of those that need another attempt.
+
+        A row that another client has changed leaves the lease. If it may have expired instead, the lease is lost.
+        """
         expires_ms, ttl_s = self._clock() + self.ttl_ms, self.ttl_ms / 1_000
         results = yield Together(
             [ops.expire(key, ttl_s, table=table, if_version=row.version) for (table, key), row in rows.items()]

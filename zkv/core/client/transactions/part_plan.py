@@ -61,12 +61,12 @@ class PlannedPart:
 
     @property
     def key(self) -> bytes:
-        """A user key of the shard."""
+        """One user key of this part, by which a release of its locks is routed to its shard."""
         first = self.operations[0][1]
         return (first.start[: limits.KEY_BYTES_MAX] or b"\0") if isinstance(first, CheckRange) else first.key
 
     def add(self, unit: Unit, work: int, size: int) -> None:
-        """Add operations of the same shard."""
+        """Add the operations of `unit`, with their `work` and `size`, and widen [start, end) to cover them."""
         self.operations += unit.operations
         self.work += work
         self.size += size
@@ -87,9 +87,10 @@ def needs_parts(request: CommitRequest[object]) -> bool:
 
 
 def plan_parts(items: Items, shard_map: ShardMap | None) -> Generator[None, None, list[list[PlannedPart]]]:
-    """The parts of each shard, in the order of tables and keys. Raises ZkvError or UnknownShardError.
+    """Cut a transaction into parts, and return a list of parts for each shard, by tables and keys.
 
-    It pauses after each slice of the work. If the map changes meanwhile, `cut_by_shards` corrects the parts later.
+    The generator pauses after each slice of the work. If the map changes meanwhile, `cut_by_shards` corrects the parts
+    later. Raises ZkvError or UnknownShardError.
     """
     firsts, later = yield from _by_key(items)
     tables: dict[str, TableInfo] = {}
@@ -126,7 +127,10 @@ def plan_parts(items: Items, shard_map: ShardMap | None) -> Generator[None, None
 
 
 def cut_by_shards(part: PlannedPart, shard_map: ShardMap) -> list[PlannedPart]:
-    """The operations of a part by their present shards, in the order of keys. Raises Conflict."""
+    """Cut a part into one for each shard that now has some of its keys, in the order of keys.
+
+    Raises Conflict if a range that the part checks now spans several shards.
+    """
     pieces: dict[ShardId, PlannedPart] = {}
     for placed in part.operations:
         unit = _unit([placed], part.table, shard_map)
@@ -137,7 +141,10 @@ def cut_by_shards(part: PlannedPart, shard_map: ShardMap) -> list[PlannedPart]:
 
 
 def participants_of(shards: Sequence[Sequence[PlannedPart]]) -> tuple[Participant, ...]:
-    """Ranges that cover all parts. Long bounds are shortened, which only widens them."""
+    """Return key ranges that cover the parts of all shards, for the commit to name as its participants.
+
+    Long bounds are shortened, which only widens the ranges.
+    """
     most = _BOUNDS_BYTES_MAX // (2 * len(shards))
     found = []
     for parts in shards:

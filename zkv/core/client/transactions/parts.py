@@ -76,7 +76,7 @@ class Part(InnerToken):
 
     @property
     def key(self) -> bytes:
-        """A user key of the shard."""
+        """One user key of this part, by which a probe or a release of its locks is routed to its shard."""
         first = self.operations[0]
         return (first.start[: limits.KEY_BYTES_MAX] or b"\0") if isinstance(first, CheckRange) else first.key
 
@@ -105,12 +105,12 @@ class Commit:
         self.unfinished = max(1, len(parts) - 1)
 
     def store(self, part: Part, results: Sequence[object]) -> None:
-        """Store the results of a part."""
+        """Put the results of a part's operations at their places among the results of the whole transaction."""
         for place, result in zip(part.places, results, strict=False):
             self.results[place] = result
 
     def result(self) -> object:
-        """The caller's result."""
+        """Convert the results of all operations into the caller's result, which can be an error such as Conflict."""
         return self.request.convert(self.results, self.reply)
 
 
@@ -136,7 +136,11 @@ class _Span:
 
 
 def find_parts(commit: Commit, shard_map: ShardMap | None) -> list[Part] | ZkvError:
-    """One part for each shard by the present map, in the order of tables and partition keys."""
+    """Cut the transaction into one part for each shard, in the order of tables and partition keys.
+
+    If the map lacks a table or a shard, this returns a probe instead (see `probe`). If the transaction cannot be
+    committed, it returns InvalidRequest or Conflict.
+    """
     if shard_map is None:
         return probe(commit, 0)
     only = _only_part(commit, shard_map)
@@ -209,7 +213,10 @@ def _order(span: _Span) -> tuple[TableId, bytes]:
 
 
 def probe(commit: Commit, place: int) -> list[Part]:
-    """A part with one condition on a key whose shard is unknown. It ends when the shard is known, or with an error."""
+    """Mark the commit as probing, and return a part that only checks the key of the operation at `place`.
+
+    That part writes nothing. It ends when the client has found the key's shard, or with an error.
+    """
     commit.is_probe = True
     name, operation = commit.request.items[place]
     part = Part(commit, name, TableId(0), (place,), (operation,))

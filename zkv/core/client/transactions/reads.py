@@ -97,5 +97,5 @@ def _pages_of(scan: Scan, table: str) -> Steps[list[ScanPage]]:
 
 
 def read_value(entry: VersionedValue | None) -> ReadValue:
-    """The result of `get_entry` as a row that was read."""
+    """Convert the result of `get_entry` to a ReadValue. A missing row has the value None and the version 0."""
     return ReadValue(entry.value, entry.version) if entry is not None else ReadValue(None, 0)

@@ -72,7 +72,10 @@ class ReservationCalls:
         self._last_id = _FIRST_ID
 
     def reserve(self, request: ReserveCall, now_ms: int) -> None:
-        """Ask the leaders of all shards at once."""
+        """Send a call's keys and ranges to the leaders of all their shards at once, to be reserved.
+
+        The call ends when all have replied or its time is over. If one gives no reservation, `is_held` becomes False.
+        """
         holding, shard_map = request.holding, self._map_cache.map
         if not holding.holder:
             holding.holder = self._rng.randrange(1, 2**62)
@@ -99,7 +102,10 @@ class ReservationCalls:
         self._results.complete(request.token, None)
 
     def announce(self, holding: Holding, shard: ShardId, client: bytes, first: int, now_ms: int) -> None:
-        """Tell the leader which batch is the holder's commit. Call it in the turn that sends the batch."""
+        """Tell the shard's leader that the batch (`client`, `first`) is the commit that ends the reservation.
+
+        Call it in the turn that sends the batch. `release` passes an empty `client` to end it without a commit.
+        """
         shard_map = self._map_cache.map
         info = shard_map.shards.get(shard) if shard_map is not None and shard in holding.shards else None
         target = None if info is None else self._target(info, now_ms)
@@ -108,7 +114,7 @@ class ReservationCalls:
             self._outbox.add_group(target, end, GROUP_BYTES)
 
     def receive(self, reply: GroupReply) -> bool:
-        """Handle a reply. False: it is not one to a request for a reservation."""
+        """Store the rows of a granted reservation, or give it up after a refusal. False: the reply is another's."""
         sent = self._sent.get(reply.id)
         if sent is None:
             return reply.id > _FIRST_ID
@@ -124,16 +130,16 @@ class ReservationCalls:
         return True
 
     def tick(self, now_ms: int) -> None:
-        """End the calls whose time is over."""
+        """Give up the reservations whose replies are overdue, and end their calls."""
         self._give_up([number for number, sent in self._sent.items() if sent.call.end_ms <= now_ms])
         self.next_ms = min([sent.call.end_ms for sent in self._sent.values()], default=NEVER)
 
     def connection_lost(self, address: str) -> None:
-        """No reply will arrive from this address."""
+        """Give up the reservations whose requests await a reply from this address."""
         self._give_up([number for number, sent in self._sent.items() if sent.address == address])
 
     def follow_map(self, shard_map: ShardMap) -> None:
-        """Do not wait for a leader that was replaced."""
+        """Give up the reservations whose requests await a reply from a leader that the map shows as replaced."""
         sent = self._sent.items()
         self._give_up([number for number, one in sent if has_leader_moved(one.wanted.info, one.address, shard_map)])
 

@@ -71,7 +71,10 @@ class Attempts:
         return Reservation(self._clock() - self._began_s, self._rest_s() - self._needed_s, self._clock)
 
     def repeating(self, is_conflict: Callable[[Exception], bool]) -> "Attempts":
-        """A context that suppresses a conflict, so that the next attempt follows."""
+        """Return a context manager that suppresses an exception for which `is_conflict` holds.
+
+        It keeps that exception in `conflict`, and the caller's loop goes on to the next attempt.
+        """
         self._is_conflict = is_conflict
         return self
 

@@ -65,13 +65,13 @@ class ShardCalls:
         self._send(call, now_ms)
 
     def notify(self, info: ShardDescriptor, node: NodeId, make: MakeGroup) -> None:
-        """Send a request without a reply."""
+        """Send one request to `node` that expects no reply. It is dropped if no node can be reached."""
         target = self._target(info, node, 0)
         if not isinstance(target, str):
             self._outbox.add_group(target, make(self._new_id(), 0), GROUP_BYTES)
 
     def drop(self, calls: list[ShardCall]) -> None:
-        """Ignore the replies to these calls."""
+        """Cancel these calls: they are not repeated, their replies are ignored, and `done` is not called."""
         for call in calls:
             self._calls.pop(call, None)
         self._sent = {number: call for number, call in self._sent.items() if call in self._calls}
@@ -85,7 +85,7 @@ class ShardCalls:
                 self._send(call, now_ms)
 
     def receive(self, reply: GroupReply, now_ms: int) -> bool:
-        """Handle a reply. False: it belongs to no call."""
+        """End the call that this reply answers, or schedule a retry. Returns False if it answers no call."""
         call = self._sent.pop(reply.id, None)
         if call is None:
             return False

@@ -131,7 +131,7 @@ class TableReader:
         return request
 
     def add_page(self, page: EntryPage) -> None:
-        """The page has arrived."""
+        """Advance past this page: to the next page of its shard, or to the next shard after its last page."""
         if page.more:
             self._number += 1
         else:
@@ -157,7 +157,7 @@ def committed_in(paused: Mapping[ShardId, WritesPaused]) -> dict[ShardId, tuple[
 
 
 def position_of_pin(info: ShardDescriptor, paused: ChangesPinned) -> ShardPosition:
-    """The position of a pinned shard."""
+    """Build a shard's position at a point of a continuous backup from its reply to the pause."""
     deciding = tuple(commit_tables([paused]))
     clock_ms = paused.clock_ms if isinstance(paused, ChangesAndClockPinned) else None
     return ShardPosition(

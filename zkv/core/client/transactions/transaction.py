@@ -115,14 +115,21 @@ class TransactionBuffer:
         return {key: self.value(table, key) for key in wanted}
 
     def scan(self, table: str, start: bytes, end: bytes) -> Steps[list[tuple[bytes, bytes]]]:
-        """Read all rows of [start, end). Raises InvalidRequest for a hash table, in which a range has no condition."""
+        """Return (key, value) of all rows in [start, end), with the transaction's own writes applied.
+
+        The commit then requires that the range is unchanged. Raises InvalidRequest for a hash table, in which a range
+        has no condition.
+        """
         steps = read_pages(table, start, end) if self.reserved is None else self.reserved.pages(table, start, end)
         pages = yield from steps
         self.scans += ((table, start, end),)
         return self.range_read(table, start, end, pages)
 
     def run_commit(self) -> Steps[None]:
-        """Write everything, or raise an error."""
+        """Finish the transaction, and commit all its writes atomically.
+
+        Raises Conflict if a row that was read has changed, and ConditionFailed if a condition of the caller fails.
+        """
         self._require_open()
         if self.unawaited:
             self.is_finished = True
@@ -147,7 +154,7 @@ class TransactionBuffer:
             yield from self.validation()
 
     def has_conflict(self) -> Steps[bool]:
-        """Whether something that was read has changed since."""
+        """Ask the shards whether a row or range that the transaction has read has changed since."""
         try:
             yield from self.validation()
         except Conflict:
@@ -155,7 +162,7 @@ class TransactionBuffer:
         return False
 
     def is_conflict(self, error: Exception) -> bool:
-        """Whether to repeat the transaction after this error."""
+        """Whether to repeat the transaction after this error: it is a Conflict, and no commit can have succeeded."""
         return isinstance(error, Conflict) and not self.may_have_effect
 
     @property
@@ -179,7 +186,10 @@ class TransactionBuffer:
         )
 
     def row_read(self, table: str, key: bytes, row: ReadValue, *, check: bool) -> None:
-        """The store has returned this row. `check`: the commit must find the same version."""
+        """Remember a row that the store has returned, unless the key was read before.
+
+        With `check`, the commit requires the version that was read first.
+        """
         if (table, key) not in self._reads:
             self._reads[table, key], self._unchecked[table, key] = row, None
         if check:
@@ -196,7 +206,7 @@ class TransactionBuffer:
         return self._reads[table, key].version
 
     def value(self, table: str, key: bytes) -> bytes | None:
-        """The value as this transaction sees it."""
+        """Return the value that was read for the key, with the transaction's own writes applied; None: no row."""
         read = self._reads.get((table, key))
         value = read.value if read is not None else None
         for write in self._writes_by_key().get((table, key), []):
@@ -211,7 +221,7 @@ class TransactionBuffer:
         return value
 
     def range_read(self, table: str, start: bytes, end: bytes, pages: Sequence[ScanPage]) -> list[tuple[bytes, bytes]]:
-        """The store has returned all rows of [start, end). Returns them with the changes of this transaction.
+        """Record the scanned pages of [start, end) as conditions, and return the sorted rows with own writes applied.
 
         Each page shows one shard at one moment, so each is a condition of its own.
         """
@@ -234,7 +244,7 @@ class TransactionBuffer:
         return sorted((key, value) for key, value in values.items() if value is not None)
 
     def write(self, table: str, operation: Operation | PutWithTtl) -> None:
-        """Add a write."""
+        """Buffer a write until the commit. Raises InvalidRequest if the transaction has ended."""
         self._require_open()
         self._add(self._writes, table, operation)
 
@@ -251,14 +261,14 @@ class TransactionBuffer:
         return appended
 
     def check(self, table: str, key: bytes, version: int | None) -> None:
-        """Add a condition of the caller. `version` None: there must be a row."""
+        """Make the commit fail with ConditionFailed unless the row has `version`. 0: no row; None: any row."""
         self._require_open()
         if version is not None and (type(version) is not int or not 0 <= version < 2**63):
             raise InvalidRequest(f"version must be an integer of at least 0, not {version!r}")
         self._add(self._writes, table, CheckVersion(key, ANY_VERSION if version is None else version))
 
     def commit(self) -> CommitRequest[None]:
-        """Finish the transaction. Returns the request that commits it."""
+        """Mark the transaction as finished and perhaps committed, and return the request for the caller to send."""
         self._require_open()
         self.is_finished = True
         request = commit_request(self.checks, self._writes, self._failures, size=self._size)

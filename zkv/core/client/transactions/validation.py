@@ -40,7 +40,7 @@ class Validation:
         self._unfinished = 0
 
     def reads(self, now_ms: int) -> Iterator[KeyRequest[object]]:
-        """The requests to send now."""
+        """Yield the next reads of the checked rows, while fewer than _READS_MAX are in flight and none has failed."""
         items = self.request.items
         while self._next < len(items) and self._unfinished < _READS_MAX and self._error is None:
             first, self._next = self._next, min(self._next + limits.PART_OPERATIONS_MAX, len(items))
@@ -57,7 +57,7 @@ class Validation:
                 yield read
 
     def add(self, read: VersionRead, result: object) -> bool:
-        """Add the result of a read. Returns whether it was the last one."""
+        """Compare the versions that a read has found with the checks. Returns whether the validation has ended."""
         self._unfinished -= 1
         if isinstance(result, ZkvError):
             self._error = self._error or result
@@ -70,7 +70,7 @@ class Validation:
         return not self._unfinished and (self._error is not None or self._next == len(self._results))
 
     def result(self) -> object:
-        """The caller's result."""
+        """Return the first error of a read, or else the commit's result, such as Conflict for a changed row."""
         return self._error or self.request.convert(self._results, ReplyInfo(0, ""))
 
     def _check(self, place: int) -> CheckVersion:

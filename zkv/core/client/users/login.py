@@ -45,7 +45,7 @@ class UserSession:
         return self._next_ms if self._is_needed else NEVER
 
     def begin(self, address: str, now_ms: int) -> list[Message]:
-        """Return the first message of a login at this address, if one is due."""
+        """Begin a login at this address if one is due, and return its first message in a list; otherwise []."""
         if now_ms < self.next_ms():
             return []
         self._number += 1
@@ -59,12 +59,19 @@ class UserSession:
         self._next_ms = now_ms + REDIRECT_MS
 
     def redirected(self, number: int, leader: str, now_ms: int) -> None:
-        """A coordinator that does not lead has not accepted the login."""
+        """Abandon the login `number`, which reached a coordinator that does not lead, and retry after REDIRECT_MS.
+
+        If that coordinator knows no `leader`, the next login prefers a node.
+        """
         if number == self._number:
             self._login, self._next_ms, self.prefers_nodes = None, now_ms + REDIRECT_MS, not leader
 
     def receive(self, address: str, reply: LoginReply, now_ms: int) -> tuple[list[Message], str]:
-        """Handle a reply. Returns the next message, and why the login is refused or ""."""
+        """Continue the login with a reply, and store the token when it succeeds.
+
+        Returns the messages to send next, and why the login is refused or "". A reply with the id 0 reports that the
+        login has ended, and makes a new one due.
+        """
         if reply.id == 0:
             self._is_needed = self._is_needed or now_ms >= self._next_ms
         login = self._login
@@ -87,7 +94,7 @@ class UserSession:
         return [], ""
 
     def wrap(self, message: Message) -> Message:
-        """Return the message as it is sent: with the token."""
+        """Wrap a message in a UserRequest with the login's token. A Login or a Hello is returned unchanged."""
         if isinstance(message, Login | Hello):
             return message
         return UserRequest(self.token, message)  # type: ignore[arg-type]  # a client sends nothing else

@@ -35,7 +35,7 @@ def add_password(user: User, password: str) -> AdminRequest[None]:
 
 
 def retire_password(name: str, *, is_new: bool = False) -> AdminRequest[None]:
-    """If the user has two passwords, end the old one, or the new one."""
+    """If the user has two passwords, remove the old one, or with `is_new` the new one."""
     return AdminRequest(_valid(RetirePassword(0, name, is_new)))
 
 

@@ -29,7 +29,10 @@ class Counts(NamedTuple):
 
 
 async def count_keys(client: AsyncClient, ring: Ring) -> Counts:
-    """Count the keys of the only table of `ring`. If it is large or unavailable, return the last counts of nodes."""
+    """Count the keys in each shard of the only table of `ring`, by a scan.
+
+    If the table is large or unavailable, return the nodes' last row counts instead, marked as not exact.
+    """
     if not ring.map.tables:
         return Counts(Counter())
     with suppress(Timeout, Unavailable):

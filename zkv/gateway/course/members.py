@@ -37,7 +37,7 @@ class NodeBody(EmptyBody):
     node_port: int | str | None = None
 
     def port(self) -> int:
-        """The port. Raises InvalidRequest."""
+        """Return the port that `node_port`, or else `node`, names. Raises InvalidRequest if there is no valid one."""
         return port_in(self.node if self.node_port is None else self.node_port)
 
 
@@ -73,9 +73,10 @@ class Members:
         return await current_ring(self._client, self._first)
 
     async def join(self, body: bytes) -> Response:
-        """Answer `/join`: wait until a running node has its share of the data.
+        """Answer `/join`: cancel any drain of a running node, and wait until it has its share of the data.
 
-        The coordinator may have begun the moves before this request. So all keys on the node count as moved.
+        If the wait takes too long, the response has `complete` false. The coordinator may have begun the moves before
+        this request, so all keys on the node count as moved.
         """
         port = a.from_json(body, _node_body).port()
         await self._admit(port)
@@ -84,7 +85,10 @@ class Members:
         return _success({"node_added": f"node:{port}", "complete": is_complete} | moved)
 
     async def leave(self, body: bytes) -> Response:
-        """Answer `/leave`: drain a node, and wait until it has no replica."""
+        """Answer `/leave`: drain a node, and wait until it has no replica.
+
+        If the wait takes too long, the response has `complete` false, and the drain continues.
+        """
         port = a.from_json(body, _node_body).port()
         before = await self.ring()
         await self._drain(port)
@@ -105,7 +109,7 @@ class Members:
         return _success({"node_port": port, "reassigned": shards})
 
     async def balance(self, body: bytes) -> Response:
-        """Balance the shards over the nodes. Returns the moves under way."""
+        """Answer `/balance`: switch the cluster's balancer on, and list the running operators without waiting."""
         a.from_json(body or b"{}", _empty_body)
         await self._client.ask(admin.change_settings(balance=True))
         statuses: Any = await self._client.status()
@@ -138,7 +142,10 @@ class Members:
         return {"keys_moved": ring.keys_on(port, keys), "keys": keys.total(), "copies": copies, **counts.remark()}
 
     async def _wait_until_balanced(self) -> None:
-        """Return when no node and no replica has changed for a while, and no operator is running."""
+        """Return when no node and no replica has changed for a while, and no operator is running.
+
+        It returns at once if the course's table does not exist.
+        """
         quiet, before = 0, None
         while quiet < _QUIET_POLLS:
             ring = await self.ring()
@@ -160,7 +167,10 @@ class Members:
             await asyncio.sleep(_POLL_S)
 
     async def _transfer(self, shard: int, port: int) -> Response:
-        """Let the node lead the shard. If it has no replica, the leading one moves there. Raises NotPossible."""
+        """Make the node at `port` the leader of the shard, and return the response. Raises NotPossible.
+
+        If the node has no replica, the leading one moves there, and this waits for the move for a limited time.
+        """
         ring = await self.ring()
         _require(ring, port)
         target, leader = ring.nodes[port].node, ring.leader_port(shard)
@@ -181,7 +191,10 @@ class Members:
         await self._client.ask(admin.change_node(ring.nodes[port].node, "undrain"))
 
     async def _drain(self, port: int) -> list[int]:
-        """Begin to drain a node, and return the shards that it had."""
+        """Begin to drain the node at `port`, and return the shards that it had.
+
+        Raises InvalidRequest for an unknown node, and NotPossible if too few nodes would remain.
+        """
         ring = await self.ring()
         _require(ring, port)
         if reason := ring.too_few_without(port):

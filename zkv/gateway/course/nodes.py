@@ -43,7 +43,11 @@ class CourseNode:
         self._port = port
 
     def put(self, call: Call) -> Answer:
-        """Store a value."""
+        """Answer `/put`: store the body's JSON value under its key in the table `default`.
+
+        The response counts the replicas that have the write, and lists the shard's nodes that are down. A failed write
+        gives 500 with the status `partial_failure`.
+        """
         body = a.from_json(call.request.body, _put_body)
 
         def stored(receipt: Receipt[int]) -> Response:
@@ -60,18 +64,24 @@ class CourseNode:
         return call.submit(ops.with_receipt(ops.put(body.key, value, table=TABLE)), stored, failed)
 
     def put_local(self, call: Call) -> Answer:
-        """Refuse to write one replica."""
+        """Answer `/put_local` by raising NotPossible, because zkv never writes to a single replica."""
         call.open(TABLE)
         a.from_json(call.request.body, _put_body)
         what = "no replica is written alone: each applies the log of its shard's leader, so that all stay equal"
         raise NotPossible(what, advice="use /put")
 
     def get(self, call: Call, key: bytes) -> Answer:
-        """Read a value."""
+        """Answer `/get/KEY` by a linearizable read of the table `default`, whichever nodes have the key.
+
+        A missing key gives 404, and a value above 1 MiB gives 413.
+        """
         return call.submit(ops.get(key, table=TABLE), partial(self._found, key))
 
     async def get_local(self, call: Call, key: bytes) -> Response:
-        """Read the replica on this node, which can be stale."""
+        """Answer `/get_local/KEY` from the replica on this node, which can be stale.
+
+        If this node has no replica of the key's shard, the response is 404 and names the nodes that have one.
+        """
         ring = (await current_ring(call.open(TABLE), self._first)).only(TABLE)
         shard = ring.shard_of(key)
         if shard is None:

@@ -30,9 +30,10 @@ class ReplicaReads:
         self._address = ""
 
     async def read(self, node: NodeInfo, table: str, key: bytes) -> Receipt[StoredValue | None]:
-        """The row as the node has it. Raises ZkvError.
+        """Read a key from the replica on `node`, which can be stale, and return the value with its receipt.
 
-        A follower that does not know how stale it is forwards the read. That wakes its shard, so a later read succeeds.
+        A follower that does not know how stale it is forwards the read, which wakes its shard. So the read is repeated
+        until this node itself answers. Raises Unavailable after _TRIES attempts, or another ZkvError.
         """
         for _ in range(_TRIES):
             request = ops.get(key, table=table, r="any")
@@ -45,7 +46,7 @@ class ReplicaReads:
         raise Unavailable(f"the replica on {node.node} does not serve reads now", advice="try again")
 
     async def close(self) -> None:
-        """Close the client."""
+        """Close the client to the node, if there is one. The next read creates a new client."""
         client, self._client = self._client, None
         if client is not None:
             await client.close()

@@ -24,14 +24,17 @@ _NUMBERED: Final = re.compile(r"(.*?)0*([1-9]\d{0,4})", re.ASCII)
 
 
 def numbered(names: Iterable[str]) -> dict[int, str]:
-    """Return the node names by their numbers, which begin at 1."""
+    """Return the node names by their numbers, which are those at the ends of the names, such as 4 for `node4`.
+
+    If a name has no number, or two have the same, all names are numbered from 1 in sorted order.
+    """
     names = sorted(names)
     found = {int(match[2]): name for name in names if (match := _NUMBERED.fullmatch(name)) is not None}
     return dict(sorted(found.items())) if len(found) == len(names) else dict(enumerate(names, 1))
 
 
 def port_in(label: object) -> int:
-    """The port in `node:5004`, `5004` or 5004. Raises InvalidRequest."""
+    """Parse the port from a node's label, such as "node:5004", "5004" or 5004. Raises InvalidRequest otherwise."""
     match = _LABEL.fullmatch(str(label))
     if match is None:
         raise InvalidRequest(f'a node is named by its port, such as "node:5004", not {label!a}')
@@ -56,7 +59,7 @@ class Ring:
         self._down = {node for node, info in nodes.items() if info.state != NodeState.UP}
 
     def only(self, table: str) -> "Ring":
-        """The same nodes with the shards of one table, or with none if there is no such table."""
+        """Return a Ring with the same nodes but only the shards of `table`, or no shards if that does not exist."""
         tables = tuple(info for info in self.map.tables if info.name == table)
         shards = tuple(info for info in self.map.shards if tables and info.table == tables[0].table)
         return Ring(self._first, structs.replace(self.map, tables=tables, shards=shards))
@@ -68,7 +71,7 @@ class Ring:
         return info.shard if info is not None else None
 
     def table_of(self, shard: int) -> str:
-        """The name of the shard's table. Empty: there is no such shard."""
+        """Return the name of the shard's table, or "" if there is no such shard."""
         table = next((info.table for info in self.map.shards if info.shard == shard), None)
         return next((info.name for info in self.map.tables if info.table == table), "")
 
@@ -81,37 +84,37 @@ class Ring:
         return sum(keys[shard] for shard in self.shards_of(port))
 
     def leaders(self) -> dict[int, str]:
-        """The leading node of each shard, as the course names nodes."""
+        """Return the label of each shard's leading node, such as "node:5001". Shards without a leader are left out."""
         leading = [(info.shard, info.leader_member()) for info in self.map.shards]
         return {shard: f"node:{self.ports[member.node]}" for shard, member in leading if member is not None}
 
     def leader_port(self, shard: int) -> int | None:
-        """The port of the shard's leading node. None: there is none now, or no such shard."""
+        """Return the port of the node that leads the shard, or None if the shard has no leader or does not exist."""
         leader = next((info.leader_member() for info in self.map.shards if info.shard == shard), None)
         return self.ports[leader.node] if leader is not None else None
 
     def distribution(self) -> dict[str, int]:
-        """The number of shards that each node leads."""
+        """Return the number of shards that each node leads, by the node's label, such as "node:5001"."""
         counts = Counter(self.leaders().values())
         return {f"node:{port}": counts[f"node:{port}"] for port in self.nodes}
 
     def failed(self, shard: int) -> list[int]:
-        """The ports of the nodes that should have the shard, but are down."""
+        """Return the sorted ports of the shard's voters whose nodes are down."""
         return sorted(self.ports[node] for node in self._voters.get(shard, set()) & self._down) if self._down else []
 
     def shards_of(self, port: int) -> list[int]:
-        """The shards with a replica on the node."""
+        """Return the sorted shards that have a voter on the node at `port`. An unknown port has none."""
         name = self.nodes[port].node if port in self.nodes else None
         return sorted(shard for shard, voters in self._voters.items() if name in voters)
 
     def is_up(self, port: int) -> bool:
-        """Whether the node runs."""
+        """Whether there is a node at this port, and the shard map marks it as up."""
         return port in self.nodes and self.nodes[port].state == NodeState.UP
 
     def too_few_without(self, port: int) -> str:
-        """Why the node cannot leave. Empty if it can.
+        """Return a message if too few serving nodes would remain for the tables' replicas without this one, or else "".
 
-        The coordinator refuses this too, but not while the node still waits for its first shards.
+        The coordinator refuses such a drain too, but not while the node still waits for its first shards.
         """
         wanted = max((table.replicas for table in self.map.tables), default=0)
         rest = [
@@ -125,13 +128,16 @@ class Ring:
         return f"{name} ({', '.join(rest)}), and each shard needs {wanted} replicas. Add a node first"
 
     def start_advice(self, port: int) -> str:
-        """How to start the node at this port."""
+        """Return the advice for an error: how to restart the node at this port, or how to add one if there is none."""
         if port in self.nodes:
             return f"start it again; in a cluster of `zkv up`: zkv up start {self.nodes[port].node}"
         return f"start a node with `zkv up add`, or with: {self.start_command(port)}"
 
     def start_command(self, port: int) -> str:
-        """The command that starts a new node at this port."""
+        """Return a `zkv node` command line for a new node at this course port.
+
+        Its name and its listening address continue the patterns of the existing nodes.
+        """
         addresses = [info.address.rpartition(":") for info in self.nodes.values()]
         host, listens = addresses[-1][0] if addresses else "127.0.0.1", [int(parts[2]) for parts in addresses]
         steps = {after - before for before, after in pairwise(listens)}

@@ -38,7 +38,7 @@ log = logging.getLogger("zkv")
 
 
 def routes(node: CourseNode, first: int, port: int) -> list[Route]:
-    """The routes of the node at `port`. `first`: the port of the first node."""
+    """Return the course's routes for the node at `port`. `first` is the port of the first node."""
 
     def managing(path: str, change: Callable[[Members, bytes], Answer], text: str) -> Route:
         def handler(call: Call) -> Answer:
@@ -63,7 +63,10 @@ def routes(node: CourseNode, first: int, port: int) -> list[Route]:
 
 
 class CourseService:
-    """The course's routes on the ports of all nodes. `connect` makes the clients of `/get_local`."""
+    """Serves the course's routes on one port for each node, and keeps a port open only while its node is up.
+
+    `connect` makes the clients of `/get_local`.
+    """
 
     def __init__(
         self,
@@ -91,21 +94,21 @@ class CourseService:
         self._following: asyncio.Task[None] | None = None
 
     async def start(self) -> None:
-        """Prepare the service."""
+        """Start the HTTP server, and the task that opens and closes the ports as the shard map changes."""
         self._server.start()
         self._following = keep_running("course", self._follow)
 
     def adopt_server(self, listener: Listener, server: asyncio.Server) -> None:
-        """The service closes this server while its node is down."""
+        """Remember the listening server of a port, so that the service can close it when the port's node goes down."""
         self._listening[listener] = server
 
     def connection(self, listener: Listener) -> HttpConnection:
-        """Return a new connection to the port of one node."""
+        """Return the HttpConnection for a new client at one node's port. It answers 503 while that node is down."""
         handler = self._guard.handler(self._routers[listener.port], listener)
         return self._server.connection(lambda request: self._down.get(listener.port) or handler(request))
 
     async def stop(self) -> None:
-        """Finish the requests in progress."""
+        """Stop following the shard map, close all ports, finish the running requests, and close the nodes' clients."""
         if self._following is not None:
             self._following.cancel()
         for server in self._listening.values():
@@ -120,7 +123,7 @@ class CourseService:
         return Router(found, "there are " + ", ".join(f"{route.name} ({route.help})" for route in found))
 
     async def _follow(self) -> None:
-        """Follow the shard map."""
+        """Read the shard map every _MAP_S, and open or close the nodes' ports to match it, until cancelled."""
         while True:
             try:
                 ring = Ring(self._first.port, await self._client.shard_map())

@@ -10,19 +10,22 @@ _BEGINS_JSON: Final = frozenset('"{[-0123456789tfn \t\r\n')
 
 
 def to_bytes(value: object) -> bytes:
-    """Text is stored as it is, unless it would be taken for JSON. Other values are stored as JSON."""
+    """Return the bytes that store a JSON value: a string as its UTF-8, and any other value as compact JSON.
+
+    A string that `from_bytes` would take for JSON, such as "42", is stored as JSON too.
+    """
     if isinstance(value, str) and _from_text(value) == value:
         return value.encode()
     return json.dumps(value, ensure_ascii=False, separators=_COMPACT).encode()
 
 
 def from_bytes(data: bytes) -> object:
-    """The value that was stored."""
+    """Decode stored bytes as JSON if they are valid JSON, or else return them as text. This reverses `to_bytes`."""
     return _from_text(data.decode(errors="backslashreplace"))
 
 
 def to_json(body: object) -> bytes:
-    """The body of a response, in the form of the course's web framework."""
+    """Encode a response's body as the course's web framework does: compact JSON with sorted keys, and a newline."""
     return _encoder.encode(body).encode() + b"\n"
 
 

@@ -65,7 +65,10 @@ class Observation(NamedTuple):
 
 
 def observe(state: ClusterState, before: Observation) -> Observation:
-    """Return the observation that follows `before`."""
+    """Extract the facts whose changes are events from the cluster's state, and return them as a new Observation.
+
+    A fact that the state lacks, because its source was silent, keeps its value from `before`.
+    """
     now = before._replace(nodes=_nodes(state, before.nodes), tables=_tables(state, before.tables), leader="")
     if state.gateways is not None:
         gateways = {gateway.report.name: _Process(gateway.is_up, gateway.report.uptime_s) for gateway in state.gateways}
@@ -78,7 +81,10 @@ def observe(state: ClusterState, before: Observation) -> Observation:
 
 
 def events_between(before: Observation, after: Observation) -> Iterator[Event]:
-    """Yield what has changed. The events of processes come last, so a short list of the latest events keeps them."""
+    """Yield an Event for each change of tables, shards, backups and processes between two observations.
+
+    The events of processes come last, so a short list of the latest events keeps them.
+    """
     for table_id, table in before.tables.items():
         if table_id not in after.tables:
             yield Event("table", "the table was dropped", table.name)
@@ -99,7 +105,10 @@ def events_between(before: Observation, after: Observation) -> Iterator[Event]:
 
 
 def _nodes(state: ClusterState, before: Mapping[str, _Process]) -> dict[str, _Process]:
-    """The shard map decides which nodes are up. A node that is only late with its status is not down."""
+    """Return for each node of the shard map whether it is up, its uptime and its administrative state.
+
+    The shard map decides which nodes are up. A node that is only late with its status keeps its uptime from `before`.
+    """
     nodes: dict[str, _Process] = {}
     for name, node in state.map.nodes.items():
         uptime_s = state.statuses[name].uptime_s if name in state.statuses else _last_uptime_s(before, name)
@@ -116,12 +125,18 @@ def _coordinators(state: ClusterState, before: Mapping[str, _Process]) -> dict[s
 
 
 def _last_uptime_s(before: Mapping[str, _Process], name: str) -> int | None:
-    """Return the uptime of a silent process. It is forgotten once the process is down: its return is event enough."""
+    """Return the uptime that a silent process had in the previous observation, or None if it was down or unknown.
+
+    The uptime of a process that is down is forgotten, because its return is an event anyway.
+    """
     return before[name].uptime_s if name in before and before[name].is_up else None
 
 
 def _tables(state: ClusterState, before: Mapping[TableId, _Table]) -> dict[TableId, _Table]:
-    """A dropped table stays in the shard map until its replicas are deleted. Here it is gone at once."""
+    """Return the name and the observed shards of each table, by id, without the tables that are being dropped.
+
+    A dropped table stays in the shard map until its replicas are deleted, but its event must not wait for that.
+    """
     tables = {}
     for table_id, table in state.map.tables.items():
         shards = state.map.shards_of(table_id)
@@ -133,7 +148,11 @@ def _tables(state: ClusterState, before: Mapping[TableId, _Table]) -> dict[Table
 
 
 def _shard(shard: ShardDescriptor, replicas: int, before: _Shard | None) -> _Shard:
-    """A move adds the new voter before it removes the old one. It counts as one change, when it is complete."""
+    """Return a shard's term, leader and voters. While it has no leader, it keeps the term and leader of `before`.
+
+    While it has more voters than `replicas`, it keeps the voters of `before`. A move adds the new voter before it
+    removes the old one, and so counts as one change when it is complete.
+    """
     now = _Shard(shard.term, leader_of(shard), frozenset([voter.node for voter in shard.membership.voters]))
     if before is not None and not now.leader:
         now = now._replace(term=before.term, leader=before.leader)
@@ -163,7 +182,10 @@ def _process_events(
 
 
 def _shard_events(before: _Table, after: _Table) -> Iterator[Event]:
-    """Yield at most one event of each kind, because the failure of one node can change thousands of shards."""
+    """Yield the merges, splits, moves and elections of one table's shards between two observations.
+
+    There is at most one event of each kind, because the failure of one node can change thousands of shards.
+    """
     if merged := sorted(before.shards.keys() - after.shards.keys()):
         yield Event("merge", f"merging has removed {_shards_text(merged)}", after.name)
     if split := sorted(after.shards.keys() - before.shards.keys()):

@@ -104,12 +104,15 @@ class Console:
         ]
 
     def start(self) -> None:
-        """Begin to record the request rates and the events."""
+        """Start the background tasks that record the cluster's request rates and its events."""
         recorders = (partial(self._history.record, self.statuses.get), self._events.record)
         self._recording = [keep_running("http", record) for record in recorders]
 
     async def stop(self) -> None:
-        """End the background work. The service calls this after its last request."""
+        """Cancel the recording tasks, and stop the console's own Redis service if it has started one.
+
+        The HTTP service calls this after its last request.
+        """
         for task in self._recording:
             task.cancel()
         if self._own_redis is not None:
@@ -142,7 +145,10 @@ class Console:
         return _json({**user, "sources": found, "queue_tables": queue_tables, "problem": problem})
 
     async def hot_keys(self, call: Call) -> Response:
-        """List the most requested keys of the last seconds. If the rights change during the request, list none."""
+        """List the most requested keys of the last seconds that the user may read.
+
+        If the rights change during the request, the list is empty.
+        """
         found, names = hot_keys.reported(await self.statuses.get()), dict[bytes, Namespace]()
         rights = self._rights(call)
         if any(table == DOCUMENTS_TABLE for _, table, _ in found):
@@ -159,7 +165,10 @@ class Console:
         return _json({"points": self._history.points(asyncio.get_running_loop().time())})
 
     async def events(self, call: Call) -> Response:
-        """List the recent events. The request looks at the cluster first, so an open page gets events without delay."""
+        """List the recent events of the cluster that the user may see, the latest first.
+
+        The request looks at the cluster first, so an open page gets events without delay.
+        """
         await self._look_for_events.get()
         return _json(self._events.shown(partial(call.may, Right.READ), machine.monotonic_s()))
 
@@ -172,11 +181,11 @@ class Console:
         return _json(await _open_queues(call).dead_letters(call.query.get("queue", ""), call.query.get("cursor")))
 
     async def page(self, call: Call) -> Response:
-        """Return the next page of a search in a source."""
+        """Return the next page of the rows, Redis keys or documents that the query's `search` finds in its source."""
         return _json(await self._open(call).page(call.query.get("search", ""), call.query.get("cursor")))
 
     async def item(self, call: Call) -> Response:
-        """Return one row, Redis key or document.
+        """Return the row, Redis key or document that the query names, or null as `item` if it does not exist.
 
         A missing item is no error, because the page reads an item again after each change.
         """
@@ -186,7 +195,10 @@ class Console:
         return _json({"item": await source.item(get("name", ""), get("element"), get("search", ""), get("cursor"))})
 
     async def edit(self, call: Call) -> Response:
-        """Change one row, Redis key or document, unless another client has changed it since the user read it."""
+        """Apply the Edit in the request's body to one row, Redis key or document, and return the item's name.
+
+        Raises ConditionFailed if another client has changed the item since the user read it.
+        """
         source, edit = self._open(call), a.from_json(call.request.body, _edit)
         if (edit.action == "delete" and edit.ttl is not None) or (edit.action != "set" and edit.value):
             raise InvalidRequest(f"`{edit.action}` takes no such field")
@@ -202,7 +214,7 @@ class Console:
         return Response(200, content_type=EVENTS, headers=STREAM_HEADERS, stream=_change_stream(changes), endless=True)
 
     async def _read_state(self) -> ClusterState:
-        """Read the state for the events. Its `gateways` are None if their table does not answer."""
+        """Read the cluster's state, from which events are derived. Its `gateways` are None if they cannot be read."""
         state = state_of(await self.statuses.get(), await self._client.shard_map())
         return await run_async(self._client.ask, with_gateways(state), GATEWAYS_S)
 
@@ -244,7 +256,7 @@ class Console:
         return Gateway(self._client, ReplicaSet(self._client, ()), access=self._access)
 
     async def _redis(self, call: Call, database: int) -> AbstractContextManager[RedisCommands]:
-        """Open a Redis session for the user.
+        """Return a context manager that opens a Redis session in `database`, with the login of the request's user.
 
         If this gateway has no Redis address, the first call starts a Redis service without one. Each writer of Redis
         keys needs such a service, to know the other gateways.

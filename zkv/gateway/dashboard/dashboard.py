@@ -80,7 +80,10 @@ class Dashboard:
             await asyncio.sleep(max(next_s - loop.time(), _PAUSE_S))
 
     async def _look(self) -> Picture:
-        """Build the picture in a thread. With thousands of shards, it would delay the gateway's other clients."""
+        """Read the cluster's state, and build from it the Picture that the overview shows.
+
+        The building runs in a thread. With thousands of shards, it would delay the gateway's other clients.
+        """
         return await asyncio.to_thread(picture_of, await self._state())
 
     async def _state(self) -> ClusterState:

@@ -55,7 +55,10 @@ def parsed(text: str) -> Document:
 
 
 def edited(content: bytes, text: str) -> bytes:
-    """Return the BSON for the edited text of a document. Unchanged values keep their bytes. Raises ZkvError."""
+    """Parse `text`, the user's edit of the stored document `content`, and return the new BSON. Raises ZkvError.
+
+    Values whose text is unchanged keep their stored bytes.
+    """
     return encode_exactly(_merged(decode_exactly(content), text))
 
 
@@ -72,7 +75,7 @@ def _merged(stored: Document | None, text: str) -> Document:
 
 
 def _shallow(plain: Any) -> Any:
-    """Return parsed JSON, or raise InvalidRequest if it is too deep for a document.
+    """Return the parsed JSON unchanged, or raise InvalidRequest if it is nested too deeply for a document.
 
     The check comes before `_kept`, which can encode a value once for each level above it.
     """

@@ -40,7 +40,7 @@ class Documents:
         self._database, _, self._collection = namespace.partition(".")
 
     async def page(self, search: str, cursor: str | None) -> Shown:
-        """List the next documents that match a filter.
+        """List the next documents that match the filter in `search`, with the `cursor` for further ones.
 
         If no index helps, the search reads the collection in the order of `_id`, a part for each request.
         """
@@ -54,7 +54,10 @@ class Documents:
         return {"items": [*map(listed, found)], "cursor": f"{_SKIP}{skip + len(found)}" if has_more else None}
 
     async def item(self, name: str, element: str | None, search: str, cursor: str | None) -> Shown | None:
-        """Read one document as Extended JSON."""
+        """Return one document as Extended JSON, with the digest that an edit needs, or None if it does not exist.
+
+        If the document cannot be edited, `fixed` says why. Of a large document, only the beginning is returned.
+        """
         content = await self._read(name, {})
         if content is None:
             return None
@@ -64,7 +67,10 @@ class Documents:
         return shown | await _converted(_editable, content)
 
     async def edit(self, edit: Edit) -> str:
-        """Compare and write in a transaction. An edit without a name inserts a document."""
+        """Replace or delete a document in a transaction, and return its name. A `set` without a name inserts one.
+
+        Raises ConditionFailed if the document has changed since the user read it.
+        """
         if edit.action == "expire" or (edit.ttl, edit.type, edit.element) != (None, None, None):
             raise InvalidRequest("a document has no TTL, type or element")
         if not edit.name and edit.action == "set":
@@ -83,7 +89,10 @@ class Documents:
         return edit.name
 
     async def changes(self, search: str) -> Changes:
-        """Follow the change stream of the collection. The changes name their documents, and lack their content."""
+        """Yield batches from the collection's change stream. A change names its document, and lacks the content.
+
+        Raises InvalidRequest if `search` is not empty, and NotPossible when the collection is dropped or renamed.
+        """
         if search:
             raise InvalidRequest("the changes of a collection take no filter")
         pipeline = [{"$changeStream": {}}, {"$project": {"operationType": 1, "documentKey": 1}}]
@@ -109,7 +118,7 @@ class Documents:
         return await self._commands(self._database, command)
 
     async def _find(self, count: int, **options: Any) -> tuple[list[bytes], bool]:
-        """Return up to `count` documents, and whether further ones can match."""
+        """Run a `find` with these options. Returns up to `count` documents as BSON, and whether more can match."""
         limit = {"limit": count + 1, "batchSize": count + 2, "maxTimeMS": int(limits.CONSOLE_QUERY_S_MAX * 1_000)}
         found, is_cut = await self._commands.first_batch(self._database, {"find": self._collection, **limit, **options})
         return found[:count], is_cut or len(found) > count
@@ -138,9 +147,10 @@ class Documents:
         return any(one["type"] == "collection" and "collation" not in one["options"] for one in found)
 
     async def _walk(self, spec: Document, start: str) -> Shown:
-        """Search without an index, a window of documents at a time.
+        """Return the next page of a search that has no index, reading in the order of `_id` from the cursor `start`.
 
-        Each step finds the `_id` at the end of the next window, and then the matches within the window.
+        Each step finds the `_id` at the end of the next window of documents, and then the matches within the window.
+        The search stops when the page is full or the request's time is over.
         """
         items, time = list[Shown](), SearchTime()
         cursor: str | None = start
@@ -164,7 +174,10 @@ class Documents:
 
 
 def listed(content: bytes) -> Shown:
-    """Describe a document for a list. A document of a view can lack an `_id`; then it has no name."""
+    """Return a document's entry in a list: its name, label and size, and a preview unless it is large.
+
+    A document of a view can lack an `_id`; then it has no name.
+    """
     shown: Shown = {"label": "no _id", "bytes": len(content)}
     if len(content) <= _PREVIEW_BYTES:
         text = line_of_value({name: value for name, value in decode(content).items() if name != "_id"})
@@ -189,7 +202,10 @@ def _id_of(name: str) -> Any:
 
 
 async def _converted(convert: Callable[..., T], *arguments: object) -> T:
-    """Convert between text and BSON off the loop, one document at a time."""
+    """Run `convert`, a conversion between text and BSON, in the console's single thread, and return its result.
+
+    The event loop stays free meanwhile.
+    """
     return await asyncio.get_running_loop().run_in_executor(_CONVERTER, convert, *arguments)
 
 
@@ -199,7 +215,10 @@ def _new_content(text: str) -> bytes:
 
 
 def _beginning(content: bytes) -> str:
-    """Show the small fields of a large document, and only the sizes of others, which would take long to convert."""
+    """Return the text of the first fields of a large document, up to about CONSOLE_SHOWN_BYTES.
+
+    A field that does not fit is shown only by its size, because it would take long to convert.
+    """
     lines, left = ["{"], limits.CONSOLE_SHOWN_BYTES
     for name, part in single_fields(content):
         text = line_of_value(decode(part)[name]) if len(part) <= left else f"… {len(part)} bytes"

@@ -43,14 +43,17 @@ class History:
         self._last_s = 0.0
 
     async def record(self, statuses: Callable[[], Awaitable[Answers]]) -> None:
-        """Add points until the task is cancelled."""
+        """Read the statuses and add a point every CONSOLE_SAMPLE_S, until cancelled. A failed read is skipped."""
         while True:
             with suppress(ZkvError):
                 self.add(await statuses(), asyncio.get_running_loop().time())
             await asyncio.sleep(limits.CONSOLE_SAMPLE_S)
 
     def add(self, answers: Answers, now_s: float) -> None:
-        """Add a point from these statuses. A node that has restarted since the previous point counts from zero."""
+        """Add a point with the rates since the previous statuses, and drop the points that have become too old.
+
+        No point is added unless some node has answered both times. A node that has restarted counts from zero.
+        """
         nodes = {
             name: msgspec.convert(one, _Node) for name, one in answers.items() if one and one.get("role") == "node"
         }
@@ -65,7 +68,10 @@ class History:
             self._points.popleft()
 
     def points(self, now_s: float) -> list[Point]:
-        """Return the points with their times relative to now, because the clock of a browser can differ."""
+        """Return the points of the last CONSOLE_HISTORY_S, with `at_s` as a negative offset from `now_s`.
+
+        The times are relative because the clock of a browser can differ.
+        """
         recent = [one for one in self._points if one.at_s >= now_s - limits.CONSOLE_HISTORY_S]
         return [one._replace(at_s=round(one.at_s - now_s, 1)) for one in recent]
 

@@ -53,7 +53,11 @@ async def readable(
 
 
 async def _document(client: AsyncClient, key: bytes, namespace: Namespace | None) -> Shown | None:
-    """Describe the document in a hot row. The row's key does not tell the `_id`, so this reads the row."""
+    """Read a hot row of the table of documents, and return the collection and name of the document in it.
+
+    Returns None if the row is missing or no document, or if `namespace` is None because the user may not read it. The
+    read is needed because the row's key does not tell the `_id`.
+    """
     if namespace is None or keys.SLASH not in key or keys.kind_of(key) != keys.DOCUMENT:
         return None
     request = ops.get_entry(key, table=keys.TABLE)

@@ -48,7 +48,10 @@ class MongoCommands:
             return (await parse_in_slices(frame))[0]
 
     async def first_batch(self, database: str, command: Mapping[str, Any]) -> tuple[list[bytes], bool]:
-        """Return the first batch of a command with a cursor, and whether there is more. The cursor is closed."""
+        """Run a command that opens a cursor, and close the cursor again.
+
+        Returns the documents of the first batch as BSON, and whether the cursor had more.
+        """
         cursor = (await self(database, command))["cursor"]
         self.close_cursor(cursor["id"])
         return [bytes(document.raw) for document in cursor["firstBatch"]], bool(cursor["id"])

@@ -54,7 +54,7 @@ class Picture(NamedTuple):
 
 
 def picture_of(state: ClusterState) -> Picture:
-    """Select what the page shows."""
+    """Build the overview's data: a summary of totals, warnings, processes and operators, and a row for each shard."""
     warnings = list(islice(problems(state), limits.DASHBOARD_WARNINGS_MAX + 1))
     if len(warnings) > limits.DASHBOARD_WARNINGS_MAX:
         warnings[limits.DASHBOARD_WARNINGS_MAX :] = ["there are more problems; `zkv status` lists all"]

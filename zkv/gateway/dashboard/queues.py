@@ -83,7 +83,10 @@ class Queues:
         return page
 
     async def _counted(self, name: str) -> Shown:
-        """Count the jobs as `Queue.counts` does. `at_least` names the counts that have stopped at the limit."""
+        """Return a queue's name and its numbers of ready, delayed, claimed and dead jobs, as `Queue.counts` has them.
+
+        `at_least` names the counts that have stopped at the console's limit.
+        """
         rows = QueueRows(self._table, name)
         first_later = rows.timed_key(await run_async(self._client.ask, rows.read_now_ms()) + 1)
         due = await self._count(Span(rows.timed.start, first_later))
@@ -109,7 +112,10 @@ class Queues:
         return {"queue": line_of(name.encode()), **counts._asdict(), "at_least": at_least}
 
     async def _count(self, span: Span) -> _Count:
-        """Count up to the limit. One further row tells whether there are more, and whether the last job has a lease."""
+        """Count the rows in a range of keys and the leases among them, up to CONSOLE_COUNTED_JOBS_MAX rows.
+
+        One further row is read, which tells whether there are more, and whether the last job has a lease.
+        """
         most = limits.CONSOLE_COUNTED_JOBS_MAX
         scan = Scan(self._table, start=span.start, end=span.end, limit=most + 1, headers=True)
         are_leases: list[bool] = []
@@ -147,7 +153,10 @@ def _cursor_after(page: ScanPage) -> str | None:
 
 
 def _letter(rows: QueueRows, key: bytes, value: StoredValue) -> Shown:
-    """Describe a dead letter. A row of another program is listed too, because the count includes it."""
+    """Return a dead letter's entry in a list: its job id, attempts and error, and the key of its value.
+
+    A row that is no record of a job gets an entry too, because the count of dead letters includes it.
+    """
     job_id = line_of(key.removeprefix(rows.dead.start))
     try:
         record = rows.record((key, 0, first_bytes(value)))

@@ -36,9 +36,10 @@ class RecentEvents:
             await asyncio.sleep(limits.CONSOLE_SAMPLE_S)
 
     async def look(self) -> None:
-        """Add the events since the last look. If the cluster does not answer, a later look finds them.
+        """Read the cluster's state, and add the events since the last look. If the read fails, a later look finds them.
 
-        Only one look runs at a time: a state that arrived out of order would show each change again in reverse.
+        This returns at once if another look is running: a state that arrived out of order would show each change again
+        in reverse.
         """
         if self._is_looking:
             return
@@ -50,7 +51,10 @@ class RecentEvents:
             self._is_looking = False
 
     def add(self, state: ClusterState, now_s: float) -> None:
-        """Add the events between the previous state and this one. The first state has none."""
+        """Add the events between the previous state and this one, and drop the oldest beyond CONSOLE_EVENTS_MAX.
+
+        The first state gives no events.
+        """
         before = self._observation
         self._observation = observe(state, before or Observation())
         if before is None:

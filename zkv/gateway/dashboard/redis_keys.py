@@ -64,7 +64,10 @@ class RedisKeys:
         return {"items": [], "cursor": None}
 
     async def item(self, name: str, element: str | None, search: str, cursor: str | None) -> Shown | None:
-        """Read a string, a page of the elements of a collection, or one element."""
+        """Return a key's type and TTL with its string, a page of its elements, or the one `element` that is named.
+
+        Returns None if the key or that element does not exist. `search` and `cursor` choose the page of elements.
+        """
         key = bytes_of(name)
         with await self._connect() as redis:
             if await redis("TYPE", key) == b"none":  # WATCH would write a marker
@@ -88,7 +91,11 @@ class RedisKeys:
         return shown | {"elements": [*map(_element, found)], "cursor": cursor}
 
     async def edit(self, edit: Edit) -> str:
-        """Compare and write with WATCH and MULTI. An edit of an element compares only that element."""
+        """Set, delete or expire a Redis key, or set or delete one element, by WATCH and MULTI. Returns the key's name.
+
+        Raises ConditionFailed if it has changed since the user read it. An edit of an element compares only that
+        element. It is tried again if other elements change meanwhile, and raises Conflict after _ATTEMPTS_MAX attempts.
+        """
         key = bytes_of(edit.name)
         with await self._connect() as redis:
             if edit.action == "delete" and edit.seen == ANY and edit.element is None:

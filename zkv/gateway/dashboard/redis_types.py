@@ -37,7 +37,10 @@ class CollectionType(NamedTuple):
 
 
 async def _scanned(redis: RedisCommands, command: str, key: bytes, search: KeySearch, cursor: str | None) -> Page:
-    """Scan the elements that have the prefix of the search, and keep those that it finds."""
+    """Run `command`, such as HSCAN, from `cursor` on, and return the elements that the search finds.
+
+    It stops when a page is full or the request's time is over. The returned cursor is None at the end of the key.
+    """
     pattern, time = without_wildcards(search.prefix) + b"*", SearchTime()
     count = min(_SEARCHED_ELEMENTS, search.rows_per_read) if search.literal else limits.CONSOLE_PAGE_ITEMS
     found: list[Element] = []
@@ -77,7 +80,10 @@ async def _stream_page(redis: RedisCommands, key: bytes, search: KeySearch, curs
 
 
 def _cut(found: list[Element], last: str) -> Page:
-    """Make a page. Callers read one element more than fits; if it exists, its cursor `last` begins the next page."""
+    """Return the elements of one page, and the cursor of the next page or None if there is no further element.
+
+    Callers read one element more than fits. If it exists, it is left out, and its cursor `last` begins the next page.
+    """
     return (found[:-1], last) if len(found) > limits.CONSOLE_PAGE_ITEMS else (found, None)
 
 
@@ -111,12 +117,18 @@ def _set_score(key: bytes, member: bytes, score: bytes) -> list[Command]:
 
 
 def _replace_member(key: bytes, member: bytes, new: bytes) -> list[Command]:
-    """Add the new member first, so that the set is never empty and keeps its TTL."""
+    """Return the commands that replace a member of a set by `new`.
+
+    They add the new member first, so that the set is never empty and keeps its TTL.
+    """
     return [("SADD", key, new), *([("SREM", key, member)] if new != member else [])]
 
 
 def _delete_index(key: bytes, index: bytes) -> list[Command]:
-    """Redis deletes from a list only by value. So replace the element with a unique value, and delete that."""
+    """Return the commands that delete the element at an index of a list.
+
+    Redis deletes from a list only by value. So they replace the element with a unique value, and delete that.
+    """
     mark = b"deleted-" + machine.token_bytes(16).hex().encode()
     return [("LSET", key, index, mark), ("LREM", key, 1, mark)]
 

@@ -19,7 +19,7 @@ from zkv.limits import KEY_BYTES_MAX
 
 
 def ttl_s_of(text: str) -> float | None:
-    """Parse the TTL of an edit. `never` gives None. Raises InvalidRequest."""
+    """Parse the TTL of an edit, such as 30s, into seconds. `never` gives None. Raises InvalidRequest below 1ms."""
     ttl_s = None if text == "never" else a.duration_s(text, "the TTL")
     if ttl_s is not None and ttl_s < 0.001:
         raise InvalidRequest("the TTL must be at least 1ms", advice="give `never` for no TTL")
@@ -41,7 +41,10 @@ class Rows:
         self._table = table
 
     async def page(self, search: str, cursor: str | None) -> Shown:
-        """List the rows that a search finds. The row with exactly this key is first: a scan could find it late."""
+        """List the next rows that a search finds, with the `cursor` for further ones.
+
+        The first page begins with the row whose key is exactly the search text, because a scan could find it late.
+        """
         wanted = KeySearch(search)
         page_size = wanted.rows_per_read if wanted.is_pattern else limits.CONSOLE_PAGE_ITEMS + 1
         scan = Scan(self._table, prefix=wanted.prefix, cursor=cursor, page_size=page_size, headers=True)
@@ -55,7 +58,10 @@ class Rows:
         return await scanned_page(self._client, scan, show, first)
 
     async def item(self, name: str, element: str | None, search: str, cursor: str | None) -> Shown | None:
-        """Read the value, version and TTL of a row."""
+        """Return the value and TTL of a row, with its version as `seen`, or None if the row does not exist.
+
+        Of a value that is too large to edit, only the beginning is returned.
+        """
         key = bytes_of(name)
         entry = await self._entry(key)
         if entry is None:
@@ -64,7 +70,10 @@ class Rows:
         return {"name": line_of(key), "seen": str(entry.version), "ttl_s": entry.ttl_s, **content}
 
     async def edit(self, edit: Edit) -> str:
-        """Write the row if it still has the version that the user saw. A new value keeps the row's present TTL."""
+        """Set, delete or expire a row, and return its name. Without `edit.ttl`, a new value keeps the present TTL.
+
+        Raises ConditionFailed unless the row still has the version that the user saw.
+        """
         if edit.type is not None or edit.element is not None:
             raise InvalidRequest("a row has no type and no elements")
         key, table = bytes_of(edit.name), self._table
@@ -101,7 +110,10 @@ class Rows:
 async def row_changes(
     client: AsyncClient, table: str, prefix: bytes, show: Callable[[bytes, StoredValue | None], Shown | None]
 ) -> Changes:
-    """Follow the changes of the rows with a prefix. `show` converts a change, or returns None to skip it."""
+    """Follow the changes of the rows with a prefix, and yield a list with each change as `show` converts it.
+
+    The list is empty at the start, after QUIET_S without a change, and for a change for which `show` returns None.
+    """
     feed = client.watch(prefix or None, table=table, timeout_s=QUIET_S)
     await feed.begin()
     while True:

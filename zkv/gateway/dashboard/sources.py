@@ -39,13 +39,19 @@ class Edit(msgspec.Struct, forbid_unknown_fields=True):
     element: str | None = None
 
     def require_seen(self, present: str) -> None:
-        """Raise ConditionFailed unless the user has seen the present state."""
+        """Raise ConditionFailed unless `seen` is ANY or equals `present`, the item's version or digest now.
+
+        `present` is empty if the item does not exist.
+        """
         if self.seen not in (present, ANY):
             raise changed("exists already" if not self.seen else "was changed" if present else "was deleted")
 
 
 class Source(Protocol):
-    """One source, opened for one request. The methods raise ZkvError."""
+    """A table, Redis database or collection that the console has opened for one request, to search and edit it.
+
+    The methods raise ZkvError.
+    """
 
     async def page(self, search: str, cursor: str | None) -> Shown:
         """Return the next `items` that a search finds, and the `cursor` for further ones.
@@ -54,13 +60,22 @@ class Source(Protocol):
         """
 
     async def item(self, name: str, element: str | None, search: str, cursor: str | None) -> Shown | None:
-        """Return one item, or None. The other arguments choose elements of a Redis key; other items have none."""
+        """Return the content of the item `name` with the `seen` that an edit needs, or None if it does not exist.
+
+        The other arguments choose elements of a Redis key; other items have none.
+        """
 
     async def edit(self, edit: Edit) -> str:
-        """Make the change, and return the name of the item."""
+        """Set, delete or expire one item, and return its name.
+
+        Raises ConditionFailed if the item is no longer as `edit.seen` says.
+        """
 
     def changes(self, search: str) -> Changes:
-        """Follow the changes from now on."""
+        """Yield lists of the changes, from now on, of the items that the search finds.
+
+        The first list is empty, and says that each later change follows. Further empty lists come in quiet times.
+        """
 
 
 def changed(how: str = "was changed") -> ConditionFailed:
@@ -69,7 +84,7 @@ def changed(how: str = "was changed") -> ConditionFailed:
 
 
 class SearchTime:
-    """The time that one request has for its search."""
+    """The deadline of one request's search, CONSOLE_SEARCH_S after this object is created."""
 
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
@@ -77,7 +92,7 @@ class SearchTime:
 
     @property
     def is_over(self) -> bool:
-        """Whether the request must return what it has."""
+        """Whether the deadline has passed, so that the request must return what it has found so far."""
         return self._loop.time() >= self._end_s
 
 
@@ -86,7 +101,8 @@ async def scanned_page(
 ) -> Shown:
     """Continue a scan and add its rows to `items`, until the page is full or the time of the request is over.
 
-    `show` converts a row into an item, or returns None to skip the row.
+    Returns those `items`, and the `cursor` at which the scan continues. `show` converts a row into an item, or returns
+    None to skip the row.
     """
     time = SearchTime()
     while (request := scan.next_request()) is not None:

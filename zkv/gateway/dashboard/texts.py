@@ -21,12 +21,15 @@ _PREVIEW_BYTES: Final = 200
 
 
 def line_of(data: bytes) -> str:
-    """Convert a name into one line of text. Line feeds and tabs become escapes too."""
+    """Convert a name into one line of text, with an escape for each invalid or invisible byte, tab and line feed."""
     return _IN_LINE.sub(_escaped, data.decode(errors="surrogateescape"))
 
 
 def text_of(data: bytes) -> str:
-    """Convert a value into text. Line feeds and tabs stay. A carriage return is escaped: browsers would drop it."""
+    """Convert a value into text, with an escape for each invalid or invisible byte. Line feeds and tabs stay.
+
+    A carriage return is escaped, because browsers would drop it.
+    """
     return _IN_TEXT.sub(_escaped, data.decode(errors="surrogateescape"))
 
 

@@ -300,7 +300,7 @@ class Run:
             self.world.run(began_us + STABLE_MS * MS + SECOND)
         settle_us = CHANGES_COMPLETE_US if self._plan.elastic else SETTLE_US
         if not self.world.run(began_us + settle_us, self._has_recovered):
-            self._report_unrecovered()
+            self._report_unrecovered(began_us)
             return
         self.report.healed_ms = (self.world.now_us - began_us) // MS
         for number, scenario in enumerate(self._availability_tests()):
@@ -313,7 +313,7 @@ class Run:
         for table in self._tables:
             self._testbed.admin_client().read_set(set_of(table), elements_of(table), 10_000)
         if not self.world.run(self.world.now_us + SETTLE_US, self._has_recovered):
-            self._report_unrecovered()
+            self._report_unrecovered(began_us)
         calls, nodes = self.recorder.calls, self.cluster.alive()
         for failure in check_loads(
             self.world, self.loads, self._testbed.usable_clients(), calls, SETTLE_US, nodes=nodes
@@ -346,9 +346,9 @@ class Run:
         """Describe the cluster changes that are not complete."""
         return unconverged(self.cluster) if self._plan.elastic else []
 
-    def _report_unrecovered(self) -> None:
+    def _report_unrecovered(self, since_us: int) -> None:
         for what in (*self._testbed.recovery_errors(), *self._unfinished_changes()):
-            self.report.fail(f"{SETTLE_US // SECOND} s after the last fault, {what}")
+            self.report.fail(f"{(self.world.now_us - since_us) // SECOND} s after the last fault, {what}")
 
     def _check_history(self) -> None:
         jump_ms = JUMP_MS_MAX if "clock jump" in self.swarm.kinds else 0

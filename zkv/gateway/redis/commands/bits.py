@@ -222,7 +222,7 @@ def _field_offset(text: bytes, bits: int) -> int:
 
 
 def _fit(wanted: int, bits: int, overflow: str, *, is_signed: bool) -> int | None:
-    """The value that is stored, or None if it does not fit and the command is to fail."""
+    """Return `wanted` if it fits into `bits` bits. Otherwise wrap it (WRAP), clamp it (SAT) or return None (FAIL)."""
     low, high = (-(1 << (bits - 1)), (1 << (bits - 1)) - 1) if is_signed else (0, (1 << bits) - 1)
     if low <= wanted <= high:
         return wanted

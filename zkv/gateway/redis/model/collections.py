@@ -51,12 +51,12 @@ class Collection:
 
     @property
     def size(self) -> int:
-        """About the bytes of all pages."""
+        """The approximate size in bytes of all items, including those of pages that are not loaded."""
         return sum([one.root.size for one in self.lists])
 
     @property
     def unloaded_bytes(self) -> int:
-        """The length of the large elements in the leaves that were read or made."""
+        """The bytes of the large elements, whose content is not in memory, in the leaves that were read or made."""
         return sum([leaf.unloaded_bytes for leaf in self.lists[0].leaves.values()])
 
     @property
@@ -127,7 +127,7 @@ class HashValue(Collection):
 
     @property
     def scanned(self) -> PagedList[Any]:
-        """See Collection.scanned."""
+        """The paged list of the fields, which HSCAN goes through."""
         return self.lists[0]
 
     @property
@@ -138,7 +138,7 @@ class HashValue(Collection):
         return self.is_changed and 0 < self._last_ms() <= max(self.now_ms, self.times.expired_ms)
 
     def _last_ms(self) -> int:
-        """When the last field expires; 0: never."""
+        """Return the time at which the last field expires, or 0 if some field has no TTL."""
         fields, expiries = self.lists
         return expiries[len(fields) - 1][0] if len(expiries) == len(fields) else 0
 
@@ -159,11 +159,11 @@ class HashValue(Collection):
         return bool(item[2] > self.times.expired_ms)
 
     def live(self, items: Iterable[Any]) -> list[Any]:
-        """See Collection.live."""
+        """Return the given fields without those that have expired. Can raise UnrecordedExpiry."""
         return [*items] if len(self.lists) == 1 else [*filter(self.is_live, items)]
 
     def get(self, field: bytes) -> String | None:
-        """The value of a field, or None."""
+        """Return the value of a field, or None if the field does not exist or has expired."""
         found = self.lists[0].get(field)
         return found[1] if found is not None and (len(found) == 2 or self.is_live(found)) else None
 
@@ -181,7 +181,7 @@ class HashValue(Collection):
         return is_new
 
     def update(self, field: bytes, value: String) -> bool:
-        """As `put`, but the field keeps its expiry time."""
+        """Set the value of a field, which keeps its expiry time. Returns whether the field is new."""
         if expires_ms := self.expires_ms(field):
             return self.lists[0].put((field, value, expires_ms)) is None
         return self.put(field, value)
@@ -200,13 +200,13 @@ class HashValue(Collection):
         return is_live
 
     def items(self) -> Iterator[tuple[bytes, String]]:
-        """All fields with their values."""
+        """Yield (field, value) for each field that has not expired, in the order of the fields."""
         self._require_recorded()
         for item in self.lists[0] if len(self.lists) == 1 else filter(self.is_live, self.lists[0]):
             yield item[0], item[1]
 
     def copy(self) -> "Collection":
-        """See Collection.copy."""
+        """Return a copy with the same fields and TTLs that shares no page with this hash. Can raise Missing."""
         self._require_recorded()
         result = cast(HashValue, super().copy())
         result.times = self.times
@@ -271,7 +271,7 @@ class SortedSet(Collection):
         return self.lists[0]
 
     def scanned_whole(self) -> list[Any]:
-        """See Collection.scanned_whole."""
+        """Return all (member, score) pairs in the order of scores, as Redis scans a small sorted set."""
         return [(member, score) for score, member in self.lists[0]]
 
     def score(self, member: bytes) -> float | None:

@@ -19,7 +19,7 @@ _BATCHES: Final = 1.25  # a payload can be so much larger than the rows of its v
 
 
 def dump_value(value: bytes | Collection) -> bytes:
-    """Return the payload of a value."""
+    """Return the payload of DUMP for a value. Raises RedisError if an element is too large to be loaded."""
     content = value if isinstance(value, bytes) else items_of(value)
     if isinstance(value, Collection) and value.unloaded_bytes:
         raise above_limit("an element for this command", limits.MEMBER_BYTES_MAX)
@@ -27,9 +27,9 @@ def dump_value(value: bytes | Collection) -> bytes:
 
 
 def load_value(payload: bytes, now_ms: int, *, may_index: bool) -> Value | None:
-    """Return the value of a payload, unless all its fields have expired.
+    """Decode a payload of RESTORE. Returns None for a hash whose fields have all expired at `now_ms`.
 
-    Raises RedisError if it is damaged, or if zkv cannot hold it.
+    For `may_index`, see PendingEntries. Raises RedisError if the payload is damaged, or if zkv cannot hold its value.
     """
     with _opened(payload) as (reader, version):
         content = v.read_value(reader, reader.byte(), version)
@@ -58,7 +58,10 @@ def dump_functions(sources: list[bytes]) -> bytes:
 
 
 def open_payload(payload: bytes, room: float = inf) -> tuple[Reader, int]:
-    """Return the reader of the body, and the version. Raises Damaged if the checksum is wrong."""
+    """Return a reader of the payload's body, and its RDB version. Raises Damaged if the checksum is wrong.
+
+    `room` limits the bytes to which compressed strings may expand.
+    """
     version, crc = int.from_bytes(payload[-10:-8], "little"), int.from_bytes(payload[-8:], "little")
     if len(payload) < _FOOTER_BYTES or (crc and crc != checksum(payload[:-8])):
         raise Damaged("the checksum is wrong")

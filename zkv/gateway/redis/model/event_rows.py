@@ -40,7 +40,7 @@ class EventLog:
         self._by_slot: dict[tuple[int, bytes], list[Event]] = {}
 
     def add(self, address: RowAddress, flag: str, name: str) -> None:
-        """Record an event of the key whose metadata row has this address."""
+        """Record an event of the key with this metadata row, unless its class `flag` is not in `flags`."""
         if flag in self.flags:
             event = Event(flag, name, key_of(address.key))
             self._by_slot.setdefault((address.database, address.key[: r.SLOT_BYTES]), []).append(event)
@@ -72,7 +72,7 @@ def key_of(row_key: bytes) -> bytes:
 
 
 def is_event_row(row_key: bytes) -> bool:
-    """Whether a row with this key has events."""
+    """Whether this row key is that of an event row, which carries the keyspace events of a commit."""
     return row_key.startswith(_KIND, r.SLOT_BYTES)
 
 

@@ -1,4 +1,4 @@
-"""`notify-keyspace-events`, as a gateway knows it."""
+"""A gateway's copy of the setting `notify-keyspace-events`, and the parsing of its letters."""
 
 from collections.abc import Awaitable, Callable
 from math import inf
@@ -42,16 +42,22 @@ class EventSetting:
         return machine.monotonic_s() < self.known_until_s
 
     def allows_shortcut_writes(self) -> bool:
-        """Whether it is certain that a write of a string has no event."""
+        """Whether strings may be written by the shortcut: the copy is valid, and such writes cause no event."""
         return machine.monotonic_s() < self._shortcut_until_s
 
     def for_writes(self) -> str:
-        """The flags of the events that a commit must store; empty: none."""
+        """Return the flags of the events that a commit must store; an empty text means none.
+
+        Without a valid copy of the setting, these are the flags of all events, if the cluster can have the setting.
+        """
         return self._sent if self.is_known or not (self.flags or self._is_possible()) else UNKNOWN_FLAGS
 
 
 def parse_flags(text: str) -> str | None:
-    """The flags of a value of the setting. None: it has another letter, such as m for the misses of keys."""
+    """Return the letters of a value of the setting in a fixed order, with A expanded.
+
+    Returns None if a letter is not supported, such as m for the misses of keys.
+    """
     letters = set(text.replace("A", _ALL))
     return "".join([one for one in _ORDER if one in letters]) if letters <= set(_ORDER) else None
 
@@ -67,5 +73,5 @@ def sent_flags(flags: str) -> str:
 
 
 def has_command_events(flags: str) -> bool:
-    """Whether there are events besides those of expiry and eviction."""
+    """Whether the flags select a class of events that commands cause, and not only expiry or eviction."""
     return not _OF_COMMANDS.isdisjoint(flags)

@@ -23,7 +23,10 @@ class Garbage:
         self._deleted = 0
 
     async def delete(self, names: Sequence[PageName]) -> int:
-        """Delete the pages of the row, and then the row. Returns the number of pages. Raises ZkvError."""
+        """Delete the named pages with all pages below them, and then the garbage row. Raises ZkvError.
+
+        It stops early if the garbage row has changed. Returns the number of pages that it has deleted.
+        """
         if await self._delete(names):
             await self._rows.delete({self._address: self._version})
         return self._deleted

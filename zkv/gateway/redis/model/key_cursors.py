@@ -56,11 +56,11 @@ class Places:
         self._places: OrderedDict[tuple[int, int, int], Place] = OrderedDict()
 
     def get(self, database: int, slot: int, cursor: int) -> Place | None:
-        """The place, if it is known."""
+        """Return where a cursor of SCAN continues, or None if this gateway does not remember the cursor."""
         return self._places.get((database, slot, cursor))
 
     def add(self, database: int, slot: int, cursor: int, place: Place) -> None:
-        """Keep a place, and drop the oldest above the limit."""
+        """Remember where a cursor continues, and forget the oldest cursor above SCAN_PLACES_MAX."""
         self._places[database, slot, cursor] = place
         self._places.move_to_end((database, slot, cursor))
         if len(self._places) > limits.SCAN_PLACES_MAX:
@@ -131,12 +131,16 @@ def _digest(row_key: bytes) -> int:
 
 
 def slot_place(cursor: int) -> Place | None:
-    """The place of a cursor that names only a slot."""
+    """Return the start of the hash slot that a cursor names, or None if the cursor points into a slot."""
     return Place(r.slot_prefix(cursor)) if cursor < r.SLOTS else None
 
 
 async def find_place(rows: "Rows", database: int, cursor: int, names: Names) -> Place:
-    """Return the place at which a cursor continues. For an unknown cursor within a slot, search its key."""
+    """Return the place at which a cursor of SCAN continues, with the least size of the next reply.
+
+    For an unknown cursor within a slot, it searches the slot for the cursor's key. If that key is gone, the place is
+    the start of the slot.
+    """
     if (place := slot_place(cursor)) is not None:
         return place
     rest, slot = divmod(cursor, r.SLOTS)
@@ -153,7 +157,7 @@ async def find_place(rows: "Rows", database: int, cursor: int, names: Names) -> 
 
 
 async def _search(rows: "Rows", database: int, names: Names, slot: int, digest: int) -> Place | None:
-    """Find the key with this digest in a slot.
+    """Return the place of the key with this digest in a slot, or None if the slot has no such key.
 
     The search begins at this gateway's last cursor in the slot: a scan that alternates between gateways is just beyond
     it.

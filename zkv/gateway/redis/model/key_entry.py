@@ -52,7 +52,7 @@ class Entry:
         return key_of(self.address.key)
 
     def state(self) -> KeyState:
-        """The present state."""
+        """Return a summary of the key as it is now. Comparing two summaries shows a command's keyspace events."""
         value = self.value
         if not isinstance(value, Collection):
             return KeyState(value is not None, self.expires_ms, self.assignments)

@@ -71,7 +71,10 @@ ALL_NAMES: Final = Names()
 
 
 def names_for(pattern: Glob) -> Names:
-    """The names that a pattern can match."""
+    """Return the names to list for a pattern: those with its literal prefix, in one slot if the pattern fixes that.
+
+    The caller must still match each name against the pattern.
+    """
     names = Names(pattern.prefix[: r.KEY_BYTES_MAX])
     has_one_slot = pattern.is_literal or r.hash_tag(pattern.prefix) is not None
     return names.in_slot(r.slot_of(pattern.prefix)) if has_one_slot else names
@@ -127,7 +130,7 @@ class KeyListing:
 
 
 def listed_keys(rows: Iterable[tuple[bytes, bytes]]) -> list[ListedKey]:
-    """Convert metadata rows to listed keys. The present time decides which have expired."""
+    """Convert (row key, metadata row) pairs to listed keys. Markers and keys that have expired get an empty `kind`."""
     now_ms = r.now_ms()
     return [ListedKey(key, r.kind_of(row, now_ms)) for key, row in rows]
 

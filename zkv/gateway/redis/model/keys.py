@@ -41,22 +41,25 @@ class Keys:
 
     @property
     def is_upgraded(self) -> bool:
-        """See WorkingSet."""
+        """Whether values may get stored forms that gateways of release 0.2.0 cannot read."""
         return self._working_set.is_upgraded
 
     def require_field_ttls(self) -> None:
-        """See WorkingSet."""
+        """Raise RedisError if fields of hashes may not get TTLs, because the cluster's upgrade is not finished."""
         self._working_set.require_field_ttls()
 
     def _entry(self, key: bytes) -> Entry:
         return self._opened().entry(self.database, key)
 
     def find(self, key: bytes) -> Value | None:
-        """The value, whatever its type, or None."""
+        """Return the value of a key, whatever its type, or None if the key does not exist."""
         return self._entry(key).value
 
     def string(self, key: bytes) -> bytes | None:
-        """The bytes of the string, to compute with, or None. Raises RedisError for another type."""
+        """Return the bytes of a key's string, loading a large one, or None if the key does not exist.
+
+        Raises RedisError for another type, and above COMPUTED_STRING_BYTES_MAX.
+        """
         value = self.any_string(key)
         return self.content(value) if isinstance(value, LargeString) else value
 
@@ -68,13 +71,13 @@ class Keys:
         return value
 
     def content(self, string: String) -> bytes:
-        """The bytes of a string, to compute with. Raises RedisError."""
+        """Return the bytes of a string, loading a large one. Raises RedisError above COMPUTED_STRING_BYTES_MAX."""
         if len(string) > limits.COMPUTED_STRING_BYTES_MAX:
             raise above_limit("the value for this command", limits.COMPUTED_STRING_BYTES_MAX)
         return self._working_set.content(string)
 
     def read(self, key: bytes, kind: type[C]) -> C | None:
-        """The collection, or None. Raises RedisError for another type."""
+        """Return the collection of a key, or None without the key. Raises RedisError if its type is not `kind`."""
         value = self.find(key)
         if value is not None and type(value) is not kind:
             raise RedisError(WRONG_TYPE)
@@ -89,11 +92,11 @@ class Keys:
         return cast(C, value)
 
     def set(self, key: bytes, value: Value, expires_ms: int = 0) -> None:
-        """Replace the key, whatever it was."""
+        """Give a key this value and expiry time (0: none), whatever it held. A time in the past deletes the key."""
         self._working_set.set(self._opened().replaced(self.database, key), value, expires_ms)
 
     def update(self, key: bytes, value: String) -> None:
-        """Change a string that was read. It keeps its time of expiry."""
+        """Set the string of a key, which keeps its expiry time. A missing key is created."""
         entry = self._entry(key)
         self._working_set.set(entry, value, entry.expires_ms)
 
@@ -106,7 +109,10 @@ class Keys:
         return True
 
     def rename(self, key: bytes, name: bytes) -> None:
-        """Give a key that exists another name. A large collection keeps its pages, also in another slot."""
+        """Move an existing key's value and expiry time to `name`, and replace any value there.
+
+        A large collection keeps its pages, also in another slot, once the cluster's upgrade is finished.
+        """
         entry, target = self._entry(key), self._entry(name)
         value = entry.value
         assert value is not None
@@ -122,19 +128,19 @@ class Keys:
         return self._entry(key).expires_ms
 
     def names(self, wanted: Names = ALL_NAMES) -> dict[bytes, str]:
-        """See WorkingSet."""
+        """Return the type of each key by name, with this run's changes: all `wanted` keys, and perhaps others."""
         return self._opened().names(self.database, wanted)
 
     def count_keys(self) -> int:
-        """See WorkingSet."""
+        """Return the number of keys in the database, with this run's changes."""
         return self._opened().count_keys(self.database)
 
     def some_names(self) -> list[bytes]:
-        """See WorkingSet."""
+        """Return keys from which RANDOMKEY can pick one: a sample, or all keys if the run picks many."""
         return self._opened().some_names(self.database)
 
     def scan(self, cursor: int, wanted: Names, count: int) -> KeyPage:
-        """See WorkingSet."""
+        """Return about `count` keys from a cursor of SCAN on, with this run's changes, and the next cursor."""
         return self._opened().scan(self.database, cursor, wanted, count)
 
     def flush(self, databases: Iterable[int]) -> None:

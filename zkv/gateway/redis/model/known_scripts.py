@@ -27,14 +27,14 @@ class Scripts:
         self._kept: dict[bytes, bytes] = {}  # the gateway can drop a script while the command waits
 
     def get(self, digest: bytes) -> bytes | None:
-        """The source, or None."""
+        """Return the source of the script with this SHA-1, or None. A found script stays available to this command."""
         source = self._kept.get(digest)
         if source is None and (source := self._known.get(digest)) is not None:
             self._kept[digest] = source
         return source
 
     def add(self, digest: bytes, source: bytes) -> None:
-        """Make a script known."""
+        """Keep the source of a script under its SHA-1, for this command and in the gateway's cache."""
         self._kept[digest] = source
         self._known.add(digest, source, len(source))
 

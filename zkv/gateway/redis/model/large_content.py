@@ -12,13 +12,13 @@ class LargeContent(Protocol):
     """Reads and uploads the content of large strings. The methods raise ZkvError, and then have had no effect."""
 
     async def read(self, span: Span) -> bytes:
-        """The bytes of a span. Raises ValueReplaced."""
+        """Read a span of a large row from the cluster. Raises ValueReplaced if the row has another value now."""
 
     def content(self, string: LargeString) -> AsyncIterator[bytes]:
         """Iterate over the bytes of a string. Raises ValueReplaced."""
 
     async def digest(self, string: LargeString) -> bytes:
-        """See WorkingSet.digest. Raises ValueReplaced."""
+        """Read a string piece by piece, and return the hash that `WorkingSet.digest` needs. Raises ValueReplaced."""
 
     async def upload(self, address: RowAddress, header: bytes, parts: AsyncIterator[bytes]) -> StoredValue:
         """Upload a string for a row. The upload stays invisible until a commit writes the returned value."""

@@ -62,7 +62,7 @@ class LeafReader:
 
 
 def unloaded_bytes(item: object) -> int:
-    """The length of the large elements in items."""
+    """Return the total length of the LargeElements in an item or a list of items. Other strings count as 0."""
     if isinstance(item, tuple | list):
         return sum(map(unloaded_bytes, item))
     return len(item) if isinstance(item, LargeElement) else 0

@@ -76,7 +76,7 @@ class LargeString:
         return only.row if isinstance(only, Span) and only == _whole(address, only.row) else None
 
     def pieces(self) -> Iterator[bytes | Span]:
-        """The parts, with each span inside one piece."""
+        """Yield the string in order: bytes for parts in memory and for zeros, and a span for each stored piece."""
         for part in self.parts:
             if isinstance(part, Span):
                 yield from part.pieces()
@@ -108,12 +108,12 @@ class Received(bytes):
 
 
 def stored_string(address: RowAddress, row: LargeValue) -> LargeString:
-    """The string in a row."""
+    """Return a LargeString that refers to the content of a large row, after its header. Nothing is loaded."""
     return LargeString([_whole(address, row)])
 
 
 def string_of(argument: bytes) -> String:
-    """The value that an argument stands for."""
+    """Return the uploaded string if the argument is a `Received` placeholder, and otherwise the argument itself."""
     if not isinstance(argument, Received):
         return argument
     assert argument.string is not None, "the session refuses the command"

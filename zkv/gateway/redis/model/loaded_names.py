@@ -57,7 +57,7 @@ class LoadedNames:
         self._counts = [await rows.large_count(self._database)]
 
     def sample(self) -> Sequence[bytes]:
-        """See `sample_keys`."""
+        """Return the random sample of keys for RANDOMKEY. Raises MissingNames until it is loaded."""
         if self._sample is None:
             raise MissingNames(self._load_sample)
         return self._sample
@@ -66,7 +66,7 @@ class LoadedNames:
         self._sample = await sample_keys(rows, self._database)
 
     def place(self, cursor: int, names: Names) -> Place:
-        """The place of a cursor of SCAN."""
+        """Return where a cursor of SCAN continues. Raises MissingNames if that must first be looked up."""
         place = slot_place(cursor) or self._cursors.get(cursor)
         if place is None:
             raise MissingNames(partial(self._load_place, cursor, names))
@@ -82,7 +82,7 @@ class LoadedNames:
             self._places.returned(self._database, page)
 
     def listed(self, names: Names, start: bytes, count: int) -> list[ListedKey]:
-        """Return `count` keys from a row key on, or as many as there are."""
+        """Return `count` keys from a row key on, or as many as exist. Raises MissingNames if too few are loaded."""
         found = next((one for one in self._lists if one.names in (names, ALL_NAMES) and one.reaches(start)), None)
         if found is None and len(self._lists) <= _LISTS_MAX:
             is_last = len(self._lists) == _LISTS_MAX

@@ -21,7 +21,7 @@ class Missing(Exception):
 
 
 class MissingContent(Missing):
-    """These parts of large strings or pages must be loaded."""
+    """A run needs the `spans` of large strings or pages, and is repeated after they are loaded."""
 
     def __init__(self, spans: list[Span]) -> None:
         super().__init__(())
@@ -29,7 +29,7 @@ class MissingContent(Missing):
 
 
 class MissingDigest(Missing):
-    """The digest of this string must be computed."""
+    """A run needs the hash of a large string, and is repeated after the caller has computed it."""
 
     def __init__(self, string: LargeString) -> None:
         super().__init__(())

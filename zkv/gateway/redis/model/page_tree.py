@@ -29,7 +29,7 @@ class Source(Protocol):
         """The items of a leaf or the columns of a branch. None: there is no such row."""
 
     def absent(self) -> Exception:
-        """The error for a page that a branch names, and that has no row."""
+        """Return the exception to raise when a branch names a page that has no row."""
 
 
 class PageTree(Generic[T]):
@@ -66,7 +66,7 @@ class PageTree(Generic[T]):
         return [*chain.from_iterable(self.runs(start, stop))]
 
     def runs(self, start: int, stop: int) -> Iterator[list[T]]:
-        """The items [start, stop), leaf by leaf. All their pages are asked for at once."""
+        """Yield the items [start, stop), one list for each leaf. It asks for the missing pages of a level at once."""
         start, stop = max(start, 0), min(stop, self._length)
         level = [(self.root, 0)] if start < stop else []  # branches, with the index of their first item
         while level:
@@ -96,7 +96,10 @@ class PageTree(Generic[T]):
             count *= 2
 
     def leaf_at(self, index: int) -> tuple[int, int, int]:
-        """Return the number of the leaf with this index, and the [start, stop) of its items. The leaf is not read."""
+        """Return the number of the leaf that has the item at `index`, and the [start, stop) of that leaf's items.
+
+        The leaf itself is not read.
+        """
         path, offset = self._path_to(index)
         branch, at = path[-1]
         return branch.numbers[at], index - offset, index - offset + branch.counts[at]
@@ -161,7 +164,7 @@ class PageTree(Generic[T]):
     # Pages -----------------------------------------------------------------------------------------------------------
 
     def _locate(self, index: int) -> tuple[Path, Leaf, int]:
-        """The leaf with an item, and its offset there."""
+        """Return the path to the leaf with the item at `index`, that leaf, and the item's offset in it."""
         path, offset = self._path_to(index)
         return path, cast(Leaf, self._child(*path[-1])), offset
 

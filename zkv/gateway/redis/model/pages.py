@@ -35,7 +35,7 @@ class Leaf:
 
     @property
     def unloaded_bytes(self) -> int:
-        """The part of its size that is not in memory."""
+        """The bytes of the leaf's large elements, whose content is not in memory."""
         return unloaded_bytes(self.items) if self.size > limits.PIECE_BYTES else 0
 
 
@@ -66,7 +66,7 @@ class Branch:
 
     @property
     def count(self) -> int:
-        """The number of items below."""
+        """The number of items in all leaves below the branch."""
         return sum(self.counts)
 
     @property
@@ -76,11 +76,11 @@ class Branch:
 
     @property
     def row_bytes(self) -> int:
-        """About the size of its row."""
+        """The approximate size of the branch's own row, without the pages below it."""
         return _CHILD_BYTES * len(self.numbers) + sum(map(item_bytes, self.separators[1:]))
 
     def add(self, at: int, child: "Leaf | Branch", separator: object) -> None:
-        """Insert a child."""
+        """Insert a child page with its separator at position `at`, and mark the branch as changed."""
         for column, value in zip(self.columns, (child.number, child.count, child.size, separator), strict=True):
             column.insert(at, value)
         self.children[child.number] = child
@@ -122,7 +122,10 @@ def cut(key: Any, length: int) -> Any:
 
 
 def separator_of(lower: Any, upper: Any, length: int) -> Any:
-    """The shortest separator between two keys, cut off at a length."""
+    """Return the shortest prefix of the sort key `upper` that is above `lower`, with at most `length` bytes of text.
+
+    A key without a text is returned whole.
+    """
     below, above = text_of(lower), text_of(upper)
     if below is None or above is None:
         return upper

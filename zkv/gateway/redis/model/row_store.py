@@ -68,7 +68,7 @@ class Rows(Protocol):
 
     @property
     def large(self) -> "LargeContent":
-        """The content of large strings."""
+        """The interface that reads and uploads the content of large strings."""
 
     @property
     def places(self) -> "Places":
@@ -111,8 +111,8 @@ class Rows(Protocol):
         in_parts: bool = False,
         reservation: Reservation | None = None,
     ) -> Sequence[int] | None:
-        """If the rows have the required versions, delete all keys of the `flushed` databases and then write,
-        atomically.
+        """Commit `writes` atomically if the rows have the `required` versions. The `flushed` databases are emptied
+        first.
 
         Returns the new version of each write, or 0 where it is unknown. Returns None after a conflict, and then nothing
         was written. Raises TooLarge above the limits of one batch; with `in_parts`, above those of a transaction.
@@ -149,7 +149,7 @@ class Rows(Protocol):
         """The databases that have a table in the gateway's shard map."""
 
     async def key_counts(self, database: int) -> KeyCounts:
-        """The sums of the counts that the leaders of the shards keep."""
+        """Return the counts of a database's keys that the leaders of its shards keep, added up."""
 
     async def flush(self, databases: Sequence[int]) -> None:
         """Delete all keys of these databases, however many they have."""
@@ -158,7 +158,7 @@ class Rows(Protocol):
         """The quotas of all tables, each with the bytes of its table."""
 
     async def set_quotas(self, max_bytes: int | None, when_full: WhenFull | None, label: str) -> None:
-        """Change the quota of each database. None: unchanged."""
+        """Change the quota of each database. An argument that is None leaves its part of the quota unchanged."""
 
 
 def stored_row(value: StoredValue, version: int) -> StoredRow:
@@ -167,5 +167,5 @@ def stored_row(value: StoredValue, version: int) -> StoredRow:
 
 
 def version_of(row: StoredRow | None) -> int:
-    """The version that a condition on this row requires."""
+    """Return the version of a row, or 0 for None, which as a condition requires that the row is absent."""
     return 0 if row is None else row.version

@@ -130,7 +130,10 @@ def part_of_garbage(row_key: bytes) -> int | None:
 
 
 def large_page_number(secret: bytes, place: int) -> int:
-    """Return a number for a page that is stored in pieces, above those of other pages. `secret` is 8 random bytes."""
+    """Return the number for a page that is stored in pieces. It is above the numbers of all other pages.
+
+    `secret` is 8 random bytes, and `place` counts the large pages of the collection in this commit.
+    """
     return LARGE_PAGE_NUMBERS + (int.from_bytes(secret, "big") + place) % LARGE_PAGE_NUMBERS
 
 
@@ -322,7 +325,7 @@ def reply_copy_key(row_key: bytes) -> bytes:
 
 
 def encode_in_parts(value: object) -> list[Part]:
-    """As `encode_page`, but each large string is a part of its own, and is not copied."""
+    """Encode a leaf as `encode_page` does, but as a list of parts, so that its large strings are not copied."""
     if isinstance(value, LargeElement):
         return [_LONG_STRING + len(value).to_bytes(4, "big"), *value.parts]
     if isinstance(value, bytes) and len(value) > _COPIED_BYTES_MAX:

@@ -23,7 +23,10 @@ _GROWTH: Final = 4  # of the number of leaves in a reply, with each restart
 
 
 def next_items(value: Collection, cursor: int, count: int) -> tuple[list[Any], int]:
-    """Whole leaves with at least `count` items from a cursor on, and the next cursor."""
+    """Return the items of whole leaves from a cursor on, and the next cursor, which is 0 at the end.
+
+    There are at least `count` items, unless the collection ends first.
+    """
     items = value.scanned
     mask = int.from_bytes(value.origin.generation[:GENERATION_BYTES], "big") if value.origin else 0
     restarts, place = divmod(max(cursor - 1, 0), _PLACES)
@@ -60,7 +63,7 @@ def _place(following: int, last: int, mask: int) -> int:
 
 
 def _leaves(place: int, mask: int, next_number: int) -> Sequence[int]:
-    """Decode the leaf numbers of a cursor, the later leaf first. Returns none if this value never had such leaves."""
+    """Decode the leaf numbers of a cursor, the later leaf first. The result is empty if this value never had them."""
     if place >= _MASKED:
         return (place - _MASKED + LARGE_PAGE_NUMBERS,)
     plain = (place - mask) % _MASKED

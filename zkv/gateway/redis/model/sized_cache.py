@@ -17,7 +17,7 @@ class SizedCache(Generic[T]):
         self._bytes = 0
 
     def get(self, key: bytes) -> T | None:
-        """The value, or None."""
+        """Return the cached value and mark it as recently used, or return None."""
         entry = self._entries.get(key)
         if entry is None:
             return None

@@ -45,7 +45,7 @@ class StoredPages:
         self._part = part
 
     def require(self, level: int, numbers: Sequence[int], ahead: Sequence[int] = ()) -> None:
-        """See Source.require."""
+        """Raise Missing unless these pages are loaded or cached. `ahead` names further pages to load with them."""
         if missing := [*self._unknown(level, each(numbers))]:
             raise Missing(missing, self._unknown(level, ahead))
 
@@ -63,7 +63,7 @@ class StoredPages:
         return self._rows.page(address, r.decode_branch if level else r.decode_page)
 
     def absent(self) -> Exception:
-        """See Source.absent."""
+        """Return the MissingPage error of this key, for a page that a branch names and that has no row."""
         return MissingPage(self._metadata.key[r.SLOT_BYTES + 1 :])
 
     def _address(self, level: int, number: int) -> RowAddress:
@@ -128,7 +128,7 @@ class PageWrites:
             self.large.append(LargePage(key, row))
 
     def _remove(self, part: int, value: PagedList[Any], names: Sequence[PageName]) -> None:
-        """Delete a few pages, and name the others in rows for the sweeper."""
+        """Add deletions for up to DELETED_PAGES_MAX pages, and garbage rows that leave the others to the sweeper."""
         known = [name for name in names if not name.has_pages]
         deleted = known[: limits.DELETED_PAGES_MAX]
         self.operations += [Delete(r.page_key(self._prefix, part, name.level, name.number)) for name in deleted]
@@ -141,7 +141,7 @@ class PageWrites:
 
 
 def _check_sizes(leaf: Leaf, sort_key: Key | None) -> None:
-    """Raise RedisError if a reader would have to load too much of an item."""
+    """Raise RedisError if an item's sort key, or its strings that are loaded whole, exceed `loaded_bytes_max`."""
     for item in leaf.items:
         key_bytes = _text_bytes(sort_key(item), leaf.size) if sort_key is not None else 0
         item_bytes = _text_bytes(item, loaded_bytes_max()) - min(key_bytes, _SHORT_FIELD_BYTES)

@@ -30,12 +30,15 @@ TABLES: Final = tuple([f"redis-{database}" for database in range(SYSTEM_DATABASE
 
 
 def table_name(database: int) -> str:
-    """The table of a database."""
+    """Return the name of the zkv table that stores a Redis database, such as `redis-0`."""
     return TABLES[database]
 
 
 async def create_table(client: AsyncClient, table: str) -> None:
-    """Create the table with one shard, where a transaction is one log entry. Load and size split it later."""
+    """Create the table unless it exists. The table of a Redis database is first marked as used.
+
+    It has one shard, where a transaction is one log entry. Load and size split it later.
+    """
     try:
         if is_redis_database(table):
             with suppress(AccessDeniedError):  # only an import has fewer rights than a gateway
@@ -107,7 +110,11 @@ async def scan_pages(
 async def scan_metadata(
     client: AsyncClient, table: str, start: bytes, end: bytes, limit: int, *, reverse: bool = False, enough: int = 0
 ) -> tuple[list[tuple[bytes, bytes]], bytes | None]:
-    """See Rows.metadata_rows. It is one request, which shows a range of one shard at one moment."""
+    """Read metadata rows of a range with one request, which shows a part of one shard at one moment.
+
+    Returns (row key, first bytes) pairs, and the row key at which the range continues, or None at its end. A missing
+    table has no rows. For `enough`, see Rows.metadata_rows.
+    """
     window = ScanWindow(start, end, b"", limit, reverse, None, only_keys=True, enough=enough)
     size = len(start) + len(end) + OPERATION_BYTES
     request = KeyRequest[ScanPage](SCAN, table, LINEARIZABLE, (window,), lambda page, _: page, size)

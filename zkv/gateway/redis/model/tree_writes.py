@@ -53,7 +53,7 @@ class PagedList(PageTree[T]):
         return self.edits > 0
 
     def begin_with(self, items: list[T]) -> None:
-        """Give an empty list the items of its metadata row."""
+        """Fill an empty list with one leaf of `items`, such as those of its metadata row. This counts as no change."""
         self.root.add(0, self._new_leaf(items), self._key_of(items[0]))
         self._length = len(items)
 
@@ -96,7 +96,7 @@ class PagedList(PageTree[T]):
             self.root = no_children(ROOT)
 
     def put(self, item: T) -> T | None:
-        """Insert an item into a sorted list, or replace the one of the same key. Returns the old one."""
+        """Insert an item into a sorted list, or replace the one with its key. Returns the old item, or None."""
         if not self._length:
             self.insert(0, item)
             return None
@@ -178,7 +178,7 @@ class PagedList(PageTree[T]):
         return leaf
 
     def _insert_leaf(self, path: Path, item: T, *, is_after: bool) -> None:
-        """Give an item a leaf of its own, beside that of the path."""
+        """Insert an item as a new leaf, before the leaf at the end of `path` or, with `is_after`, after it."""
         (branch, at), leaf = path[-1], self._new_leaf([item])
         branch.add(at + is_after, leaf, branch.separators[at])
         if self.key is not None:

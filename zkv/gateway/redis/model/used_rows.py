@@ -63,7 +63,7 @@ class UsedRows:
         self._unmeasured = 0  # bytes that were loaded since `_row_bytes` was measured
 
     def count(self, working_set_bytes: int) -> None:
-        """Count the rows and the memory of their working set for the process. Raises Overloaded."""
+        """Charge the loaded rows plus `working_set_bytes` to the memory budget of the process. Raises Overloaded."""
         self.charge.require(self._row_bytes + working_set_bytes)
 
     def _measure(self) -> None:
@@ -79,9 +79,9 @@ class UsedRows:
         self._measure()
 
     def pages_ahead(self, needed: RowAddress) -> list[Span]:
-        """Choose further large pages to load with `needed`, up to the bytes loaded so far.
+        """Return the unloaded pieces of further large pages, to load together with the page `needed`.
 
-        So a command needs few runs.
+        They are at most as large as the content loaded so far. So the loads can double, and a command needs few runs.
         """
         room = min(sum(map(len, self.content.values())), limits.LOADED_STRINGS_BYTES)
         spans: list[Span] = []
@@ -98,7 +98,7 @@ class UsedRows:
         return spans
 
     def names_of(self, database: int) -> LoadedNames:
-        """The names of keys that were loaded from a database."""
+        """Return this execution's record of the key names loaded from a database. The first call creates it empty."""
         if database not in self.names:
             self.names[database] = LoadedNames(database)
         return self.names[database]
@@ -129,7 +129,7 @@ class UsedRows:
         return not guessed
 
     def _is_new(self, address: RowAddress) -> bool:
-        """Whether the key probably does not exist."""
+        """Whether a key probably does not exist: it was never seen, and this command usually names new keys."""
         if self.recent is None or not self._new_keys.are_expected(self._command):
             return False
         return is_metadata(address.key) and not self.recent.has_seen(address) and address not in self.assumed
@@ -189,7 +189,7 @@ class UsedRows:
         )
 
     def replace(self, snapshot: RowsByAddress) -> None:
-        """Use the rows of a snapshot, and no others."""
+        """Replace all loaded and assumed rows by those of a snapshot, and stop using the gateway's cache."""
         self.loaded, self.assumed, self.wanted = dict(snapshot), {}, ()
         self.is_one_moment, self.recent = True, None
         self._measure()
@@ -201,9 +201,10 @@ class UsedRows:
             self._new_keys.found(self._command, is_new=False)
 
     def restart(self, *, keeps_content: bool = False) -> None:
-        """Drop all rows, and want them again.
+        """Drop all rows, stop using the gateway's cache, and put the rows that were used into `wanted`.
 
-        With `keeps_content`, the loaded pieces of large rows are kept, so that the next attempt is short.
+        If they exceed one load, only the metadata rows are wanted. With `keeps_content`, the loaded pieces of large
+        rows are kept, so that the next attempt is short.
         """
         rows = self.loaded | self.assumed if keeps_content and self.content else {}
         kept = {

@@ -140,7 +140,10 @@ class WorkingSet:
         return earliest(self._used.fields_ms, self.now_ms)
 
     def require_field_ttls(self) -> None:
-        """Raise RedisError if no field may get a TTL. Raises MissingIsUpgraded."""
+        """Raise RedisError if fields may not get TTLs, because the cluster's upgrade is not finished.
+
+        If this execution has not yet asked the cluster about that, it raises MissingIsUpgraded instead.
+        """
         if not self.is_upgraded:
             raise RedisError(f"ERR zkv: {NO_FIELD_TTLS}") if self._used.knows_is_upgraded else MissingIsUpgraded(())
 
@@ -210,7 +213,7 @@ class WorkingSet:
             entry.value = entry.stored = None
 
     def _count(self, size: int) -> None:
-        """Count memory.
+        """Add `size` bytes to the memory of this run, and charge them to the budget of the process.
 
         Above a limit it raises RedisError, which `writes` raises again: a command is then half done.
         """
@@ -227,7 +230,10 @@ class WorkingSet:
             raise RedisError(self._refusal)
 
     def entry(self, database: int, key: bytes) -> Entry:
-        """Return the entry of a key. Its first use decodes the stored value."""
+        """Return the entry of a key, whose value is None if the key is absent. Its first use decodes the stored value.
+
+        A collection that has become empty is deleted here.
+        """
         entry = self._entries.get((database, key))
         if entry is None:
             entry = self._unread(database, key)
@@ -247,7 +253,7 @@ class WorkingSet:
                 self.misses += entry.value is None
 
     def read_of(self, entry: Entry) -> KeyRead:
-        """What a command has seen of a key."""
+        """Return the version at which this run has read a key, and its next expiry time, for client tracking."""
         field_ms = entry.value.times.next_ms if type(entry.value) is HashValue else 0
         return KeyRead(self.required.get(entry.address, 0), earliest(entry.expires_ms, field_ms))
 
@@ -264,7 +270,7 @@ class WorkingSet:
         return entry
 
     def set(self, entry: Entry, value: Value, expires_ms: int = 0) -> None:
-        """Give the key a value and a time of expiry; 0: none."""
+        """Give the key a value and an expiry time (0: none). A time that has passed deletes the key instead."""
         if value is not entry.value and not (isinstance(value, Collection) and value.origin):
             size = len(value) if isinstance(value, bytes) else value.size
             if size > limits.PIECE_BYTES and isinstance(value, Collection):
@@ -278,7 +284,7 @@ class WorkingSet:
             self.delete(entry)
 
     def delete(self, entry: Entry) -> None:
-        """Delete the key."""
+        """Mark the key as absent for the rest of this run. The commit then deletes its row."""
         self._will_write(entry)
         entry.value, entry.expires_ms = None, 0
 
@@ -365,7 +371,10 @@ class WorkingSet:
         return "" if value is None else value.name if isinstance(value, Collection) else "string"
 
     def version(self, address: RowAddress) -> int:
-        """The version of a metadata row or a marker; 0: there is no row, or the key has expired."""
+        """Return the version of a metadata row or marker, or 0 if there is none or the key has expired.
+
+        The commit will require that the row is unchanged. Can raise UnrecordedExpiry.
+        """
         row = self._metadata(address)
         if row is None or address in self.expired:
             return 0
@@ -425,7 +434,7 @@ class WorkingSet:
             value.expire(entry.expires_ms)
 
     def _old_pages(self, replaced: Sequence[Collection], room: int) -> list[Placed]:
-        """Delete the pages of replaced values, as far as `room` allows. The sweeper deletes the other pages."""
+        """Return deletions for at most `room` pages of replaced values, and note the values for the sweeper."""
         kept = {one.value.origin for one in self._entries.values() if isinstance(one.value, Collection)}
         writes: list[Placed] = []
         for value in each([one for one in replaced if one.origin not in kept]):
@@ -445,7 +454,7 @@ class WorkingSet:
             rights.require_write(database, key)
 
     def is_known(self, address: RowAddress) -> bool:
-        """See PageRows.is_known."""
+        """Whether the row is loaded or cached. A row from the gateway's cache is added to the assumed rows."""
         used = self._used
         if address in used.loaded or address in used.assumed:
             return True
@@ -487,7 +496,10 @@ class WorkingSet:
                 metadata.value.count_expired()
 
     def page(self, address: RowAddress, decode: Callable[[bytes], Sequence[Any]]) -> Sequence[Any] | None:
-        """See PageRows.page."""
+        """Decode a loaded or cached page and count its memory, or return None if it has no row.
+
+        The commit will require the version of a cached page.
+        """
         row = self._row(address)
         if address in self._used.assumed:  # a loaded page belongs to the version of its metadata row
             self.required[address] = version_of(row)

@@ -32,7 +32,7 @@ def integer(text: bytes, error: str = NOT_INTEGER) -> int:
 
 
 def count(text: bytes, error: str = NOT_POSITIVE) -> int:
-    """Return an integer that is not negative."""
+    """Parse an integer that is not negative. Raises RedisError with the text `error` for anything else."""
     number = integer(text, error)
     if number < 0:
         raise RedisError(error)
@@ -68,7 +68,7 @@ def limit(text: bytes, error: str) -> float:
 
 
 def counter(text: bytes, error: str = NOT_FLOAT) -> Decimal:
-    """Return the value or the increment of a floating-point counter. These have more digits than a double."""
+    """Parse the value or increment of a floating-point counter, with more digits than a double. Raises RedisError."""
     if len(text) >= _COUNTER_CHARACTERS:
         raise RedisError(error)
     if not _FLOAT.fullmatch(text):
@@ -81,7 +81,7 @@ def counter(text: bytes, error: str = NOT_FLOAT) -> Decimal:
 
 
 def counter_sum(value: Decimal, by: Decimal) -> bytes:
-    """Return the sum as text. It has at most 17 digits after the point and no exponent."""
+    """Return the sum as text, with at most 17 decimals and no exponent. Raises RedisError if it overflows."""
     total = _COUNTERS.add(value, by)
     if not total.is_finite() or (total and total.adjusted() > _COUNTER_EXPONENT_MAX):
         raise RedisError("ERR increment would produce NaN or Infinity")
@@ -89,7 +89,7 @@ def counter_sum(value: Decimal, by: Decimal) -> bytes:
 
 
 def timeout_s(text: bytes) -> float:
-    """Return the timeout of a blocking command; 0: none."""
+    """Parse the timeout of a blocking command, in seconds; 0 means no limit. Raises RedisError if invalid."""
     seconds = number(text, "ERR timeout is not a float or out of range")
     if seconds > 2**53 / 1_000:
         raise RedisError("ERR timeout is out of range")

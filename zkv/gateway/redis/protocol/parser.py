@@ -41,7 +41,7 @@ class LongWord:
         self._left = length + 2  # with the line end
 
     def add(self, data: bytes) -> None:
-        """Take the next input."""
+        """Pass received bytes on to `incoming`, which ends with the argument. Later bytes are kept in `after`."""
         self.incoming.add(data[: max(self._left - 2, 0)])
         self.after += data[self._left :]
         self._left = max(self._left - len(data), 0)
@@ -71,7 +71,10 @@ class CommandParser:
         self._added_words = 0
 
     def feed(self, data: bytes) -> int:
-        """Read more bytes. Returns the memory of the new commands. Raises RedisError and SpeaksHttp."""
+        """Parse more bytes, append the complete commands to `commands`, and return their memory in bytes.
+
+        While `value` is set, the bytes go to that large argument instead. Raises RedisError and SpeaksHttp.
+        """
         if self.value is not None:
             self.value.add(data)
             return 0
@@ -108,7 +111,10 @@ class CommandParser:
         return words if _have_lengths(words, lines, 1) else None
 
     def end_value(self, word: bytes) -> bytes:
-        """Put a word in place of `value`, which is complete. Returns the bytes to feed next."""
+        """Put `word` into the command in place of the large argument `value`, which has fully arrived.
+
+        Returns the bytes that arrived after that argument, which the caller must `feed` next.
+        """
         assert self.value is not None
         after, self.value = self.value.after, None
         self._words.append(word)
@@ -142,7 +148,10 @@ class CommandParser:
         return b"\r\n".join(lines[at:])
 
     def _read(self, data: bytes, at: int) -> int:
-        """Read to the end of a command, or of the data. Returns that position."""
+        """Parse from `at` to the end of one command, queue it, and return the position after it.
+
+        If the data ends first, keep the incomplete command for the next call, and return the length of the data.
+        """
         if not self._missing:
             if not data.startswith(b"*", at):
                 return self._read_inline(data, at)
@@ -177,7 +186,10 @@ class CommandParser:
         return len(data)
 
     def _read_inline(self, data: bytes, at: int) -> int:
-        """Read a command as telnet and redis-benchmark send it."""
+        """Queue a command that is one line of text, as telnet sends it, and return the position after the line.
+
+        An incomplete line is kept for the next call. Raises SpeaksHttp for a line of an HTTP request.
+        """
         end = data.find(b"\n", at)
         if (len(data) if end < 0 else end) - at > limits.INLINE_BYTES_MAX:
             raise RedisError("too big inline request")
@@ -221,7 +233,7 @@ def _is_http(words: Words) -> bool:
 
 
 def _unquoted(line: bytes) -> list[bytes]:
-    """The words of a line with quotes. Double quotes have the escapes of C."""
+    """Split an inline command into words, and remove their quotes. Double quotes have the escapes of C."""
     words, at = [], 0
     while at < len(line):
         found = _INLINE_WORD.match(line, at)

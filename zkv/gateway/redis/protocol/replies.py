@@ -67,7 +67,7 @@ _FEW_ELEMENTS: Final = 1_000
 
 
 def above_limit(what: str, limit: int, unit: str = "bytes") -> RedisError:
-    """The error for something that exceeds a limit."""
+    """Return, without raising it, the error that says that `what` is larger than zkv's maximum `limit`."""
     return RedisError(f"ERR {what} is larger than {limit} {unit}, the maximum of zkv")
 
 
@@ -98,14 +98,14 @@ def _each(replies: Sequence[Reply]) -> Iterable[Reply]:
 
 
 def limited(reply: Reply) -> Reply:
-    """Return the reply. Raises RedisError if it is too large to be encoded."""
+    """Return the reply unchanged. Raises RedisError if its estimated size exceeds REPLY_BYTES_MAX."""
     if reply_bytes(reply, limits.REPLY_BYTES_MAX) > limits.REPLY_BYTES_MAX:
         raise above_limit("the reply", limits.REPLY_BYTES_MAX)
     return reply
 
 
 def encode(reply: Reply, version: int) -> bytes:
-    """Return the bytes of a reply."""
+    """Return the bytes of a reply in `version` 2 or 3 of the Redis protocol."""
     parts: list[bytes] = []
     _add(reply, version, parts)
     return b"".join(parts)

@@ -47,7 +47,7 @@ async def in_time_slices(items: Iterable[T]) -> AsyncIterator[T]:
 
 
 def slices_of(count: int) -> list[slice]:
-    """Divide `count` rows into slices, so that other tasks can run between them."""
+    """Divide the indexes of `count` rows into slices of 2,000, between which the caller can let other tasks run."""
     return [slice(start, start + _SLICE_ROWS) for start in range(0, count, _SLICE_ROWS)]
 
 

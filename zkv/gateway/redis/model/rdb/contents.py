@@ -73,7 +73,7 @@ def stored_lists(items: Items, *, may_index: bool) -> Sequence[list[Any]]:
 
 
 def collection_of(items: Items, *, may_index: bool) -> Collection:
-    """A new collection. It shares no paged list with `items`."""
+    """Build a new paged collection from `items`, sharing no list with them. For `may_index`, see PendingEntries."""
     value: Collection = new(items.kind)
     for part, some in enumerate(stored_lists(items, may_index=may_index)):
         target = value.paged_list(part)

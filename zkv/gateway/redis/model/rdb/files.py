@@ -29,19 +29,22 @@ class Record(NamedTuple):
     expires_ms: int = 0
 
     def at(self, now_ms: int) -> "Record":
-        """The key without the fields that have expired at this time."""
+        """Return the record without the hash fields that have expired at `now_ms`. If all have, `content` is None.
+
+        The expiry time of the key itself is not checked.
+        """
         live = without_expired(self.content, now_ms) if isinstance(self.content, Items) else self.content
         return self if live is self.content else self._replace(content=live)
 
 
 class Library(NamedTuple):
-    """A library of functions."""
+    """The source text of a library of Lua functions in an RDB file."""
 
     source: bytes
 
 
 class ModuleData(NamedTuple):
-    """What a module has stored besides its keys."""
+    """Stands for data that a Redis module has stored outside its keys. The data is skipped; only the name is kept."""
 
     name: str
 

@@ -63,7 +63,7 @@ def _read_elements(data: bytes, at: int, end: int, items: list[bytes]) -> int:
 
 
 def _back_bytes(size: int) -> int:
-    """The bytes in which an element repeats its size at its end."""
+    """Return the number of bytes in which a listpack element of this size repeats its size at its end."""
     return (size.bit_length() + 6) // 7
 
 
@@ -73,7 +73,7 @@ def _is_whole(data: bytes, count: bytes, items: Sequence[bytes]) -> bool:
 
 
 def encode_listpack(items: Sequence[bytes | int]) -> bytes:
-    """A listpack of strings, and of numbers with 64 bits and a sign."""
+    """Encode strings and signed 64-bit integers as a listpack."""
     body = b"".join(map(_element, each(items)))
     return struct.pack("<IH", len(body) + 7, min(len(items), _UNCOUNTED)) + body + b"\xff"
 

@@ -50,7 +50,7 @@ def read_stream(reader: Reader, form: int) -> Items:
 
 
 def _estimated_reads(entries: Sequence[Entry], last: list[int], delivered: list[int]) -> int:
-    """The entries that a group of Redis 6 has read, as later versions estimate them; -1: unknown."""
+    """Estimate how many entries a consumer group of Redis 6 has read, as later versions do; -1 means unknown."""
     if not entries or delivered == last:
         return len(entries)
     first = [*entries[0][:2]]
@@ -95,7 +95,10 @@ def _count(text: bytes) -> int:
 
 
 def _read_group(reader: Reader, form: int, name: bytes) -> tuple[list[Any], list[Any]]:
-    """The group and its pending entries. A released one has the consumer None."""
+    """Read a consumer group. Returns [last id, entries read, consumers], and its pending entries in order.
+
+    An entry that XNACK has released has the consumer None.
+    """
     last, read = _read_id(reader), _signed(reader.length()) if form >= COUNTERS else -1
     unowned: dict[bytes, tuple[int, int]] = {}
     for _ in reader.repeats():
@@ -122,7 +125,7 @@ def _read_group(reader: Reader, form: int, name: bytes) -> tuple[list[Any], list
 
 
 def _has_producers(reader: Reader) -> bool:
-    """Skip what makes XADD idempotent: two settings, the remembered ids of each producer, and two counters."""
+    """Skip the stream's state for idempotent XADD, and return whether any producer has remembered ids."""
     has_ids = False
     _read_id(reader)
     for _ in reader.repeats():

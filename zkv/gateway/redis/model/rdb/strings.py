@@ -67,7 +67,7 @@ class Reader:
         return self.at == self._end
 
     def take(self, count: int) -> bytes:
-        """The next bytes."""
+        """Read the next `count` bytes. Raises Damaged if fewer are left."""
         start, self.at = self.at, self.at + count
         if self.at > self._end:
             self.at = start
@@ -90,7 +90,7 @@ class Reader:
         return self._length(self.byte())
 
     def count(self) -> int:
-        """The number of the following items, each of which has at least one byte."""
+        """Read the number of the following items. Raises Damaged if it exceeds the number of bytes that are left."""
         count = self.length()
         if count > self._end - self.at:
             raise Damaged("the data ends too early")

@@ -93,7 +93,10 @@ def _read_score(reader: Reader, code: int) -> float | bytes:
 
 
 def _items(kind: type[Collection], elements: list[Any]) -> Items | None:
-    """Build a collection from its elements. In a hash or a sorted set, names alternate with values or scores."""
+    """Build sorted `Items` from elements, or return None without any. Raises Damaged, as for a repeated member.
+
+    In a hash or a sorted set, names alternate with values or scores.
+    """
     if not elements or kind is ListValue:
         return Items(kind, [elements]) if elements else None
     names = elements if kind is SetValue else elements[::2]

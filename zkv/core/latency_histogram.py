@@ -16,7 +16,10 @@ SLICES: Final = 12  # one minute
 
 
 class LatencyHistogram:
-    """Counts by bucket. The last bucket has the latencies above all bounds."""
+    """Counts latencies in the buckets of BOUNDS_S, and keeps their sum.
+
+    One more bucket at the end has the latencies above all bounds.
+    """
 
     __slots__ = ("counts", "sum_s")
 
@@ -44,16 +47,19 @@ class LatencyHistogram:
         return LatencyHistogram(counts, self.sum_s - earlier.sum_s)
 
     def cumulative(self) -> Iterator[tuple[float, int]]:
-        """Yield each bound with the number of latencies up to it. `count` is that of the bound +Inf."""
+        """Yield each bound in seconds with the number of latencies up to it. The bound +Inf is left out."""
         return zip(BOUNDS_S, accumulate(self.counts), strict=False)
 
     def trimmed(self) -> list[int]:
-        """Return the counts without the zeros at the end."""
+        """Return the count of each bucket, up to the last bucket that is not empty."""
         used = max([bucket + 1 for bucket, count in enumerate(self.counts) if count], default=0)
         return self.counts[:used]
 
     def quantile(self, share: float) -> float | None:
-        """Return the quantile in seconds, interpolated within its bucket. None: there are no latencies."""
+        """Return the latency in seconds below which `share` (0 to 1) of all lie, or None if there are none.
+
+        The result is interpolated within its bucket.
+        """
         rank, below = share * self.count, 0
         for bucket, count in enumerate(self.counts):
             if count and below + count >= rank:
@@ -72,11 +78,11 @@ class RecentLatencies:
         self._copies = deque([self.total.copy()], maxlen=SLICES + 1)  # one every SLICE_MS, the oldest first
 
     def end_slice(self) -> None:
-        """Keep a copy. The owner calls this every SLICE_MS."""
+        """Keep a copy of `total` as the start of the next slice. The owner calls this every SLICE_MS."""
         self._copies.append(self.total.copy())
 
     def last(self, slices: int = SLICES) -> LatencyHistogram:
-        """Return the latencies of the last complete slices, and of the present one."""
+        """Return the latencies of the last `slices` complete slices of SLICE_MS, and of the present slice."""
         return self.total.since(self._copies[max(0, len(self._copies) - 1 - slices)])
 
     def summary(self) -> dict[str, int | float | list[int] | None]:

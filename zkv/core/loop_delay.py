@@ -18,7 +18,7 @@ class LoopDelay:
         self._phase = 0.0
 
     def woke(self, now_s: float) -> None:
-        """The loop has begun a turn. Has an effect only if the timer is due."""
+        """Note that a turn begins. If the timer is due, record how late it is and schedule the next one."""
         if now_s < self.due_s:
             return
         if self.due_s:
@@ -31,6 +31,9 @@ class LoopDelay:
         return min(wait_ms, max(0, ceil((self.due_s - now_s) * 1_000)))
 
     def postpone(self, wait_ms: int, now_s: float) -> None:
-        """The loop sleeps for `wait_ms`. A timer that would be due meanwhile is due at the end of that time."""
+        """Move a timer that would be due within the next `wait_ms` to the end of that time.
+
+        The loop can then sleep for all of `wait_ms`. A timer that is due already does not move.
+        """
         if self.due_s > now_s:
             self.due_s = max(self.due_s, now_s + wait_ms / 1_000)

@@ -102,7 +102,7 @@ _SHOWN_BOUNDS: Final = tuple(enumerate(BOUNDS_S))[1::2]  # one in each octave
 
 
 class Availability(NamedTuple):
-    """Numbers of nodes and of shards."""
+    """How many nodes are up and down, and how many shards exist, lack a leader or lack replicas."""
 
     nodes_up: int
     nodes_down: int
@@ -118,11 +118,14 @@ class Metrics:
         self._lines: dict[str, list[str]] = {}
 
     def add(self, name: str, kind: Kind, meaning: str, value: float, /, **labels: str) -> None:
-        """Add a sample."""
+        """Add one sample of the metric `name`. `kind` and `meaning` give the metric's TYPE and HELP lines."""
         self._family(name, kind, meaning).append(f"{name}{_labels(labels)} {value:.12g}")
 
     def add_histogram(self, name: str, meaning: str, counts: Sequence[int], sum_s: float, **labels: str) -> None:
-        """Add a histogram. `counts`: by bucket; missing ones at the end are 0."""
+        """Add the bucket, sum and count samples of a histogram, with one bucket for each octave.
+
+        `counts` has the count of each bucket of a LatencyHistogram; missing counts at the end are 0.
+        """
         lines = self._family(name, "histogram", meaning)
         below = [*accumulate([*counts, *[0] * (len(BOUNDS_S) + 1 - len(counts))])]
         lines += [
@@ -134,7 +137,7 @@ class Metrics:
         lines.append(f"{name}_count{_labels(labels)} {below[-1]}")
 
     def text(self) -> str:
-        """All samples."""
+        """Return all samples in the text format of Prometheus, grouped by metric."""
         return "\n".join([line for lines in self._lines.values() for line in lines] + [""])
 
     def _family(self, name: str, kind: Kind, meaning: str) -> list[str]:
@@ -184,7 +187,10 @@ def add_requests(
     counts: Mapping[tuple[str, str], int],
     latencies: LatencyHistogram,
 ) -> None:
-    """Add the requests that a gateway has answered. `counts`: by command and outcome."""
+    """Add a gateway's metrics for one protocol: open connections, answered requests and their latencies.
+
+    `counts` has the number of requests by command and outcome.
+    """
     metrics.add("zkv_gateway_connections", "gauge", "Open connections.", connections, protocol=protocol)
     name, meaning = "zkv_gateway_requests_total", "Requests that this gateway has answered."
     for (command, outcome), count in sorted(counts.items()):
@@ -194,7 +200,7 @@ def add_requests(
 
 
 def add_cache(metrics: Metrics, statistics: Status) -> None:
-    """Add the read cache of a gateway, from the fields of its CacheStatistics."""
+    """Add the metrics of a gateway's read cache. `statistics` has the fields of its CacheStatistics."""
     for field in _CACHE_FIELDS:
         metrics.add(field.name, field.kind, field.meaning, statistics[field.key])
 
@@ -252,7 +258,7 @@ def _add_coordinator(metrics: Metrics, process: str, status: Status) -> None:
 
 
 def _labels(labels: Mapping[str, str]) -> str:
-    """Labels in braces. Quotes, backslashes and line ends are escaped."""
+    """Format the labels as `{name="value",...}` with escaped values. Return "" if there are none."""
     escaped = [
         (name, text.replace("\\", r"\\").replace('"', r"\"").replace("\n", r"\n")) for name, text in labels.items()
     ]

@@ -29,7 +29,10 @@ _REASONS: Final = ("cpu", "disk", "network")
 
 
 def find_slow_nodes(speeds: Mapping[str, NodeSpeed]) -> dict[str, Slowness]:
-    """Return the slow nodes."""
+    """Return the nodes that are much slower than the others, each with the first reason that applies.
+
+    A node is slow if one of its times is at least FACTOR times the median of the other nodes, plus EXCESS_MS.
+    """
     found: dict[str, Slowness] = {}
     for reason, index in zip(_REASONS, range(len(_REASONS)), strict=True):
         times = {node: ms for node, speed in speeds.items() if (ms := speed[index]) is not None}

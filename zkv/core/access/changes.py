@@ -11,7 +11,7 @@ from zkv.core.access.scram import Verifier
 
 
 def find_user(policy: AccessPolicy, name: str) -> User | None:
-    """Return the user of that name."""
+    """Return the user of that name, or None."""
     return next((user for user in policy.users if user.name == name), None)
 
 
@@ -26,7 +26,7 @@ def put_user(policy: AccessPolicy, user: User) -> AccessPolicy:
 
 
 def remove_user(policy: AccessPolicy, name: str) -> AccessPolicy:
-    """Remove a user."""
+    """Return the policy without this user. An unknown name changes nothing."""
     return replace(policy, users=_sorted_users(_others(policy, name)))
 
 

@@ -37,7 +37,7 @@ class ConnectionCounts:
         return True
 
     def closed(self, descriptor: int) -> None:
-        """A connection has ended."""
+        """Stop counting the connection with this file descriptor. An unknown descriptor is ignored."""
         connection = self._open.pop(descriptor, None)
         if connection is not None:
             network = network_of(connection.host)
@@ -46,7 +46,7 @@ class ConnectionCounts:
                 del self._hosts[network]
 
     def endpoint_closed(self, endpoint: str) -> None:
-        """The process does not listen there any more, which has ended all connections to it."""
+        """Stop counting all connections to an endpoint at which the process does not listen any more."""
         for descriptor in [number for number, one in self._open.items() if one.endpoint == endpoint]:
             self.closed(descriptor)
 

@@ -30,7 +30,7 @@ class FailedLogins:
         return max(self._by_user.wait_s(hash((network, user))), self._by_address.wait_s(network))
 
     def add(self, host: str, user: str) -> None:
-        """A login has failed."""
+        """Count a failed login, both for this user at this address and for the address as a whole."""
         network = network_of(host)
         self._by_user.add(hash((network, user)))  # a name can be long
         self._by_address.add(network)

@@ -28,9 +28,11 @@ class Logins:
         self._begun: dict[tuple[bytes, int], tuple[ServerLogin, AccessRules]] = {}
 
     def receive(self, source: bytes, number: int, data: bytes, rules: AccessRules) -> LoginStep:
-        """Handle one message of the login `number` of a connection.
+        """Answer one message of the login `number` on the connection `source`.
 
-        If the password changes between the two steps, the token belongs to the old password, and is therefore invalid.
+        The first message gets a challenge, and a correct proof gets the user's token. An invalid message gets empty
+        `data`. If the password changes between the two steps, the token belongs to the old password, and is therefore
+        invalid.
         """
         login, rules = self._begun.pop((source, number), (None, rules))
         try:

@@ -118,7 +118,7 @@ class AccessRules:
 
     @property
     def has_users(self) -> bool:
-        """Whether clients must log in. The removal of the last user does not end that."""
+        """Whether the cluster has or ever had a user, so that clients must log in."""
         return self.policy.had_users
 
     def permits(self, user: str, right: Right, table: str) -> bool:
@@ -175,7 +175,7 @@ class AccessRules:
         return 0 if token in self._tokens else int.from_bytes(token[:_END_BYTES], "big")
 
     def is_before(self, end_s: int) -> bool:
-        """Whether a token that expires at this time is still valid."""
+        """Whether the time of day is before `end_s`, in seconds since 1970. Always False without `wall_s`."""
         return self.wall_s is not None and self.wall_s() < end_s
 
     def _login_until(self, token: bytes) -> tuple[str, Verifier] | None:

@@ -162,7 +162,7 @@ class ClientLogin:
 
     @property
     def first(self) -> bytes:
-        """The first message."""
+        """The client's first message of SCRAM, with the user's name and the nonce."""
         return f"n,,{self._first}".encode()
 
     def prove(self, challenge: bytes) -> bytes:
@@ -183,7 +183,7 @@ class ClientLogin:
         return f"{without_proof},p={b64encode(proof).decode()}".encode()
 
     def check(self, outcome: bytes) -> None:
-        """Check the server's proof. Raises LoginRefused if it does not know the verifier."""
+        """Check the server's last message. Raises LoginRefused unless it proves that the server has the verifier."""
         if not hmac.compare_digest(outcome, self._expected):
             raise LoginRefused("the server does not know the password")
 

@@ -49,7 +49,7 @@ class GroupCommit:
 
     @property
     def can_flush(self) -> bool:
-        """Whether `take` returns a batch."""
+        """Whether items wait and no flush is in flight, so that `take` would return a batch."""
         return self._running is None and bool(self._next.items)
 
     @property
@@ -86,14 +86,17 @@ class GroupCommit:
         return True
 
     def take(self) -> LogBatch | None:
-        """The batch to write and flush now. None if a flush is in flight, or if there are no items."""
+        """Return the collected items as the batch to write, and count its flush as in flight.
+
+        Return None if a flush is in flight already, or if there are no items.
+        """
         if self._running is not None or not self._next.items:
             return None
         self._running, self._next = self._next, FlushBatch()
         return LogBatch(tuple(self._running.items))
 
     def finished(self) -> FlushBatch:
-        """The flush in flight has ended. Returns its batch."""
+        """End the flush in flight and return its batch, whose messages and actions the caller must now release."""
         assert self._running is not None, "no flush was in flight"
         done, self._running = self._running, None
         return done

@@ -77,7 +77,7 @@ def uncovered_ranges(ranges: Iterable[tuple[bytes, bytes]], start: bytes, end: b
 
 
 def holds(start: EntryId, entries: list[Entry], point: EntryId) -> bool:
-    """Whether a log that begins after `start` contains the entry `point`."""
+    """Whether the log of `entries`, which begins after `start`, has the index and term of `point` or starts there."""
     if point.index == start.index:
         return point.term == start.term
     position = point.index - start.index - 1

@@ -38,7 +38,7 @@ class _Link:
         self.blocked_ms: int | None = None  # since when the link has accepted no frame, or None
 
     def echoed(self, echo_ms: int, now_ms: int) -> None:
-        """The peer has returned this timestamp."""
+        """Note a returned timestamp: the link works if it is that of an unacknowledged frame."""
         if self.waiting_ms is not None and self.waiting_ms <= echo_ms <= self.sent_ms:
             self.waiting_ms = now_ms if echo_ms < self.sent_ms else None
             self.lost = False
@@ -69,7 +69,7 @@ class LinkMonitor:
         return messages.received_ms, snapshots.received_ms
 
     def sent(self, peer: NodeId, kind: int, now_ms: int, *, empty: bool) -> None:
-        """A frame with the timestamp `now_ms` was passed to the link."""
+        """Note a frame sent at `now_ms` on the link of this `kind`. Unless `empty`, it awaits an acknowledgement."""
         known = self._peers[peer]
         link = known.links[kind]
         link.sent_ms = now_ms
@@ -80,7 +80,7 @@ class LinkMonitor:
             link.waiting_ms = now_ms
 
     def blocked(self, peer: NodeId, kind: int, now_ms: int) -> None:
-        """The link accepted no frame, for example because it has no connection."""
+        """Note that the link accepted no frame, as without a connection. After SILENT_MS of that it is lost."""
         link = self._peers[peer].links[kind]
         if link.blocked_ms is None:
             link.blocked_ms = now_ms
@@ -88,9 +88,9 @@ class LinkMonitor:
             link.lost = True
 
     def received(self, frame: PeerFrame, now_ms: int) -> bool:
-        """A frame for this node arrived. Returns False if its protocol version is incompatible: it must be dropped.
+        """Record a peer's frame: its arrival, its protocol version, and the timestamps that it acknowledges.
 
-        Such a peer counts as silent.
+        Return False if the version is incompatible. The frame must then be dropped, and the peer counts as silent.
         """
         known = self._peers[frame.sender]
         known.has_reported = True
@@ -147,7 +147,7 @@ class LinkMonitor:
         return [peer for peer, known in self._peers.items() if known.received_ms > since_ms]
 
     def peers_awaiting_ack(self, now_ms: int) -> list[NodeId]:
-        """The peers that need an empty frame now, as an acknowledgement."""
+        """Return the peers that need an empty frame, because a frame of theirs is unacknowledged for ECHO_MS."""
         return [
             peer
             for peer, known in self._peers.items()

@@ -13,7 +13,7 @@ class MonotonicClock:
         self.last_ms: int | None = None  # the last reading
 
     def read(self, reading_ms: int) -> tuple[int, bool]:
-        """The time, and whether the clock went back since the last reading."""
+        """Record a clock reading. Return it as monotonic time, and whether it is below the reading before."""
         last_ms, self.last_ms = self.last_ms, reading_ms
         went_back = last_ms is not None and reading_ms < last_ms
         if last_ms is not None and went_back:

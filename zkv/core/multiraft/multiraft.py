@@ -139,7 +139,7 @@ class MultiRaft(Generic[M]):
         return True
 
     def _set_time(self, reading_ms: int) -> None:
-        """Set `self.now_ms`, from a clock that was read after the last message was received."""
+        """Set `now_ms` from a clock reading. Report a long gap to `on_pause`, and void leases if it went back."""
         if reading_ms == self.clock.last_ms:
             return
         now_ms, went_back = self.clock.read(reading_ms)
@@ -210,7 +210,11 @@ class MultiRaft(Generic[M]):
             self._scan_at_ms = max(due_ms, self._scan_not_before_ms)
 
     def step(self, message: RaftMessage, sender: NodeId) -> None:
-        """Handle a message of a replica on `sender`. The caller has checked that it is for this incarnation."""
+        """Pass a Raft message from the node `sender` to its local replica.
+
+        An append for an unknown replica creates an empty learner if possible. Otherwise a message for a replica that is
+        missing or installs a snapshot is dropped. The caller has checked that it is for this incarnation.
+        """
         hosted = self.lifecycle.by_replica.get(message.target)
         if hosted is None and isinstance(message, AppendRequest):
             hosted = self.lifecycle.create_learner(message.shard, message.target)
@@ -271,7 +275,7 @@ class MultiRaft(Generic[M]):
         return touched
 
     def _collect(self, hosted: LocalReplica[M], *, applies: bool) -> None:
-        """Add what the replica has ready to the effects."""
+        """Add the replica's messages and log writes to the turn. With `applies`, also apply committed entries."""
         replica = hosted.replica
         while not hosted.installing and not hosted.destroyed:
             ready = replica.ready(applies=applies)
@@ -289,7 +293,10 @@ class MultiRaft(Generic[M]):
             self.has_changes = True
 
     def persisted(self) -> bool:
-        """The flush of the last `Effects.log` has ended. Returns whether anything waited for it."""
+        """Handle the end of the log flush: tell the replicas, and release the held messages and actions.
+
+        Return whether that has run an action or has left work for a turn.
+        """
         flush = self.pipeline.finished()
         for own, (term, last) in flush.marks.items():
             hosted = self.lifecycle.by_replica.get(own)
@@ -307,7 +314,10 @@ class MultiRaft(Generic[M]):
         return min(self._scan_at_ms, self._deferred_until_ms)
 
     def send(self, member: Member, message: PeerMessage) -> None:
-        """Add a message to this turn. A replica that is not a known member is on the node that it last sent from."""
+        """Queue a message for the member's node, to be sent at the end of this turn.
+
+        A member without a node gets it on the node from which that replica last sent.
+        """
         if not member.node:
             member = Member(member.replica, self._senders.get(member.replica, NodeId("")), 0)
         address = (member.node, member.incarnation)
@@ -319,7 +329,10 @@ class MultiRaft(Generic[M]):
             messages.append(message)
 
     def _process_ready(self, hosted: LocalReplica[M], ready: Ready) -> bool:
-        """Process the output of a replica. Returns True if its membership has changed: then more may be ready."""
+        """Queue a replica's log writes and messages, and apply its committed entries.
+
+        Return True if its membership has changed: then more may be ready.
+        """
         replica = hosted.replica
         if ready.entries or ready.hard_state:
             item = replica.log_item(tuple(ready.entries), ready.hard_state)
@@ -430,7 +443,10 @@ class MultiRaft(Generic[M]):
     # Shortcut turns: each method does the usual case, or returns None and changes nothing -----------------------------
 
     def send_by_shortcut(self) -> tuple[Replica, Member, AppendRequest] | None:
-        """The usual case of `turn` after a proposal: one append, with the entries that the caller must write."""
+        """End a turn in which one leader has only proposed: return the replica, one peer and its append.
+
+        The caller sends the append and writes its entries. Return None if `turn` is needed.
+        """
         turn = self._turn
         if len(turn.touched) != 1 or self.has_changes or not self.pipeline.is_idle:
             return None
@@ -447,7 +463,10 @@ class MultiRaft(Generic[M]):
         return replica, peer, request
 
     def append_by_shortcut(self, request: AppendRequest, sender: NodeId) -> tuple[Replica, Member, AppendReply] | None:
-        """The usual case of `step` and `turn` at a follower. The caller writes the entries, then sends the reply."""
+        """Handle a usual append at a follower and end the turn: return the replica, its leader and the reply.
+
+        The caller writes the entries, and sends the reply after their flush. Return None if `step` is needed.
+        """
         hosted = self.lifecycle.by_replica.get(request.target)
         if hosted is None or hosted.installing or not self.pipeline.is_idle:
             return None
@@ -460,7 +479,10 @@ class MultiRaft(Generic[M]):
         return hosted.replica, appended[0], appended[1]
 
     def commit_by_shortcut(self, reply: AppendReply) -> WriteBatch | None:
-        """The usual case of `step` and `turn` for a reply that commits all entries: apply them, return the changes."""
+        """Handle a reply that commits all entries of a leader: apply them, end the turn, and return the changes.
+
+        Return None if `step` is needed.
+        """
         hosted = self.lifecycle.by_replica.get(reply.target)
         if hosted is None or hosted.machine is None:
             return None
@@ -478,7 +500,7 @@ class MultiRaft(Generic[M]):
     # Flushes and checkpoints ----------------------------------------------------------------------------------------
 
     def engine_flush_begins(self) -> None:
-        """A flush of the engine begins, which covers all changes so far. See `ReplicaLifecycle.engine_flush_begins`."""
+        """Note that a flush of the engine begins. The actions that wait for one so far will run at its end."""
         self.lifecycle.engine_flush_begins()
 
     def engine_flushed(self) -> None:
@@ -486,14 +508,21 @@ class MultiRaft(Generic[M]):
         self.lifecycle.engine_flushed()
 
     def checkpoint_points(self) -> dict[ReplicaId, EntryId]:
-        """Applied indexes, read before the engine is flushed (rule 5). Later entries stay in memory until then."""
+        """Return the last applied entry of each replica, before the engine is flushed for a checkpoint (rule 5).
+
+        Later entries stay in memory until `checkpoint`.
+        """
         self._flush_points = {
             hosted.replica.id: hosted.machine.applied for hosted in self.hosted.values() if hosted.machine is not None
         }
         return self._flush_points
 
     def checkpoint(self, points: Mapping[ReplicaId, EntryId]) -> LogBatch:
-        """The content that the log must keep after the engine has flushed all entries up to `points`."""
+        """Return the first record of a new log file: each replica's term, vote and entries after its point.
+
+        The engine must have flushed all entries up to `points`. An earlier split entry is kept too while a voter may
+        lack it, within a limit of bytes.
+        """
         items = []
         self._flush_points = {}
         # The next batch may still have entries of a replica that is being deleted. They must follow earlier ones.

@@ -67,7 +67,10 @@ class PartialSnapshots:
         self._snapshots[replica].used_ms = now_ms
 
     def end(self, replica: ReplicaId, changes: WriteBatch) -> int | None:
-        """Delete the record. Returns the space, or None if there was no record."""
+        """Forget the replica's partial snapshot, and add the deletion of its record to `changes`.
+
+        Return its space, whose rows stay, or None if there was no record.
+        """
         snapshot = self._snapshots.pop(replica, None)
         if snapshot is None:
             return None

@@ -13,7 +13,7 @@ Problems = Mapping[ShardId, str]
 
 
 def is_sole_voter(hosted: LocalReplica[M], me: NodeId) -> bool:
-    """Whether this replica is a voter, and the only voter of its Raft group on this node.
+    """Whether this replica is a voter, and no other voter of its Raft group is on the node `me`.
 
     A second voter would be in a lost data directory. It raises the quorum, and can never vote.
     """

@@ -81,7 +81,7 @@ class ReplicaLifecycle(Generic[M]):
         self._after_this_flush, self._after_engine = self._after_engine, []
 
     def engine_flushed(self) -> None:
-        """The flush of the engine has ended."""
+        """Run the actions that waited for the flush of the engine that has just ended."""
         actions, self._after_this_flush = self._after_this_flush, []
         for action in actions:
             action()
@@ -114,7 +114,10 @@ class ReplicaLifecycle(Generic[M]):
     # Creation -------------------------------------------------------------------------------------------------------
 
     def create(self, replica: ReplicaId, info: ShardDescriptor) -> bool:
-        """Create a replica of a new shard: rows on disk, then its log. False: it exists, or was deleted (rule 22)."""
+        """Begin to create a replica of a new shard. It runs once its records and then its log are on disk.
+
+        Return False if the shard has a replica here, or if this one is being created or was deleted (rule 22).
+        """
         if info.shard in self.hosted or self.is_tombstoned(info.shard, replica) or replica in self.creating:
             return False
         self.creating.add(replica)
@@ -142,11 +145,18 @@ class ReplicaLifecycle(Generic[M]):
             self.add_replica(replica, self.record_of(replica), hard_state, FIRST, [], FIRST.index, birth=birth)
 
     def learner_for(self, offer: SnapshotOffer) -> LocalReplica[M] | None:
-        """The replica that a snapshot is offered to. For a new id, an empty learner is created (rule 22)."""
+        """Return the replica that a snapshot is offered to, or None if it must not exist here.
+
+        For a new id, an empty learner is created (rule 22).
+        """
         return self.by_replica.get(offer.target) or self.create_learner(offer.shard, offer.target)
 
     def create_learner(self, shard: ShardId, replica: ReplicaId) -> LocalReplica[M] | None:
-        """Create a learner without state, for a leader that sends to a new id. None: that replica may not exist."""
+        """Create and return a learner without state, for a leader that sends to a new id.
+
+        It replaces an older empty learner of the shard. Return None if the shard has another replica here, or if this
+        one is being created or was deleted.
+        """
         held = self.hosted.get(shard)
         if held is not None and held.machine is None and not held.installing and held.replica.id < replica:
             self.destroy(held)  # replaced by a later replica
@@ -173,9 +183,9 @@ class ReplicaLifecycle(Generic[M]):
         *,
         birth: ReplicaOrigin | None = None,
     ) -> LocalReplica[M]:
-        """Run a replica.
+        """Build a replica and its state machine from their stored state, add it to `hosted`, and return it.
 
-        Its rows and its log are on disk. `birth` is None for a replica that is loaded after a restart.
+        Its rows and its log must be on disk. `birth` is None for a replica that is loaded after a restart.
         """
         birth = self.restart_origin if birth is None else birth
         machine = self._make_machine(replica, descriptor)
@@ -246,7 +256,7 @@ class ReplicaLifecycle(Generic[M]):
         return destroyed
 
     def add_tombstone(self, shard: ShardId, replica: ReplicaId) -> None:
-        """Never create this replica again, even if a late command orders it."""
+        """Store a tombstone, so that no late command creates this replica or an earlier one of its shard here."""
         self.turn.effects.changes[prefixed_key(b"t", shard) + replica.to_bytes(8, "big")] = b""
         self.tombstones.setdefault(shard, set()).add(replica)
 
@@ -268,17 +278,20 @@ class ReplicaLifecycle(Generic[M]):
     # Spaces ---------------------------------------------------------------------------------------------------------
 
     def new_space(self) -> Space:
-        """A space number that this node has never used (rule 20)."""
+        """Allocate a space number that this node has never used, and store the next one (rule 20)."""
         space, self.next_space = Space(self.next_space), self.next_space + 1
         self.turn.effects.changes[b"n"] = self.next_space.to_bytes(8, "big")
         return space
 
     def drop_space(self, space: int) -> None:
-        """Delete all rows and sessions of a space."""
+        """Schedule the deletion of all rows and sessions of a space, which must never be written again."""
         self.turn.effects.delete_later += [numbered_range(b"r", space), numbered_range(b"s", space)]
 
     def drop_resent_state(self, space: int) -> None:
-        """Delete everything but the rows of a partial snapshot: a resumed stream sends the rest again."""
+        """Delete the sessions, metadata and kept changes of a partial snapshot, and keep its rows.
+
+        A resumed stream sends the deleted parts again.
+        """
         changes = numbered_range(b"p", space)
         has_changes = next(iter(self.rows.scan(*changes)), None) is not None
         self.turn.effects.delete_now += [numbered_range(b"s", space), *([changes] if has_changes else ())]
@@ -298,7 +311,10 @@ class ReplicaLifecycle(Generic[M]):
     def install(
         self, hosted: LocalReplica[M], offer: SnapshotOffer, merging: MergeState, space: int, then: Callable[[], None]
     ) -> None:
-        """All rows of the snapshot are in `space`: make them the replica's state. `then` runs when that is durable."""
+        """Make the complete snapshot in `space` the replica's state, and delete the state that it had.
+
+        The replica is `installing` until the engine and the log have that on disk. Then `then` runs.
+        """
         hosted.installing = True
         replica = hosted.replica
         changes = self.turn.effects.changes

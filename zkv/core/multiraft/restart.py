@@ -55,7 +55,10 @@ def load_replicas(lifecycle: ReplicaLifecycle[M], recovered: Mapping[ReplicaId, 
 
 
 def resume_split_child(lifecycle: ReplicaLifecycle[M], shard: ShardId) -> None:
-    """The split is applied again. Once that is durable, the new replica continues with its own log."""
+    """Start the new shard's replica from its recovered log after the next log flush.
+
+    The caller has just applied the split again, after a restart.
+    """
 
     def resume() -> None:
         replica, log = lifecycle.pending_split_children.pop(shard)
@@ -70,9 +73,11 @@ def find_split_children(
     hosted: Container[ShardId],
     is_tombstoned: Callable[[ShardId, ReplicaId], bool],
 ) -> dict[ShardId, tuple[ReplicaId, RecoveredReplica]]:
-    """The replicas that are created again when these entries are applied, each suffix up to its commit index.
+    """Return, by shard, each recovered replica that a committed split creates again, with its log.
 
-    A tombstoned replica is not created again: its shard was dropped before the split was applied here.
+    `suffixes` has the unapplied entries and the commit index of each loaded replica. The logs of the found replicas are
+    searched too. Shards in `hosted` are left out. So is a tombstoned replica: its shard was dropped before the split
+    was applied here.
     """
     found: dict[ShardId, tuple[ReplicaId, RecoveredReplica]] = {}
     remaining = list(suffixes)
@@ -128,7 +133,10 @@ def _resume(
 
 
 def _delete_log(lifecycle: ReplicaLifecycle[M], replica: ReplicaId, log: RecoveredReplica) -> None:
-    """Delete the log of a replica without rows: it is tombstoned, or a learner that never got its snapshot."""
+    """Delete the log of a replica without rows: it is tombstoned, or a learner that never got its snapshot.
+
+    Raise LostStateError for any other replica, because the engine has lost its rows.
+    """
     is_tombstoned = any(replica in replicas for replicas in lifecycle.tombstones.values())
     if log.start[0] > 0 and not is_tombstoned:
         raise LostStateError(f"the state engine has lost replica {replica}, but the log has its entries")

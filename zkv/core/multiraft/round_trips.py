@@ -36,7 +36,7 @@ class RoundTrips:
         self.to_answer: list[NodeId] = []
 
     def sent(self, peer: NodeId, timestamp_ms: int, now_s: float) -> None:
-        """A frame with this timestamp was sent to the peer."""
+        """Remember when a frame with this timestamp was sent to the peer, to measure the time until it returns."""
         link = self._peers.get(peer)
         if link is None:
             link = self._peers[peer] = _Peer()
@@ -44,7 +44,11 @@ class RoundTrips:
             link.sent.append((timestamp_ms, now_s))
 
     def received(self, peer: NodeId, returned_ms: int, now_s: float) -> None:
-        """A frame of the peer returned this timestamp. Frames of unknown peers are ignored."""
+        """Measure a round trip from the timestamp that a frame of the peer has returned.
+
+        Once in INTERVAL_S, record the shortest one and add the peer to `to_answer`. A peer to which nothing was sent is
+        ignored.
+        """
         link = self._peers.get(peer)
         if link is None:
             return
@@ -68,7 +72,7 @@ class RoundTrips:
         return peers
 
     def retain(self, peers: Container[NodeId]) -> None:
-        """Forget all other peers."""
+        """Forget the measurements of all peers that are not in `peers`."""
         self._peers = {peer: link for peer, link in self._peers.items() if peer in peers}
 
     def latencies(self) -> dict[NodeId, RecentLatencies]:

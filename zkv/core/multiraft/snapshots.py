@@ -60,7 +60,7 @@ class SnapshotStreams(Generic[M]):
         self._uncredited: set[ReplicaId] = set()  # replicas with received chunks; their credit waits for the engine
 
     def request(self, hosted: LocalReplica[M], member: Member) -> None:
-        """Request a snapshot for a member. It begins in the next turn."""
+        """Queue a snapshot of `hosted` for a member. `begin` starts it once the member's node has room for it."""
         self._requested[hosted.replica.id, member.replica] = (hosted, member)
 
     def progress(self) -> list[dict[str, int | str]]:
@@ -95,7 +95,11 @@ class SnapshotStreams(Generic[M]):
         backlogged: bool = False,
         lacks_space: bool = False,
     ) -> None:
-        """Begin a turn: start requested streams, resend lost messages, end streams without progress."""
+        """Begin a turn: start requested streams, resend lost messages, and end streams without progress.
+
+        `bytes_per_s` limits the rate of all outgoing streams, and with `paused` they send no chunks. With `backlogged`,
+        incoming streams get no credit. With `lacks_space`, their offers and chunks are dropped.
+        """
         self._engine_backlogged = backlogged
         self._lacks_space = lacks_space
         if self._requested:
@@ -161,7 +165,7 @@ class SnapshotStreams(Generic[M]):
 
     @property
     def busy(self) -> bool:
-        """Whether there is any stream."""
+        """Whether a snapshot is requested, or is being sent or received."""
         return bool(self._requested or self._outgoing or self._incoming)
 
     def receive(self, message: SnapshotMessage) -> None:
@@ -332,7 +336,10 @@ class SnapshotStreams(Generic[M]):
                 self._answer(incoming, incoming.credit())
 
     def _receiver_of(self, message: SnapshotChunk | SnapshotDigest) -> SnapshotReceiver | None:
-        """The receiver of this message. If there is none, the sender is notified."""
+        """Return the receiver of the message's stream, or None if the stream or its partial snapshot has ended.
+
+        The sender of an unknown stream is notified.
+        """
         incoming = self._incoming.get(message.target)
         if incoming is None or incoming.offer.stream != message.stream:
             self._reject_unknown(message)

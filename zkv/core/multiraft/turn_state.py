@@ -77,7 +77,10 @@ class TurnState(Generic[M]):
         self.unfinished: dict[ReplicaId, M] = {}  # machines with applied entries that are not in `effects` yet
 
     def activate(self, hosted: LocalReplica[M]) -> Replica:
-        """The replica, with its clock set to the turn's time. What it has ready is collected at the end of the turn."""
+        """Return the Raft replica, and have its output collected at the end of the turn.
+
+        The first call in a turn also ticks it with the turn's time, which can start a heartbeat or an election.
+        """
         if hosted.turn != self.number:
             hosted.turn = self.number
             hosted.replica.tick(self.now_ms)
@@ -85,7 +88,7 @@ class TurnState(Generic[M]):
         return hosted.replica
 
     def end_by_shortcut(self, hosted: LocalReplica[M]) -> None:
-        """End a turn without timers that has used only this replica."""
+        """End a shortcut turn that has used only this replica. The next turn with timers activates it."""
         hosted.turn = self.number
         self.number += 1
         self.postponed[hosted.shard] = hosted

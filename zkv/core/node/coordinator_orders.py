@@ -40,7 +40,10 @@ class CoordinatorOrders:
         self._last_line: dict[ShardId, str] = {}  # the last log line about the members of each shard
 
     def execute(self, command: m.NodeCommand) -> str:
-        """Execute one command of the coordinator."""
+        """Execute one command of the coordinator if it still applies. Return a log line, or "".
+
+        A command to close, split or merge a shard is only passed on to the part that does this work.
+        """
         match command:
             case m.CreateReplica() | m.DropShard() if command.incarnation != self._incarnation:
                 return ""
@@ -101,7 +104,10 @@ class CoordinatorOrders:
         return any([self._merges.awaits_outcome(replica), has_commits, self._grants.delays_drop(replica)])
 
     def _drop(self, command: m.DropShard) -> str:
-        """Delete a replica of a dropped table, or report that it is deleted."""
+        """Delete a replica of a dropped table, unless it is installing a snapshot.
+
+        If the replica is gone already, store its tombstone and report the deletion to the coordinator.
+        """
         lifecycle = self._host.lifecycle
         hosted = lifecycle.replica(command.replica)
         if hosted is None:
@@ -120,7 +126,7 @@ class CoordinatorOrders:
         self._host.lifecycle.destroy(hosted)
 
     def _promote(self, command: m.PromoteReplica) -> str:
-        """Make a local replica the only voter of its shard."""
+        """Start an election that makes a local replica the only voter of a shard that has lost its majority."""
         hosted = self._host.lifecycle.replica(command.replica)
         if command.incarnation != self._incarnation or hosted is None or hosted.installing or hosted.machine is None:
             return ""
@@ -129,7 +135,7 @@ class CoordinatorOrders:
         return f"shard {command.shard}: an administrator makes replica {command.replica} the only one"
 
     def _change_member(self, command: m.ChangeMember) -> str:
-        """As the leader, propose one membership change."""
+        """Propose one membership change if this node leads the shard. Return a log line, or "" if it repeats."""
         hosted = self._host.hosted.get(command.shard)
         if hosted is None or hosted.replica.role is not Role.LEADER:
             return ""

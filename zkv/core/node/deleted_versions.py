@@ -37,7 +37,10 @@ class DeletedVersions:
         self.highest = int.from_bytes(self._rows.get(_ROW) or b"", "big")
 
     def add(self, hosted: LocalReplica[ShardStateMachine], changes: WriteBatch) -> None:
-        """Raise `highest` for a replica that is deleted in this turn."""
+        """Raise `highest` to the last version that a replica may have given, and store it in `changes`.
+
+        The caller deletes the replica in the same turn.
+        """
         if hosted.machine is None:
             return
         log = hosted.replica.log
@@ -60,7 +63,7 @@ def version_bound(machine: ShardStateMachine, unapplied: Iterable[Entry]) -> int
 
 
 def _raised_to(entry: Entry) -> int:
-    """The version that the entry can set the counter to; 0: it only counts on."""
+    """Return the highest value that the entry can set the version counter to, or 0 if it only increments it."""
     if entry.kind == EntryKind.BATCH:
         operations = [one for group in records.decode_batch(entry.payload) for one in group.operations]
         return max([one.version for one in operations if isinstance(one, RaiseVersion)], default=0)

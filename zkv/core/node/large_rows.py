@@ -28,7 +28,10 @@ class LargeRows:
                 self.sizes[shard, key] = len(row)
 
     def size_of(self, shard: int, keys: Sequence[bytes], now_ms: int) -> int:
-        """Return the total bytes of the rows of these keys that are known to be large."""
+        """Return the total bytes of those rows of `keys` that are known to be large.
+
+        All sizes are forgotten first if the oldest has been kept for _KEPT_MS.
+        """
         if now_ms >= self._until_ms:
             self.sizes.clear()
         return sum([self.sizes.get((shard, key), 0) for key in keys])

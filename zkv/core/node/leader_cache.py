@@ -90,7 +90,7 @@ class LeaderCache:
         return info is not None and info.state == NodeState.DOWN and self._is_silent(node)
 
     def update(self, replies: Iterable[GroupReply]) -> None:
-        """Handle the replies to forwarded requests: redirects name the leader."""
+        """Remember the shard descriptors in the rejections of forwarded requests, because they name the leader."""
         for reply in replies:
             if isinstance(reply, Rejected) and reply.descriptor is not None:
                 if len(self._redirects) >= _REDIRECTS_MAX:

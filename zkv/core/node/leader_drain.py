@@ -25,7 +25,7 @@ class LeaderDrain:
 
     @property
     def is_recent(self) -> bool:
-        """Whether a transfer was started within _RETRY_MS."""
+        """Whether this node has tried to transfer a leadership away within the last _RETRY_MS."""
         return self._host.now_ms < self._recent_until_ms
 
     def set_disk_state(self, *, full: bool, was_full: bool, hangs: bool = False) -> None:

@@ -18,7 +18,10 @@ _decoder = msgspec.msgpack.Decoder(MapSnapshot)
 
 
 def local_map(held: ShardMap, hosted: Iterable[LocalReplica[ShardStateMachine]]) -> MapSnapshot:
-    """The node's shard map, updated by its replicas. A frozen replica is skipped: its merge may delete it."""
+    """Return the shard map `held`, updated with the newer ranges that the local replicas have applied.
+
+    A frozen replica is skipped, because its merge may delete it.
+    """
     serving = [(one, one.machine) for one in hosted if one.machine is not None]
     own = [local_descriptor(one, machine) for one, machine in serving if machine.merging.state.frozen is None]
     return with_newer_ranges(held, own)
@@ -31,7 +34,10 @@ def contains_node(held: ShardMap | None, me: NodeIdentity) -> bool:
 
 
 def with_newer_ranges(held: ShardMap, own: Iterable[ShardDescriptor]) -> MapSnapshot:
-    """The map, updated by the descriptors in `own` that have a newer range."""
+    """Return a snapshot of `held` with each descriptor of `own` whose shard is new or has a newer range.
+
+    `held` itself does not change.
+    """
     shards = held.shards
     newer = [one for one in own if one.shard not in shards or one.range_version > shards[one.shard].range_version]
     if not newer:
@@ -60,7 +66,10 @@ class StoredMap:
         return None if stored is None else _decoder.decode(stored)
 
     def save(self, shard_map: ShardMap | None, changes: WriteBatch, now_ms: int) -> None:
-        """Add the map to `changes`, unless that version is stored or can wait."""
+        """Add the map to `changes`, unless that version is stored already.
+
+        A version with the same addresses, ranges and members is skipped if the last save was recent.
+        """
         if shard_map is None or (shard_map.incarnation, shard_map.version) == self._version:
             return
         layout = (shard_map, shard_map.layout_changes)

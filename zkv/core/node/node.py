@@ -182,7 +182,7 @@ class Node:
         )
 
     def load(self, recovered: Mapping[ReplicaId, RecoveredReplica], now_ms: int) -> None:
-        """Load the last shard map and all replicas. Raises LostStateError (see `MultiRaft.load`)."""
+        """Load the stored map, policy, quotas and replicas. Raises LostStateError if acknowledged state is lost."""
         stored = self._stored_map.load()
         if stored is not None:
             self.follower.on_snapshot(stored)
@@ -196,18 +196,22 @@ class Node:
     # A turn ---------------------------------------------------------------------------------------------------------
 
     def begin_without_timers(self, now_ms: int) -> bool:
-        """Begin a turn in place of `tick`. False: the timers are due."""
+        """Begin a turn that runs no timers. Return False if they are due: the caller must then call `tick`."""
         if not self.host.set_time_before(now_ms, self._timers_at_ms):
             return False
         self.has_timers = False
         return True
 
     def continue_turn(self) -> None:
-        """The next `tick` continues this turn, which then ends with the timers."""
+        """Leave this turn open for more messages: the next `tick` continues it, and it ends with the timers."""
         self.has_timers, self._continues_turn, self._timers_at_ms = True, True, 0
 
     def tick(self, now_ms: int, conditions: NodeConditions = _NORMAL) -> None:
-        """Begin or continue a turn with timers; `now_ms` was read after the last message was received (rule 8)."""
+        """Begin a turn with timers: set the clock and run the work that is due.
+
+        After `continue_turn`, only the replicas' timers run. `now_ms` was read after the last message was received
+        (rule 8).
+        """
         self.host.tick(now_ms)
         now_ms, self.has_timers, self.allows_shortcut = self.host.now_ms, True, False
         if self._continues_turn:
@@ -235,7 +239,7 @@ class Node:
             self._out.coordinator += messages
 
     def from_client(self, origin: bytes, message: ClientMessage) -> None:
-        """Handle one frame of a client of this node."""
+        """Handle a request, login or greeting of the client with the routing id `origin`, and queue the replies."""
         if isinstance(message, RequestFrame):
             self.frames.submit(message, origin, self.cluster)
             self.counts["RequestFrame"] = self.counts.get("RequestFrame", 0) + 1
@@ -265,7 +269,7 @@ class Node:
         self._out.answers.append((origin, m.StatusAnswer(request.id, _encode(status))))
 
     def read_by_shortcut(self, origin: bytes, frame: RequestFrame) -> ReplyFrame | None:
-        """The usual case of `from_client`: the reply to a frame with one ordinary read. None: it is another case."""
+        """Serve a frame with one ordinary read and return its reply. None: the frame needs `from_client`."""
         groups = frame.groups
         if len(groups) != 1 or type(group := groups[0]) is not ReadGroup:
             return None
@@ -276,14 +280,18 @@ class Node:
         return ReplyFrame(self._map_version, self.identity.node, (values,))
 
     def accepts(self, frame: PeerFrame) -> bool:
-        """Whether cluster, incarnation (rule 1) and protocol version match. Notes that the link works."""
+        """Whether to handle a peer's frame: cluster, incarnation (rule 1) and protocol version must match.
+
+        A matching frame is recorded as a sign that its link works. After a restart, no frame is accepted until the
+        splits in the log are applied again.
+        """
         if frame.cluster != self.cluster or frame.incarnation != self.identity.incarnation:
             self.counts["peer frames for another"] = self.counts.get("peer frames for another", 0) + 1
             return False
         return self.links.received(frame, self.host.now_ms) and not self.host.lifecycle.pending_split_children
 
     def from_peer(self, frame: PeerFrame) -> None:
-        """Handle a frame of another node."""
+        """Pass each message of another node's frame to the part that handles it, if `accepts` allows the frame."""
         if not self.accepts(frame):
             return
         for message in frame.messages:
@@ -313,7 +321,7 @@ class Node:
             self.snapshot_streams.receive(message)
 
     def from_coordinator(self, message: CoordinatorMessage) -> None:
-        """Handle one message of the coordinator."""
+        """Handle a message of the coordinator: a reply to this node, a request for its map, or a command."""
         self._count(message)
         if isinstance(message, UseReply):
             self.quotas.on_reply(message)
@@ -342,30 +350,37 @@ class Node:
                 self._log(self._coordinator_orders.execute(message))
 
     def broadcast(self, message: MapDelta | MapVersion | CoordinatorAddresses) -> None:
-        """Handle one message of the coordinator's broadcast."""
+        """Pass a message that the coordinator has broadcast to `follower`, which keeps the shard map current."""
         self._coordinator_spoke = True
         self._count(message)
         self.follower.on_broadcast(message)
 
     def take_ready_replies(self) -> list[tuple[bytes, Message]]:
-        """The replies to clients that are ready before the turn ends. Sent early, they reduce latency."""
+        """Remove and return the replies that are ready for this node's clients, each with its routing id.
+
+        The caller sends them before the turn ends, which reduces latency.
+        """
         return to_clients(self.pending.answers, self._map_version, self.identity.node)
 
     @property
     def has_work(self) -> bool:
-        """Whether the messages of the turn have led to anything besides the replies that are sent."""
+        """Whether the turn must go on to `propose`: it runs timers, or has writes, forwards or unsent output."""
         service = self.service
         if service.has_writes_or_forwards or self.host.has_work or self.has_timers:
             return True
         return bool(self.pending.answers or self._out.answers) or service.needs_timers
 
     def turn(self) -> Turn:
-        """End the turn: `propose` and `end_turn`."""
+        """End the turn by `propose` and `end_turn`, and return what the process must write and send."""
         self.propose()
         return self.end_turn()
 
     def propose(self) -> None:
-        """Propose the writes of the turn, and what the timers have led to."""
+        """Propose the writes that this turn has accepted, as entries of their shards' logs.
+
+        A turn with timers also continues transactions, quotas, splits and the closing of shards. If a request waits for
+        the timers, the turn becomes one with timers.
+        """
         if self.has_timers or self.service.needs_timers:
             self.has_timers = True
             self._propose_all()
@@ -373,11 +388,14 @@ class Node:
             self.service.propose()
 
     def has_only_entries(self) -> bool:
-        """After `propose`: whether `end_turn` would find nothing outside of the replicas."""
+        """Whether only the replicas have output after `propose`: no timers ran, and no reply or request waits."""
         return not (self.has_timers or self.pending.answers) and self.service.is_settled and self._out == _NOTHING
 
     def end_turn(self) -> Turn:
-        """After `propose`: return what the process must do."""
+        """End the turn after `propose`: collect the output of the replicas and apply their committed entries.
+
+        Return what the process must now write, send and log.
+        """
         host = self.host
         effects, needed_snapshots = host.turn(has_timers=self.has_timers)
         self.note_changes(effects.changes)
@@ -399,7 +417,10 @@ class Node:
         return out
 
     def note_changes(self, changes: WriteBatch) -> None:
-        """The turn has applied these changes. Both kinds of turn call this, so work that follows rows goes here."""
+        """Pass the turn's row changes to the quotas, key counts, waiting reads and cache grants.
+
+        Full turns and shortcut turns both call this, so all work that follows changed rows belongs here.
+        """
         reads = self.service.reads
         if self.quotas.is_active:
             self.quotas.meter.add(changes)
@@ -412,9 +433,10 @@ class Node:
             self.service.grants.applied(changes)
 
     def take_replies(self, effects: Effects, changed: ShardId | None = None) -> list[tuple[bytes, Message]]:
-        """The last step of a turn: return the replies to clients, and add those to other nodes to `effects`.
+        """Remove and return the replies for this node's clients, as the last step of a turn.
 
-        `changed`: the turn has changed no other shard.
+        Replies and forwarded requests for other nodes are added to `effects`. If `changed` is given, the turn has
+        changed no shard but that one.
         """
         service, answers = self.service, self.pending.answers
         replies = to_clients(answers, self._map_version, self.identity.node) if answers else []
@@ -427,7 +449,7 @@ class Node:
         return replies
 
     def _propose_all(self) -> None:
-        """End a turn with timers, up to its proposals and messages."""
+        """Propose the entries for transactions, quotas, writes, closed shards and splits, and queue keepalives."""
         host, self._continues_turn = self.host, False
         self.transactions.run()
         if self.quotas.is_active:
@@ -441,12 +463,15 @@ class Node:
                 host.effects.messages.setdefault(address, [])  # an empty frame, if there is no other message
 
     def _is_moving_or_waiting(self) -> bool:
-        """Whether rows move or transactions wait. Only a turn with timers continues them."""
+        """Whether a snapshot, merge, split or transaction waits for the next turn with timers."""
         is_moving = self.snapshot_streams.busy or self.merge_driver.is_busy or bool(self._split_proposer.waiting)
         return is_moving or self.transactions.is_waiting
 
     def _replicas_changed(self, effects: Effects) -> None:
-        """The turn has created, deleted or changed replicas, or has found one that lacks entries."""
+        """Update the row counts and the reports for the coordinator after replicas have changed.
+
+        Also notify the followers that were found to lack entries which they had acknowledged.
+        """
         notify_rolled_back(self.host, effects)
         self.row_counter.follow(self.host)
         self.host.split_shards.clear()
@@ -480,7 +505,7 @@ class Node:
         self.service.disk_full = full
 
     def drain_leaders(self) -> bool:
-        """Transfer the leadership of all shards away, before a clean stop. See `LeaderDrain.drain_leaders`."""
+        """Start to transfer all leaderships away before a stop. True: none is left, or the transfers timed out."""
         return self._leader_drain.drain_leaders()
 
     def addresses(self) -> dict[NodeId, tuple[str, int]]:
@@ -489,7 +514,7 @@ class Node:
         return {node.node: (node.address, node.incarnation) for node in nodes.values() if node.node != me}
 
     def figures(self) -> dict[str, object]:
-        """Statistics for `status` commands and tests."""
+        """Return the node's status: its role, map version, counters, shards and the gauges of its process."""
         return {
             "node": self.identity.node,
             "role": "node",
@@ -507,7 +532,7 @@ class Node:
         }
 
     def requests_served(self) -> int:
-        """The reads and writes of clients since the start."""
+        """Return the number of reads served, plus the writes applied as leader, since the start."""
         return self.service.reads.served + self.pending.writes_applied
 
     def _can_lead(self) -> bool:
@@ -533,9 +558,10 @@ class Node:
             self.follower.on_broadcast(message.map)
 
     def _on_refused(self, reason: str) -> None:
-        """The process ends if no coordinator accepted it since its start, or if its shard map lacks this node.
+        """Handle a refused registration: stop the process, or log a warning and keep serving.
 
-        Otherwise the node continues: the coordinator may be a foreign one, or may have lost its data directory.
+        The process stops if no coordinator has accepted it since its start, or if its shard map lacks this node.
+        Otherwise the coordinator may be a foreign one, or may have lost its data directory.
         """
         if not self.registration.was_accepted or not contains_node(self.follower.map, self.identity):
             self._out.stop = reason

@@ -42,7 +42,7 @@ class NodeIo(Protocol):
     def store(self) -> NodeStore: ...
 
     def receive(self) -> Received:
-        """Everything that has arrived by now."""
+        """Take all messages that have arrived from clients, peers and the coordinator, without waiting."""
         ...
 
     def has_more(self) -> bool:
@@ -54,7 +54,7 @@ class NodeIo(Protocol):
         ...
 
     def conditions(self) -> NodeConditions:
-        """The state of the process, for a turn with timers."""
+        """Return the conditions that limit the work of a turn with timers, such as a backlog of the engine."""
         ...
 
     def reply(self, client: bytes, message: Message) -> None:
@@ -62,7 +62,7 @@ class NodeIo(Protocol):
         ...
 
     def send_to_peers(self, messages: Mapping[PeerAddress, list[PeerMessage]], link: int) -> None:
-        """Send one frame to each of these nodes."""
+        """Send each of these nodes its messages in one frame. `link` is RAFT_LINK or BULK_LINK."""
         ...
 
     def send_to_coordinator(self, messages: Sequence[Message]) -> None:
@@ -74,7 +74,7 @@ class NodeIo(Protocol):
         ...
 
     def refused(self, reason: str) -> None:
-        """The coordinator refuses this node for good: the process must end."""
+        """End the process, because the coordinator refuses this node for good."""
         ...
 
     def follow_map(self) -> None:
@@ -82,7 +82,7 @@ class NodeIo(Protocol):
         ...
 
     def replies_sent(self) -> None:
-        """All replies of the turn are sent."""
+        """Tell the process that the turn has sent all its replies."""
         ...
 
     def run_background_work(self, now_ms: int) -> None:

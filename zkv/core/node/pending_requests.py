@@ -45,7 +45,11 @@ def to_clients(
 def to_leaders(
     forwards: dict[NodeId, dict[bytes, list[Group]]], map_version: int, users: Mapping[bytes, str]
 ) -> Iterator[tuple[NodeId, Forward]]:
-    """The requests to forward: one message for each client, or several if it would have too many request groups."""
+    """Yield each leader with a message that forwards one client's request groups to it.
+
+    A client with more than FRAME_GROUPS_MAX request groups gets several messages. `users` has the user of each client
+    that has logged in.
+    """
     groups_max = limits.FRAME_GROUPS_MAX
     for leader, origins in forwards.items():
         for origin, groups in origins.items():
@@ -80,7 +84,7 @@ def add_to_peers(
 
 
 def peer_address(shard_map: ShardMap | None, node: NodeId) -> tuple[NodeId, int]:
-    """The node with its incarnation by the map; 0: the map lacks the node."""
+    """Return the node and its incarnation by the map. The incarnation is 0 if the map lacks the node."""
     info = shard_map.nodes.get(node) if shard_map is not None else None
     return node, info.incarnation if info else 0
 
@@ -96,7 +100,7 @@ class PendingWrite(NamedTuple):
 
     @property
     def entry_bytes(self) -> int:
-        """The most bytes that it takes in a log entry."""
+        """An upper bound on the bytes that the request group takes in a log entry."""
         return self.size + entry_bytes(self.group)
 
     @property
@@ -165,12 +169,15 @@ class ShardRequestQueue:
         self.new_bytes += write.entry_bytes
 
     def add_first(self, writes: list[PendingWrite]) -> None:
-        """Add writes that have waited, before all others."""
+        """Put writes that have waited at the front of `new`, so that they are proposed before the others."""
         self.new = writes + self.new
         self.new_bytes += sum([write.entry_bytes for write in writes])
 
     def retry_unlocked(self, hosted: LocalReplica[ShardStateMachine] | None) -> bool:
-        """Add the writes whose locks have ended again, before all others. Returns whether there are any."""
+        """Move the writes that no lock blocks any more from `locked` to the front of `new`.
+
+        Return whether any write was moved.
+        """
         machine = hosted.machine if hosted is not None else None
         if machine is None:
             return False
@@ -184,7 +191,7 @@ class ShardRequestQueue:
         return True
 
     def take_new(self, bytes_max: int) -> list[list[PendingWrite]]:
-        """Remove the writes of this turn, in batches of at most `bytes_max`.
+        """Remove and return the writes in `new`, divided into batches of at most `bytes_max`, one for each entry.
 
         A larger request group is a batch of its own.
         """
@@ -211,7 +218,10 @@ class ShardRequestQueue:
             self.proposed[pending.entry.index] = (known[0], writes)
 
     def expired(self, now_ms: int) -> tuple[list[PendingWrite], list[PendingRead], list[PendingReplication]]:
-        """Remove the requests with a passed deadline. A proposed write keeps its place: its entry still applies."""
+        """Remove and return the writes, reads and waits for copies whose deadline has passed.
+
+        A proposed write keeps its place, marked as needing no reply, because its entry can still be applied.
+        """
         writes: list[PendingWrite] = []
         for index, (term, waiting) in list(self.proposed.items()):
             late = [write for write in waiting if write.is_late(now_ms)]

@@ -140,23 +140,26 @@ class PendingWrites:
                 self.finish(wait.write, Rejected(wait.write.group.id, Reason.LEVEL_NOT_REACHED, effect, detail))
 
     def leadership_lost(self, write: PendingWrite, effect: int) -> None:
-        """Answer a write that this node cannot commit any more."""
+        """Reject a write as UNAVAILABLE, because this node cannot commit it any more.
+
+        `effect` tells the client whether the write may still take effect.
+        """
         self.finish(write, Rejected(write.group.id, Reason.UNAVAILABLE, effect, "leadership was lost"))
 
     def finish(self, write: PendingWrite, answer: GroupReply) -> None:
-        """Answer a write, and release its bytes."""
+        """Queue the reply to a write, subtract its size from `waiting_bytes`, and record it if it was slow."""
         self.waiting_bytes -= write.size
         self.answer(write.route, answer)
         if write.received_s < self.latencies.slow_before_s and write.route is not NO_REPLY:
             self.latencies.add_slow(write.received_s, write.group, answer)
 
     def read_ended(self, read: PendingRead, refusal: Rejected | None = None) -> None:
-        """Note a read that has waited for a read-index round, if it was slow."""
+        """Record a read among the slow requests if it has waited long for its read-index round."""
         if read.received_s < self.latencies.slow_before_s:
             self.latencies.add_slow(read.received_s, read.group, refusal)
 
     def answer(self, route: ReplyRoute, answer: GroupReply) -> None:
-        """Add a reply to the turn's replies."""
+        """Queue a reply for this turn to send to `route`. A reply for NO_REPLY is dropped."""
         if route is NO_REPLY:
             return
         answers = self.answers.get(route)

@@ -116,7 +116,10 @@ class ReadService:
     def read_by_shortcut(
         self, hosted: LocalReplica[ShardStateMachine], machine: ShardStateMachine, group: ReadGroup
     ) -> Values | None:
-        """The usual case of `accept`, as the only read of its turn: one small row without flags, under the lease."""
+        """Return the reply to a read of one small or missing row without flags, while the leader has its lease.
+
+        It must be the only read of its turn. Return None for any other case, which needs `accept`.
+        """
         leader, keys = hosted.replica.leader_state, group.keys
         if leader is None or len(keys) != 1 or machine.is_guarded or self._large.sizes:
             return None
@@ -131,7 +134,10 @@ class ReadService:
     def read_stale(
         self, hosted: LocalReplica[ShardStateMachine], group: ReadGroup | ScanGroup, route: ReplyRoute
     ) -> bool:
-        """Serve a read that accepts stale rows. Returns False if only the leader can serve it."""
+        """Serve a read that accepts stale rows from the local replica, with a bound on their staleness.
+
+        Return False, without a reply, if only the leader can serve it.
+        """
         if hosted.installing:
             return False  # the old rows may be deleted already, and the new ones are not visible yet
         if type(group) is CountKeys:
@@ -288,7 +294,10 @@ class ReadService:
         group: ReadGroup,
         rows: list[bytes | None],
     ) -> int:
-        """Change stored rows into those of the reply. Returns the next expiry time among them."""
+        """Change `rows` in place into the rows of the reply: a gone row becomes None.
+
+        Return the earliest expiry time among the remaining rows.
+        """
         expiry_filter, has_old = machine.rows.expiry_filter(), bool(machine.expirations.old.by_key)
         now_ms = self._clocks.clock_ms(hosted, machine) if isinstance(group, GetWithTtl) else None
         for place, stored in enumerate(rows):
@@ -302,9 +311,10 @@ class ReadService:
         return expiry_filter.next_ms
 
     def _refuses_size(self, group: ReadGroup, route: ReplyRoute, sent: int, size: int) -> bool:
-        """Refuse the read if rows of this size fit into no reply, or not into this turn.
+        """Refuse the read and return True if `size` bytes fit into no reply, or not into this turn.
 
-        The reply to ReadKeys is usually much smaller than its rows, so any room in the turn is enough for it.
+        `sent` is what the client has got in this turn. The reply to ReadKeys is usually much smaller than its rows, so
+        any room in the turn is enough for it.
         """
         if size > limits.BATCH_BYTES_MAX:
             self._refuse(group, route, Reason.TOO_LARGE, "the rows are too large for one reply")
@@ -321,7 +331,10 @@ class ReadService:
         route: ReplyRoute,
         reply: Values | Page,
     ) -> None:
-        """Reply with rows. A linearizable read that has met locks first asks the commit shards (rule 32)."""
+        """Send the reply to a read, with grants if a cache has asked.
+
+        A linearizable read that has met locks first waits for the answers of the commit shards (rule 32).
+        """
         machine = hosted.machine
         holders = machine.transactions.read_holders(group) if machine is not None and machine.is_guarded else None
         if holders:
@@ -340,7 +353,10 @@ class ReadService:
             self._reply(route, reply)
 
     def end_waits(self, why: str) -> None:
-        """End all requests that wait for a change. Their clients repeat them."""
+        """Reject all waits for a changed row and all waiting changefeed reads, with `why` as the detail.
+
+        Their clients repeat them.
+        """
         waiting: list[tuple[ReplyRoute, ReadingGroup]] = [*self.waiters.take_all(), *self.changefeeds.take_all()]
         for route, group in waiting:
             self._refuse(group, route, Reason.UNAVAILABLE, why)
@@ -352,7 +368,10 @@ class ReadService:
                 self.serve_confirmed(self._host.hosted.get(shard), queue)
 
     def serve_confirmed(self, hosted: LocalReplica[ShardStateMachine] | None, queue: ShardRequestQueue) -> None:
-        """Serve the reads whose read-index round has ended."""
+        """Serve the queued reads of one shard that a read-index round has confirmed, in order.
+
+        Reject the reads if this node has lost the leadership since it accepted them.
+        """
         while queue.reads:
             pending = queue.reads[0]
             state = self._host.activate(hosted).read_state(pending.ticket) if hosted is not None else ReadState.LOST

@@ -7,9 +7,12 @@ from zkv.core.shard.descriptor import ShardDescriptor, ShardState
 
 
 def node_problems(node: Node, since_ms: int | None) -> Problems:
-    """The shards that need this node for their quorum, and cannot count on it. See `Readiness`.
+    """Return why this node is not ready: a text for each shard that needs it and cannot count on it.
 
-    Only a coordinator knows which shards the node got while it was down. Later, readiness needs no coordinator.
+    An empty result means ready. A replica must have all entries that were committed at `since_ms`; see `Readiness`.
+
+    Only a coordinator knows which shards the node got while it was down, so one must have accepted the node since its
+    start. Later, readiness needs no coordinator.
     """
     shard_map, me = node.follower.map, node.identity.node
     if shard_map is None or not node.registration.was_accepted:

@@ -21,12 +21,15 @@ def scan_past_pages(engine: KvReader, spaces: SpaceMap, start: bytes, end: bytes
 
 
 def type_and_expiry(value: StoredValue) -> bytes:
-    """The first bytes of a metadata row."""
+    """Return the start of a Redis metadata row's value, which has the key's type and expiry time."""
     return (value.first if isinstance(value, LargeValue) else value)[:REDIS_HEADER_BYTES]
 
 
 def without_string(key: bytes, row: bytes | None) -> bytes | None:
-    """A row of a reply, without the content if it is a string. The header of a large string stays whole."""
+    """Return the row cut after its type and expiry time if it holds a Redis string, and otherwise unchanged.
+
+    The header of a large string also stays whole.
+    """
     if (
         row is None
         or row[FLAGS_AT] & LARGE_HEADER

@@ -24,7 +24,7 @@ def local_descriptor(hosted: LocalReplica[ShardStateMachine], machine: ShardStat
 
 
 def reject_reason(group: Group, hosted: LocalReplica[ShardStateMachine], machine: ShardStateMachine) -> Rejected | None:
-    """Reject a request if the shard is frozen, or if the client has an outdated range of it. None: it can be served.
+    """Return a rejection if the shard is frozen or the request has another range version, else None.
 
     A read that has waited must be checked again before it is served.
     """
@@ -37,7 +37,10 @@ def reject_reason(group: Group, hosted: LocalReplica[ShardStateMachine], machine
 
 
 def rejected_during_split(group: Group) -> Rejected:
-    """Reject a write with `w` below a majority. It would be acknowledged before the split rejects it (rule 18)."""
+    """Return the rejection of a write with `w` below a majority while its shard is split or merged.
+
+    Such a write would be acknowledged before the split rejects it (rule 18).
+    """
     return Rejected(
         group.id, Reason.UNAVAILABLE, EFFECT_NONE, "the shard is being split or merged", retry_ms=_SPLIT_RETRY_MS
     )
@@ -46,7 +49,11 @@ def rejected_during_split(group: Group) -> Rejected:
 def not_leader(
     group: Group, leader: NodeId, me: NodeId, descriptor: ShardDescriptor | None, missing: Sequence[NodeId] = ()
 ) -> Rejected:
-    """Redirect the client to the leader, if there is one. `missing`: nodes with a replica that do not answer."""
+    """Return the rejection of a request for a shard that this node does not lead.
+
+    It is NOT_LEADER with a redirect to `leader`, UNAVAILABLE if no other node leads, or NO_SHARD without a
+    `descriptor`. `missing` has the nodes with a replica that do not answer, for the error text.
+    """
     if descriptor is None:
         return Rejected(group.id, Reason.NO_SHARD, EFFECT_NONE, "this node does not know the shard")
     if not leader or leader == me:

@@ -80,7 +80,10 @@ class CoordinatorSession:
         self._stats_at_ms = 0
 
     def tick(self, now_ms: int, cluster: int, hosted: Iterable[LocalReplica[ShardStateMachine]]) -> list[Message]:
-        """The messages that the coordinator must get now."""
+        """Return the messages that are due for the coordinator, and count them as sent.
+
+        That is a registration until the node is accepted, and then a heartbeat with reports. The list is often empty.
+        """
         if now_ms < self._scan_at_ms:
             return []
         self._scan_at_ms = now_ms + _SCAN_MS
@@ -125,7 +128,10 @@ class CoordinatorSession:
         return self._scan_at_ms if self._has_changes and self.registered else max(self._scan_at_ms, self._send_at_ms)
 
     def on_heartbeat_ack(self, message: HeartbeatAck) -> None:
-        """The coordinator has handled all reports up to a number, or does not know this node."""
+        """Mark the reports up to the heartbeat's number as acknowledged, so that they are not repeated.
+
+        If the coordinator does not know this node, register again instead.
+        """
         if not message.known:
             self.restart()
             return
@@ -135,7 +141,7 @@ class CoordinatorSession:
             self._acknowledged |= self._sent.pop(number)
 
     def on_registered(self) -> None:
-        """The coordinator has accepted this node and its reports."""
+        """Note that the coordinator has accepted this node. The next heartbeat reports all replicas again."""
         self.cpu.registered()
         self.registered = self.was_accepted = True
         self._first_number = self._number + 1
@@ -213,7 +219,7 @@ class CoordinatorSession:
 
 
 def report_of(hosted: LocalReplica[ShardStateMachine]) -> ShardReport | None:
-    """The report on a replica; None for a learner without state."""
+    """Return a replica's descriptor, role and log position for the coordinator; None if it has no state yet."""
     machine, replica = hosted.machine, hosted.replica
     if machine is None:
         return None

@@ -134,7 +134,10 @@ class RequestService:
     # Requests -------------------------------------------------------------------------------------------------------
 
     def submit(self, group: Group, route: ReplyRoute, info: ShardDescriptor | None, *, forward: bool) -> None:
-        """Handle one request group. `info`: the shard by the map. `forward`: another node may be asked to serve it."""
+        """Serve one request group here, forward it to its leader, or reject it. The reply goes to `route`.
+
+        `info` is the shard as the map shows it. Without `forward`, a request for another leader gets a redirect.
+        """
         if isinstance(group, _OF_HOLDERS):
             if isinstance(group, ReleaseGrants):
                 self.grants.release(group)
@@ -166,7 +169,7 @@ class RequestService:
         self._forward_or_redirect(group, route, leader, info, forward=forward)
 
     def read_by_shortcut(self, group: ReadGroup) -> Values | None:
-        """The usual case of `submit`: the reply to an ordinary read at the leader. None: it is another case."""
+        """Return the reply to an ordinary read of one row at the leader, or None if the read needs `submit`."""
         hosted = self._host.hosted.get(group.shard)
         machine = None if hosted is None else hosted.machine
         if hosted is None or machine is None or refusals.reject_reason(group, hosted, machine) is not None:
@@ -318,7 +321,10 @@ class RequestService:
             self._reply(route, denied)
 
     def _submit_pinned(self, group: PinnedGroup, route: ReplyRoute) -> None:
-        """Only the node that has pinned the rows can serve the request, whichever node leads the shard by now."""
+        """Serve a request for a read view here, or forward it to the node that has pinned the rows.
+
+        Only that node can serve it, whichever node leads the shard by now. If it cannot be asked, refuse the request.
+        """
         if group.node == self.me:
             self.read_views.take(group, route)
         elif not route.node and self._protocol_of(group.node) >= OLDEST_PROTOCOL:
@@ -354,14 +360,21 @@ class RequestService:
         self._reply(route, refusals.not_leader(group, leader, self.me, info, missing))
 
     def _is_unknown_to(self, group: Group, leader: NodeId) -> bool:
-        """Whether the leader's node would refuse the whole frame because of this request group."""
+        """Whether the leader's node has not stated the protocol version that this kind of request group needs.
+
+        That node would refuse the whole frame.
+        """
         is_new = isinstance(group, AtomicGroup | GetWithTtl | WaitForChange | ReadChanges | PauseWrites | KnowsHeaders)
         return is_new and self._protocol_of(leader) < protocol_needed(group)
 
     # The turn --------------------------------------------------------------------------------------------------------
 
     def begin(self, conditions: NodeConditions) -> None:
-        """Begin a turn, after its clock was read: answer confirmed reads, time out late requests, evict sessions."""
+        """Run the timers of the requests at the start of a turn, after its clock was read.
+
+        This continues waiting reads and writes, times out late requests, advances the shard clocks, and proposes to
+        delete old sessions and unused uploads.
+        """
         self._conditions = conditions
         now_ms = self._host.now_ms
         self.reads.begin()
@@ -398,7 +411,7 @@ class RequestService:
 
     @property
     def needs_timers(self) -> bool:
-        """Whether requests wait that only a turn with timers continues, or that began a transaction."""
+        """Whether a request waits for work that only a turn with timers does, or has begun a transaction."""
         if self._pending.has_waiting or self.clocks.delayed or self.transaction_shards or self.reads.locked.waiting:
             return True
         return self.read_views.is_busy or not self.grants.due_ms
@@ -480,7 +493,11 @@ class RequestService:
     def _await_copies(
         self, hosted: LocalReplica[ShardStateMachine], machine: ShardStateMachine, write: PendingWrite, entry: EntryId
     ) -> None:
-        """Prepare the reply to a proposed write that asks for fewer or more copies than a majority."""
+        """Prepare the reply to a proposed write that asks for a number of copies.
+
+        Below a majority, the write is queued for a reply before its commit, if its result is certain. Above a majority,
+        its entry goes to all voters at once.
+        """
         copies, voters = write.group.copies, len(machine.descriptor.membership.voters)
         # The result is known before the commit only if no earlier entry in the log can cause a rejection.
         is_certain = hosted.replica.is_current and self._evicted_at.get(hosted.shard, 0) <= hosted.replica.applied

@@ -18,7 +18,7 @@ def notify_rolled_back(host: MultiRaft[ShardStateMachine], effects: Effects) -> 
 
 
 def check_rolled_back(host: MultiRaft[ShardStateMachine], message: ReplicaRolledBack) -> None:
-    """Raise LostStateError if the local replica lacks the entries that its leader names."""
+    """Raise LostStateError if the local replica's log ends before an entry that it had acknowledged."""
     hosted = host.lifecycle.replica(message.target)
     if hosted is not None and not hosted.installing and hosted.replica.last.index < message.index:
         raise LostStateError(

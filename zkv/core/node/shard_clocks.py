@@ -90,7 +90,7 @@ class ShardClocks:
         return min(self._advance_at_ms, self._observe_at_ms if self._readings or self.search.shards else NEVER_MS)
 
     def run(self) -> None:
-        """Advance the clocks of led shards that have rows to delete."""
+        """Propose an entry for each led shard that has expired rows to delete, or whose clock must advance."""
         now_ms = self._host.now_ms
         if now_ms >= self._observe_at_ms:
             self._observe_at_ms = now_ms - now_ms % _OBSERVE_MS + _OBSERVE_MS
@@ -118,12 +118,15 @@ class ShardClocks:
             self._setting_ttls.add(group.shard)
 
     def advance(self, hosted: Hosted, machine: ShardStateMachine) -> None:
-        """Advance the clock now, if the shard has rows with a TTL and this node can propose it."""
+        """Propose an entry with the present clock, if the shard has rows with a TTL and this node can propose."""
         if machine.expirations.is_running:
             self._advance(hosted, machine)
 
     def before_writes(self, hosted: Hosted, machine: ShardStateMachine) -> bool:
-        """Advance the clock before writes are proposed, if the shard has TTLs or will have. False: it cannot move."""
+        """Propose the present clock ahead of a batch of writes, if the shard has TTLs or the writes set one.
+
+        Return False only if the writes set a TTL and the clock cannot advance now. They must not be proposed then.
+        """
         if not machine.expirations.is_running and hosted.shard not in self._setting_ttls:
             return True
         if not self._advance(hosted, machine):
@@ -135,12 +138,12 @@ class ShardClocks:
         return True
 
     def before_ttls(self, hosted: Hosted, machine: ShardStateMachine) -> bool:
-        """As `before_writes`, before an entry that gives rows a TTL. False: the entry must wait."""
+        """Propose the present clock ahead of an entry that gives rows a TTL. False: that entry must wait."""
         self._setting_ttls.add(hosted.shard)
         return self.before_writes(hosted, machine)
 
     def before_merged_rows(self, hosted: Hosted, machine: ShardStateMachine) -> bool:
-        """Log the clock before the target of a merge absorbs expiry times. False: it cannot now."""
+        """Propose the present clock before the target of a merge absorbs expiry times. False: it cannot now."""
         return self.can_store_in_rows(hosted, machine) and self._advance(hosted, machine, must_log=True)
 
     def can_store_in_rows(self, hosted: Hosted, machine: ShardStateMachine) -> bool:
@@ -165,7 +168,11 @@ class ShardClocks:
     def delay(
         self, hosted: Hosted, machine: ShardStateMachine, group: ReadingGroup, route: ReplyRoute, expires_at: int
     ) -> bool:
-        """Whether the read must wait for an entry, because only the leader's clock has reached this expiry time."""
+        """Queue the read in `delayed` and return True if the leader's clock has reached `expires_at`.
+
+        The read waits until an entry has advanced the shard clock, and this method proposes that entry if it can.
+        Return False if `expires_at` is still ahead: the caller then serves the read.
+        """
         if expires_at == NEVER_MS or expires_at > (clock_ms := self.clock_ms(hosted, machine)):
             return False
         if self._advance(hosted, machine):
@@ -176,7 +183,10 @@ class ShardClocks:
         return True
 
     def take_ready(self) -> list[tuple[Hosted, DelayedRead]]:
-        """The delayed reads that can be served now. Rejects those that cannot be served any more."""
+        """Remove and return the delayed reads whose shard clock has advanced far enough.
+
+        Reject those that have timed out, or whose shard is frozen, has another range or is not led here any more.
+        """
         if not self.delayed:
             return []
         delayed, self.delayed = self.delayed, []
@@ -229,7 +239,7 @@ class ShardClocks:
             self._advance_at_ms = min(self._advance_at_ms, self._host.now_ms)
 
     def clock_ms(self, hosted: Hosted, machine: ShardStateMachine) -> int:
-        """The shard clock as it would be now.
+        """Return an estimate of the shard clock: its last logged value plus the time that has passed here since.
 
         It continues from the last entry that moved the clock. Anything else could expire a row early that another
         leader has written since.
@@ -296,7 +306,7 @@ class ShardClocks:
         self._advance_at_ms = min(self._advance_at_ms, self._host.now_ms + max(left_ms, _RETRY_MS))
 
     def _left_ms(self, hosted: Hosted, machine: ShardStateMachine) -> int:
-        """The time until the shard needs its next entry."""
+        """Return the ms until the shard needs an entry that advances its clock; 0 or less: it needs one now."""
         expirations, clock_ms = machine.expirations, self.clock_ms(hosted, machine)
         idle_ms, left_ms = self._host.now_ms - self._readings[hosted.shard].at_ms, NEVER_MS
         if (old := expirations.old.earliest()) is not None:

@@ -36,7 +36,11 @@ class ShardCloser:
         self._report_at_ms = 0
 
     def ordered(self, command: CloseShard) -> None:
-        """The coordinator wants a shard closed. If it has a majority, only its leader follows the order."""
+        """Note the coordinator's order to close a shard, which `run` executes if this node is the leader.
+
+        If the shard has lost its majority, the local replica is reported instead, provided that it cannot have commit
+        records.
+        """
         if not command.has_lost_majority:
             self._closing.setdefault(command.shard, None)
         elif (hosted := self._host.hosted.get(command.shard)) is not None and not _may_have_commits(hosted):
@@ -47,7 +51,7 @@ class ShardCloser:
         return self._host.now_ms + _TURN_MS if self._closing or self._with_commits else FOREVER_MS
 
     def run(self) -> list[ClosedShards]:
-        """Propose the CLOSE entries that are missing. Returns the messages for the coordinator."""
+        """Propose the missing CLOSE entries, and return the reports on closed shards for the coordinator."""
         is_report_due = self._host.now_ms >= self._report_at_ms
         if not (is_report_due or self._closing or self._with_commits or self._without_commits):
             return []
@@ -66,7 +70,10 @@ class ShardCloser:
         return messages
 
     def _newly_closed(self) -> Iterator[ShardId]:
-        """Advance the orders. One that cannot be executed is forgotten, because the coordinator repeats it."""
+        """Yield the ordered shards that are closed by now, and propose a CLOSE entry for the others.
+
+        An order that this node cannot execute is forgotten, because the coordinator repeats it.
+        """
         for shard, proposed in list(self._closing.items()):
             hosted = self._host.hosted.get(shard)
             machine = _machine_of_leader(hosted)

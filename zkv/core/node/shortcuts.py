@@ -30,7 +30,10 @@ class NodeShortcuts:
         self._applied = Effects()  # has only changes
 
     def handle(self, request: tuple[bytes, ClientMessage | PeerFrame], now_ms: int) -> bool:
-        """Run the whole turn of a read, an append or its reply. False: the message needs a full turn."""
+        """Run the whole turn for a single read, append or reply to an append, and return True.
+
+        Return False if the message is not the usual case: the caller must then handle it in a full turn.
+        """
         sender, frame = request
         if type(frame) is RequestFrame:
             reply = self._node.read_by_shortcut(sender, frame)
@@ -75,7 +78,10 @@ class NodeShortcuts:
     def _write(
         self, replica: Replica, request: AppendRequest, reply: tuple[Member, AppendReply] | None, now_ms: int
     ) -> bool:
-        """Write the entries, and return whether their flush has ended. If not, the reply follows its end (rule 7)."""
+        """Write the entries to the log, and return whether their flush has ended already.
+
+        If it has not, `reply` is held and sent when the flush ends (rule 7).
+        """
         store, item = self._io.store, replica.log_item(request.entries)
         self.count += 1
         self._written.log = LogBatch((item,))

@@ -36,7 +36,7 @@ class SplitProposer:
         self.new: list[SplitShard] = []  # commands of this turn
 
     def ordered(self, command: SplitShard) -> None:
-        """Handle a command to split. Client writes of the same turn are proposed before the split."""
+        """Queue a command to split for `propose`. Client writes of the same turn are proposed before the split."""
         self.new.append(command)
 
     def is_postponed(self, shard: ShardId) -> bool:
@@ -47,7 +47,11 @@ class SplitProposer:
         return self._postponed.get(shard, 0) > self._host.now_ms
 
     def propose(self) -> list[str]:
-        """Propose the splits that need not wait, at the end of a turn, before `MultiRaft.turn`. Returns log lines."""
+        """Propose each waiting split whose voters have caught up, and drop those that are refused or overdue.
+
+        The commands of this turn then begin to wait. Call it at the end of a turn, before `MultiRaft.turn`. Returns log
+        lines.
+        """
         events: list[str] = []
         if not self.waiting and not self.new:
             return events

@@ -66,7 +66,7 @@ def run_turn(node: Node, io: NodeIo, shortcuts: NodeShortcuts | None = None, *, 
 
 
 def _handle(node: Node, io: NodeIo, received: Received) -> None:
-    """Handle all messages. Replies that need no flush are sent at once."""
+    """Pass the received messages to the node, and send at once the replies that need no flush."""
     requests, commands, broadcasts = received
     for sender, message in requests:
         if isinstance(message, PeerFrame):
@@ -84,7 +84,10 @@ def _handle(node: Node, io: NodeIo, received: Received) -> None:
 
 
 def _end_turn(node: Node, io: NodeIo, now_ms: int) -> None:
-    """Do what the turn has led to. Only messages that need no flush are among its effects (rule 7)."""
+    """End the node's turn and do its I/O: send messages and replies, write the log and update the engine.
+
+    Only messages that need no flush are among the effects (rule 7).
+    """
     turn = node.end_turn()
     effects = turn.effects
     if effects.messages:
@@ -106,7 +109,10 @@ def _end_turn(node: Node, io: NodeIo, now_ms: int) -> None:
 
 
 def _run_background_work(node: Node, io: NodeIo, now_ms: int) -> None:
-    """Let the store work. That can leave effects in the node, which only a full turn takes."""
+    """Run the store's background work, and tell the node if its disk is full or stalls.
+
+    That can leave effects in the node which only a full turn takes, so the next turn is no shortcut.
+    """
     node.allows_shortcut = False
     io.run_background_work(now_ms)
     full, hangs = io.disk_state(now_ms)

@@ -26,7 +26,10 @@ class UploadCleaner:
         self._seen: dict[ShardId, Seen] = {}
 
     def run(self) -> None:
-        """Check all shards, about once a second."""
+        """Note since when each unnamed upload is unchanged, and propose to delete the old ones in led shards.
+
+        The caller runs this about once a second.
+        """
         now_ms = self._host.now_ms
         before, self._seen = self._seen, {}
         for shard, hosted in self._host.hosted.items():

@@ -58,7 +58,10 @@ def _has_upload_step(batch: AtomicBatch) -> bool:
 
 
 def needs_no_space(group: WritingGroup) -> bool:
-    """Whether the request group only deletes rows, which a full disk allows."""
+    """Whether the request group only deletes, checks conditions, or ends locks or uploads.
+
+    A full disk allows such operations.
+    """
     return all(
         isinstance(operation, Delete | CheckVersion | CheckRange | ReleaseLocks | EndUpload)
         for operation in group.operations
@@ -66,7 +69,7 @@ def needs_no_space(group: WritingGroup) -> bool:
 
 
 def ttl_reject_reason(group: AtomicGroup) -> str:
-    """Return why the request group's changes of TTLs are never possible, or ""."""
+    """Return a reason if a transaction over several shards tries to extend a TTL, and otherwise ""."""
     if group.is_part and any(isinstance(operation, ExtendTtl) for operation in group.operations):
         return "a transaction over several shards cannot extend the TTL of a row"
     return ""

@@ -61,7 +61,7 @@ class HeartbeatTimer:
         )
 
     def tick(self, now_ms: int) -> None:
-        """Record what is due. The next `ready` sends it."""
+        """Set `heartbeat` and `commit_notice_due` if their time has come. The next `ready` sends the messages."""
         if self.commit_notice_at_ms is not None and now_ms >= self.commit_notice_at_ms:
             self.commit_notice_due = True
             self.commit_notice_at_ms = None
@@ -83,12 +83,15 @@ class HeartbeatTimer:
         return now_ms - now_ms % self._heartbeat_ms + self._heartbeat_ms
 
     def send_now(self, now_ms: int) -> None:
-        """A heartbeat is due now, after a time without any."""
+        """Make a heartbeat due at once and schedule the next one, when the leader wakes from hibernation."""
         self.heartbeat = True
         self.heartbeat_at_ms = self._next_heartbeat_ms(now_ms)
 
     def commit_moved(self, now_ms: int, commit: int, *, at_once: bool = False) -> None:
-        """Schedule a commit notice. `at_once`: other nodes wait until the followers have applied the entry."""
+        """Schedule a notice that tells the followers the new commit index, unless one is scheduled already.
+
+        With `at_once`, it is due now, because other nodes wait until the followers have applied the entry.
+        """
         if at_once:
             self.commit_notice_due, self.commit_to_announce = True, commit
         if self.commit_notice_at_ms is None:
@@ -104,7 +107,10 @@ class AppendSender:
     def __init__(
         self, sender: ReplicaTerm, log: Log, round_: int, since_ms: int, *, lease: bool, hibernate: bool
     ) -> None:
-        """`hibernate`: the heartbeats offer hibernation."""
+        """Prepare one round. A peer counts as up if it has answered after `since_ms`.
+
+        With `lease`, the messages echo the peers' timestamps. With `hibernate`, they offer hibernation.
+        """
         self._sender = sender
         self._log = log
         self._round = round_
@@ -114,7 +120,10 @@ class AppendSender:
         self._entries: dict[int, tuple[Entry, ...]] = {}  # by previous index: most peers get the same entries
 
     def send_entries(self, peer: Progress, out: Ready) -> bool:
-        """Send the peer all entries that its window allows. Returns whether any message was sent."""
+        """Add appends with all entries that the peer's window allows to `out`. Return whether there was any.
+
+        If the peer needs compacted entries and is up, request a snapshot for it instead.
+        """
         log = self._log
         was_sent = False
         while peer.may_send(log):

@@ -85,7 +85,7 @@ class TermState:
             self.is_new = True
 
     def to_write(self) -> HardState | None:
-        """Term and vote to persist, once for each change."""
+        """Return term and vote for the log if they have changed since the last call, and otherwise None."""
         if not self.is_new:
             return None
         self.is_new = False
@@ -184,12 +184,15 @@ class ElectionTimer:
         return now_ms - self.now_ms <= self._timing.election_ms_min // 2
 
     def heartbeat_received(self) -> None:
-        """A leader sent a message."""
+        """Note a message of a leader: it counts as contact, and the election timeout begins again."""
         self.last_contact_ms = self.now_ms
         self.deadline_ms = self.now_ms + self._timeout_ms
 
     def lease_promised(self, round_ms: int) -> None:
-        """Caches rely on the lease from this round. The leader then counts the round as contact, like its voters."""
+        """Count `round_ms` as contact with a leader, so that this leader refuses votes as long as its voters do.
+
+        Caches rely on the lease from the round that was sent at that time.
+        """
         self.last_contact_ms = max(self.last_contact_ms, round_ms)
 
     def retry_prevote(self) -> None:
@@ -216,7 +219,7 @@ class ElectionTimer:
         self.deadline_ms = max(self.now_ms + wait_ms, self.last_contact_ms + timeout_ms_min)
 
     def restart(self) -> None:
-        """Draw a new election timeout. Equal timeouts would split the votes forever (Raft 5.2)."""
+        """Draw a new random election timeout and start it now. Equal ones would split the votes (Raft 5.2)."""
         timeout_ms_min = self._timing.election_ms_min
         self._timeout_ms = self._rng.randrange(timeout_ms_min, 2 * timeout_ms_min)
         self.deadline_ms = self.now_ms + self._timeout_ms

@@ -45,7 +45,10 @@ class Hibernation:
         self.active = False
 
     def is_due(self, now_ms: int) -> bool:
-        """Whether the last request is long enough ago."""
+        """Whether the leader may offer hibernation: it is enabled and not held, and requests have paused.
+
+        The pause must be longer than the last burst of requests, or than `after_ms`.
+        """
         if not self._after_ms or now_ms < self._held_until_ms:
             return False
         return now_ms - self.last_request_ms > min(self.last_request_ms - self._burst_began_ms, self._after_ms)
@@ -64,7 +67,7 @@ class Hibernation:
             self.first_round = next_round
 
     def end(self, now_ms: int) -> bool:
-        """End hibernation because of a request. Returns whether the Raft group was hibernating."""
+        """Note a request, which ends hibernation or its offer. Return whether the Raft group was hibernating."""
         was_active = self.active
         if self.offered:
             self.active = self.offered = False

@@ -97,13 +97,13 @@ class LeaderState:
         return removed
 
     def propose(self, kind: EntryKind, payload: bytes, now_ms: int) -> Entry | None:
-        """Append an entry, unless it changes a row that a cache may still serve (rule 58)."""
+        """Append an entry and return it. Return None if it changes a row that a cache may serve (rule 58)."""
         if self.guard is not None and not self.guard.permits(kind, payload):
             return None
         return self.append(kind, payload, now_ms)
 
     def append(self, kind: EntryKind, payload: bytes, now_ms: int) -> Entry:
-        """Append an entry of this term to the log."""
+        """Append an entry of this term to the log and return it. This ends hibernation, and ignores `guard`."""
         self.wake(now_ms)
         log = self._log
         if log.committed == log.last_index:
@@ -113,7 +113,7 @@ class LeaderState:
         return entry
 
     def committed(self, now_ms: int) -> None:
-        """The commit index has advanced."""
+        """Note that the commit index has advanced, and schedule the notice that tells the followers."""
         self.thrifty.committed(now_ms)
         self.heartbeat_timer.commit_moved(now_ms, self._log.committed, at_once=bool(self._log.pending_range_changes))
 
@@ -181,7 +181,10 @@ class LeaderState:
     # Replies
 
     def on_reply(self, reply: AppendReply, now_ms: int) -> bool:
-        """Handle a reply of this term. Returns False if it is invalid or outdated."""
+        """Update a peer's progress, the lease and hibernation from a reply of this term.
+
+        Return False if the reply is invalid or outdated. The caller advances the commit index.
+        """
         peer = self.peers.get(reply.sender)
         if peer is None or not 0 <= reply.round <= self.rounds.current or reply.match > self._log.last_index:
             return False
@@ -303,7 +306,7 @@ class LeaderState:
         return ReadTicket(self._sender.term, self.rounds.current + 1, max(self._log.committed, self.term_start))
 
     def read_state(self, ticket: ReadTicket) -> ReadState:
-        """The state of a ticket of this term."""
+        """Return READY once a majority has answered the ticket's round and its index is applied, else WAIT."""
         if self.rounds.answered >= ticket.round and self._log.applied >= ticket.index:
             return ReadState.READY
         return ReadState.WAIT
@@ -311,7 +314,10 @@ class LeaderState:
     # Members
 
     def reject_reason(self, change: str, member: ReplicaId, kept: int, now_ms: int) -> str | None:
-        """Why a membership change or a split cannot start now, or None. `kept`: see `quorum_without` (rule 11).
+        """Return why a membership change or a split cannot start now, or None (rule 11).
+
+        `change` is "split" or the kind of change for `member`. A removal must leave `kept` live voters. If only the
+        leases of read caches are in the way, this call revokes them.
 
         A split creates a Raft group from the voters of this one. A voter that lags could have to wait for its new
         leader.
@@ -437,10 +443,11 @@ class LeaderState:
     # Shortcut turns: each method does the usual case, or returns nothing and changes nothing
 
     def send_by_shortcut(self, now_ms: int) -> tuple[Member, AppendRequest] | None:
-        """The usual case of `send`: one append to a peer that has all earlier entries, and nothing else is due.
+        """Return the only append of a shortcut turn and its peer, or None if `send` is needed.
 
-        The entries count as handed out for the disk. A term and a leader transfer need no check: each begins with an
-        entry that the log allows in no shortcut, and a transfer allows no later one.
+        The peer must have all earlier entries, and nothing else may be due. The entries count as handed out for the
+        disk. A term and a leader transfer need no check: each begins with an entry that the log allows in no shortcut,
+        and a transfer allows no later one.
         """
         log, timer, rounds = self._log, self.heartbeat_timer, self.rounds
         if timer.heartbeat or timer.commit_notice_due or rounds.wanted:
@@ -460,10 +467,10 @@ class LeaderState:
         return member, request
 
     def commit_by_shortcut(self, reply: AppendReply, now_ms: int) -> tuple[Entry, ...]:
-        """The usual case of `tick`, `on_reply` and `committed`: the reply commits the last append. Returns its entries.
+        """Commit and return the entries of the last shortcut append if `reply` accepts them, else return ().
 
-        A full turn calls `tick` before it changes a leader. Without a tick, the checks of `send_by_shortcut` hold.
-        After a pause of the process, a heartbeat is due.
+        This is the usual case of `tick`, `on_reply` and `committed`. A full turn calls `tick` before it changes a
+        leader. Without a tick, the checks of `send_by_shortcut` hold. After a pause of the process, a heartbeat is due.
         """
         awaited, log, rounds = self._awaited, self._log, self.rounds
         if awaited is None or now_ms >= self.heartbeat_timer.due_ms:
@@ -482,7 +489,7 @@ class LeaderState:
         return entries
 
     def _active_since_ms(self, now_ms: int) -> int:
-        """A peer that answered after this time is up."""
+        """Return the time one election timeout ago. A peer that has answered since then counts as up."""
         return now_ms - self._timing.election_ms_min
 
     def _update_answered_round(self) -> None:

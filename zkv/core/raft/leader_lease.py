@@ -45,7 +45,7 @@ class HeartbeatRounds:
         self._sent: deque[tuple[int, int]] = deque()
 
     def start(self, now_ms: int) -> int:
-        """Start a round. Returns its number."""
+        """Start the next round and return its number. Its send time is kept for the lease."""
         self.current += 1
         self.wanted = False
         if not self._sent or self._sent[-1][1] != now_ms:
@@ -53,7 +53,7 @@ class HeartbeatRounds:
         return self.current
 
     def answer(self, majority_round: int) -> None:
-        """A majority has answered all rounds up to this one."""
+        """Note that a majority has answered up to `majority_round`: the lease now counts from that round's send."""
         if majority_round <= self.answered:
             return
         self.answered = majority_round

@@ -112,7 +112,7 @@ class Log:
         return self.start_term if place == -1 else None
 
     def holds(self, entry: EntryId) -> bool:
-        """Whether this entry is in memory, or is `start`."""
+        """Whether the log has an entry with this index and this term in memory, or as its `start`."""
         return self.term_at(entry.index) == entry.term
 
     def slice(self, after: int, until: int) -> list[Entry]:
@@ -121,7 +121,10 @@ class Log:
         return self._entries[max(after - first, 0) : max(until - first, 0)]
 
     def take(self, after: int, bytes_max: int) -> tuple[Entry, ...]:
-        """The entries after `after`, which is in memory: at most `bytes_max` bytes, but at least one if any."""
+        """Return the entries after the index `after`, up to `bytes_max` bytes, but at least one if there is any.
+
+        The log must hold `after`, and does not change.
+        """
         place = after - self.start_index
         limit = self._bytes_up_to(after) + bytes_max
         if self._end_bytes and self._end_bytes[-1] <= limit:
@@ -212,9 +215,9 @@ class Log:
         return entries
 
     def stable_to(self, last: EntryId) -> bool:
-        """All entries up to `last` are on disk.
+        """Raise `persisted` to `last` after a flush, and return True.
 
-        Returns False and changes nothing if `last` was truncated or not handed out.
+        Return False and change nothing if `last` was truncated or not handed out.
         """
         if last.index >= self._next_unstable or not self.holds(last):
             return False
@@ -247,7 +250,10 @@ class Log:
         self.start_index, self.start_term = index, term
 
     def restore(self, start: EntryId) -> None:
-        """The state machine was restored from a snapshot: the log begins after `start`. Later entries stay."""
+        """Make the log begin after `start`, the last entry of an installed snapshot.
+
+        Later entries stay only if the log has `start` with the same term. Otherwise all entries are dropped.
+        """
         assert start.index >= self.applied, f"snapshot {start} is older than the applied index {self.applied}"
         if self.holds(start):
             rest = self.slice(start.index, self.last_index)
@@ -266,7 +272,10 @@ class Log:
     # Shortcut turns: each method does the usual case, or returns nothing and changes nothing
 
     def hand_out_by_shortcut(self) -> tuple[Entry, ...]:
-        """The usual case of `take_unstable` at a leader: all entries only change rows, and earlier ones are applied."""
+        """Return a leader's new entries for the disk, as `take_unstable` does in the usual case.
+
+        Return () unless all earlier entries are applied and the new ones change only rows and the shard clock.
+        """
         applied = self.applied
         entries = tuple(self._entries[applied - self.start_index :]) if self._next_unstable == applied + 1 else ()
         for entry in entries:
@@ -276,7 +285,10 @@ class Log:
         return entries
 
     def append_by_shortcut(self, request: AppendRequest) -> bool:
-        """The usual case of `maybe_append`, `commit_to` and `take_unstable`: entries for rows follow a flushed log."""
+        """Append the request's entries, take its commit index, and count the entries as handed out for the disk.
+
+        Return False and change nothing unless they follow a fully flushed log and change only rows and the shard clock.
+        """
         index, term, entries = self.last_index, request.term, request.entries
         if not (request.commit <= index == request.previous_index == self.persisted and entries):
             return False
@@ -293,15 +305,15 @@ class Log:
         return True
 
     def flushed_by_shortcut(self) -> None:
-        """The usual case of `stable_to`: the flush has ended in the turn that handed out all entries."""
+        """Mark all entries as on disk: their flush has ended in the shortcut turn that handed them out."""
         self.persisted = self.last_index
 
     def applied_by_shortcut(self) -> None:
-        """The usual case of `take_committed` and `applied_to`: the remaining entries are committed and now applied."""
+        """Mark all entries as handed out and applied, after a shortcut turn has committed and applied them."""
         self.applied = self._delivered = self.last_index
 
     def _note_pending(self, entry: Entry) -> None:
-        """Record the entry if it takes effect when it is applied."""
+        """Add the entry's index to `pending_memberships` or `pending_range_changes` if it is of such a kind."""
         if entry.kind == _MEMBERSHIP:
             self.pending_memberships.append(entry.index)
         elif entry.kind in _RANGE_CHANGES:

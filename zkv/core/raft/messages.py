@@ -41,7 +41,7 @@ class Entry(Message, frozen=True, gc=False):
 
 
 class Member(Message, frozen=True, gc=False):
-    """A replica and its node."""
+    """One member of a Raft group: its replica id, and the node and data directory that hold it."""
 
     replica: ReplicaId
     node: NodeId
@@ -49,7 +49,7 @@ class Member(Message, frozen=True, gc=False):
 
 
 class Membership(Message, frozen=True, gc=False):
-    """The voters and learners of a Raft group. Each change raises `version` by one."""
+    """The voters and learners of a Raft group. Each change raises `version`: by one, except in a recovery."""
 
     version: int
     voters: tuple[Member, ...]

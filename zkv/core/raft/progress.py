@@ -64,7 +64,10 @@ class Progress:
         self.hibernating_round = 0  # the latest round that the peer answered while hibernating
 
     def accepted(self, match: int, round_: int = 0) -> None:
-        """The peer holds all entries up to `match`. Late and repeated replies never lower it."""
+        """Raise `match`, and `next` if needed, after the peer has acknowledged the entries up to `match`.
+
+        Late and repeated replies never lower them. `round_` is the latest round that the leader has sent.
+        """
         if match > self.match:
             self.match, self.match_round = match, round_
             if self.next <= match:
@@ -97,7 +100,10 @@ class Progress:
         return is_lost or (rejection.round > 0 and first_missing <= self.held_before)
 
     def become_probe(self, next_index: int, *, paused: bool) -> None:
-        """Leave SNAPSHOT. `paused`: send no append before the reply to a heartbeat."""
+        """Enter PROBE at `next_index`, or after `match` if that is later.
+
+        With `paused`, no append is sent before the reply to a heartbeat.
+        """
         self.phase = Phase.PROBE
         self.paused = paused
         self.next = max(self.match + 1, next_index)
@@ -119,19 +125,19 @@ class Progress:
         return self.phase is Phase.PROBE and not self.paused
 
     def sent(self, last_index: int) -> None:
-        """An append up to `last_index` was sent."""
+        """Note an append up to `last_index`: advance `next` in REPLICATE, and otherwise pause until a reply."""
         if self.phase is Phase.REPLICATE:
             self.next = last_index + 1
         else:
             self.paused = True
 
     def is_idle(self, log: Log) -> bool:
-        """Whether the peer has all entries and knows that they are committed."""
+        """Whether the peer has all entries, and was sent a commit index that covers them."""
         has_all_entries = self.phase is Phase.REPLICATE and self.match == log.last_index
         return has_all_entries and self.sent_commit == log.last_index
 
     def has_answered_since(self, round_: int) -> bool:
-        """Whether the peer answered a later round than this one.
+        """Whether the peer is in REPLICATE and has answered a round after `round_`.
 
         A message that is lost after that is noticed one heartbeat later.
         """
@@ -142,7 +148,7 @@ class Progress:
         return self.last_reply_ms > since_ms
 
     def is_caught_up(self, log: Log) -> bool:
-        """Whether the peer lacks at most one append."""
+        """Whether the peer is in REPLICATE, and the entries that it lacks fit into one append."""
         return (
             self.phase is Phase.REPLICATE
             and self.match >= log.start_index
@@ -162,15 +168,15 @@ class HeldEntries:
         self._last: dict[ReplicaId, int] = {}
 
     def group_is_idle(self, voters: Iterable[ReplicaId], index: int) -> None:
-        """The leader says that all voters have all entries, up to `index`."""
+        """Record that all voters have the entries up to `index`, as a leader's offer to hibernate shows."""
         self._last = dict.fromkeys(voters, index)
 
     def stepped_down(self, peers: Mapping[ReplicaId, Progress], committed: int) -> None:
-        """This replica has led until now."""
+        """Record the last committed entry that each peer has acknowledged, when this replica stops leading."""
         self._last = {replica: max(self._of(replica), min(peer.match, committed)) for replica, peer in peers.items()}
 
     def elected(self, peers: Mapping[ReplicaId, Progress]) -> None:
-        """This replica leads from now on."""
+        """Set `held_before` of each peer to the last entry that it is known to have had, when this replica wins."""
         for replica, peer in peers.items():
             peer.held_before = self._of(replica)
 

@@ -43,12 +43,15 @@ class StalenessBound:
         self._pending: tuple[int, int] | None = None  # (index to apply, timestamp)
 
     def stamp(self, now_ms: int) -> int:
-        """The timestamp for a reply."""
+        """Return `now_ms` as the timestamp for a reply, and remember it as the latest that a leader can echo."""
         self._last_stamp_ms = now_ms
         return now_ms
 
     def timestamp_echoed(self, commit: int, stamp_ms: int, applied: int) -> None:
-        """A leader with a lease returned a timestamp. A timestamp of an earlier process is ignored."""
+        """Note a timestamp that a leader has echoed: the state is that fresh once `commit` is applied.
+
+        It is ignored if it is invalid, such as that of an earlier process, or while another one still waits.
+        """
         self._update(applied)
         if self._valid_from_ms <= stamp_ms <= self._last_stamp_ms and self._pending is None:
             # Keep the pending timestamp: under load, newer ones would replace it forever.
@@ -64,7 +67,7 @@ class StalenessBound:
             self._pending = (commit, sent_ms)
 
     def invalidate(self, now_ms: int) -> None:
-        """The clock went back to `now_ms`: the age of earlier timestamps is unknown."""
+        """Forget the bound and refuse all timestamps up to `now_ms`, because the clock went back."""
         self._as_of_ms = self._pending = None
         self._valid_from_ms = now_ms + 1
 

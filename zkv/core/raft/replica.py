@@ -132,7 +132,7 @@ class Replica:
 
     @property
     def leadership(self) -> tuple[int, ReplicaId, bool]:
-        """Published term, leader, and whether this replica leads. The owner compares it after each turn."""
+        """The published term, the leader, and whether this replica leads. The owner watches it for changes."""
         leader = self.leader
         term = self._term_state.term if leader != NO_REPLICA else self._term_state.durable_term
         return (term, leader, self.leader_state is not None)
@@ -207,7 +207,7 @@ class Replica:
     # Input
 
     def tick(self, now_ms: int) -> None:
-        """Set the clock to `now_ms`, and start what is due. Called before the messages of a turn are handled."""
+        """Set the clock before a turn's messages, and start what is due: a heartbeat, a step-down or an election."""
         paused = self._election_timer.advance(now_ms)
         if self.leader_state is not None:
             self._tick_leader(self.leader_state, paused=paused)
@@ -224,7 +224,7 @@ class Replica:
             self.leader_state.rounds.invalidate()
 
     def step(self, message: RaftMessage) -> None:
-        """Handle one message. Outdated and invalid messages are dropped and counted."""
+        """Handle one Raft message; `ready` returns the output. Outdated or invalid messages count in `dropped`."""
         if message.shard != self.shard or message.target != self.id or message.sender == self.id:
             self.dropped += 1
             return
@@ -327,13 +327,13 @@ class Replica:
         return self.leader_state is None or self.leader_state.no_peer_has_uncommitted()
 
     def log_item(self, entries: tuple[Entry, ...], hard_state: HardState | None = None) -> LogItem:
-        """What the owner writes for these entries, and for a new term or vote."""
+        """Return the log record for these entries and a new term or vote, with the present commit index."""
         return LogItem(self.id, None, hard_state, entries, self.log.committed)
 
     # Shortcut turns: each method does the usual case, or returns nothing and changes nothing
 
     def send_by_shortcut(self) -> tuple[Member, AppendRequest, int] | None:
-        """The usual case of `ready` after a proposal: one append, and `deferred_until_ms`."""
+        """Return the peer, the append and `deferred_until_ms` after a proposal, or None if `ready` is needed."""
         leader = self.leader_state
         if leader is None or self._ready.messages:  # a leader has none that wait for a flush
             return None
@@ -341,7 +341,7 @@ class Replica:
         return None if sent is None else (sent[0], sent[1], leader.thrifty.commit_overdue_ms)
 
     def append_by_shortcut(self, request: AppendRequest, now_ms: int) -> tuple[Member, AppendReply] | None:
-        """The usual case of `tick`, `step` and `ready` at a follower: the reply that follows the flush."""
+        """Append at a follower; return the leader and the reply to send after the flush. None: `step` is needed."""
         timer, log, term, sender = self._election_timer, self.log, request.term, request.sender
         if sender != self.leader or self.role is not Role.FOLLOWER or request.shard != self.shard:
             return None
@@ -360,7 +360,7 @@ class Replica:
         return leader, reply
 
     def commit_by_shortcut(self, reply: AppendReply, now_ms: int) -> tuple[Entry, ...]:
-        """The usual case of `tick`, `step` and `ready` for the reply to the last append: the committed entries."""
+        """Commit and return the entries that the reply to the last shortcut append accepts. (): `step` is needed."""
         leader = self.leader_state
         if leader is None or reply.term != self.term or reply.shard != self.shard:
             return ()
@@ -448,7 +448,7 @@ class Replica:
         return None if self.leader_state is None else self.leader_state.ask_read()
 
     def read_state(self, ticket: ReadTicket) -> ReadState:
-        """Whether the read can be served from the applied state now."""
+        """Return READY if the ticket's read can be served now, WAIT if not yet, or LOST if the leadership ended."""
         if self.leader_state is None or ticket.term != self.term:
             return ReadState.LOST
         return self.leader_state.read_state(ticket)
@@ -466,7 +466,7 @@ class Replica:
         return self.leader_state is not None and self._timing.lease_reads and self.leader_state.holds_lease(now_ms)
 
     def promise_lease(self) -> int:
-        """The end of the lease, for caches, or 0. Until then it refuses votes, also as a follower (rule 58)."""
+        """Return when a lease for caches ends, or 0. Refuse votes until then, even as a follower (rule 58)."""
         return 0 if self.leader_state is None else self.leader_state.promise_lease(self._election_timer)
 
     def complete_as_of_ms(self) -> int | None:
@@ -486,7 +486,7 @@ class Replica:
         return not self.removed and self.log.committed < snapshot.index and not self.log.holds(snapshot)
 
     def restore(self, snapshot: EntryId, membership: Membership) -> None:
-        """The state machine was restored from `snapshot`, durably, and the log on disk begins after it."""
+        """Become a follower with this membership and a log that begins after `snapshot`, now installed on disk."""
         assert self.leader_state is None, "a leader has all committed entries and needs no snapshot"
         if self.role is not Role.FOLLOWER:
             self._become_follower(self.term)
@@ -515,7 +515,7 @@ class Replica:
 
     @property
     def has_quorum_contact(self) -> bool:
-        """Leader: whether a majority answered a recent round."""
+        """Whether this replica leads, and a majority has answered a round that was sent within the lease time."""
         return self.leader_state is not None and self.leader_state.has_quorum_contact(self._election_timer.now_ms)
 
     @property

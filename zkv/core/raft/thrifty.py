@@ -55,9 +55,9 @@ class ThriftyReplication:
         self.commit_overdue_ms = 0  # entries that are uncommitted at this time go to all voters
 
     def choose(self, voting: Sequence[Progress], here: NodeId) -> None:
-        """Set the voters beside the leader, which is on node `here`.
+        """Choose the preferred peers among `voting`, the other voters: those on the next nodes after `here`.
 
-        `voting` is empty if the leader has no vote: it then needs all voters.
+        `here` is the leader's node. `voting` is empty if the leader has no vote: it then needs all voters.
         """
         self._peers = sorted(voting, key=lambda peer: (peer.member.node <= here, peer.member.node))
         self._choose_preferred()
@@ -68,13 +68,16 @@ class ThriftyReplication:
         self._replaced_ms = 0
 
     def entries_added(self, now_ms: int) -> None:
-        """New entries were appended while all earlier ones were committed."""
+        """Start the timeout for the next commit. Entries that are uncommitted at its end go to all voters."""
         self._since_ms = now_ms
         timeout_ms = self._timeout_ms
         self.commit_overdue_ms = now_ms + min(max(timeout_ms, self._commit_time // 2), 10 * timeout_ms)
 
     def committed(self, now_ms: int) -> None:
-        """The commit index has advanced."""
+        """Note a commit: update the usual commit time, and start the timeout again.
+
+        After SLOW_PEER_BACKOFF_MS, the first choice of preferred peers returns if all peers have answered meanwhile.
+        """
         self._commit_time += now_ms - self._since_ms - self._commit_time // 8
         self.entries_added(now_ms)
         if self._replaced_ms and now_ms >= self._replaced_ms + SLOW_PEER_BACKOFF_MS:

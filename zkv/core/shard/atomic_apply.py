@@ -69,20 +69,20 @@ class Overlay:
         self._rows = rows
 
     def get(self, key: bytes) -> bytes | None:
-        """The row with this partition key, or None."""
+        """Return the row with this partition key as the batch has left it so far, or None if there is none."""
         change = self.latest.get(key)
         if change is None:
             return self._rows.get(self.turn, key)
         return None if change.value is None else pack_row(change.version, change.value, change.flags)
 
     def add(self, change: RowChange) -> None:
-        """Add the next change."""
+        """Record a change of the batch, so that `get` shows it to the later operations."""
         self.changes.append(change)
         if change.version != SAME_ROW:
             self.latest[change.key] = change
 
     def extend_ttl(self, key: bytes, ttl_ms: int) -> None:
-        """Add the change of an ExtendTtl."""
+        """Record a change of only the row's TTL. A row that this batch has written is also kept from eviction."""
         self.add(RowChange(key, SAME_ROW, None, ttl_ms, NEVER_EVICTED if key in self.latest else 0))
 
 
@@ -171,7 +171,7 @@ class AtomicApplier:
         return PreparedWrites(commit.table, commit.key, (), tuple(writes.items()), commit.map_version, ttls)
 
     def _prepared(self, batch: AtomicBatch, commit: CommitShard, overlay: Overlay) -> PreparedWrites:
-        """The new value of each key that changes. All other keys and ranges of the batch are only read."""
+        """Return the record of a prepared batch: the new values and TTLs, and the ranges that it only reads."""
         reads: list[tuple[bytes, bytes]] = []
         for operation in batch.operations:
             key = self._first_key(operation)
@@ -232,7 +232,10 @@ class AtomicApplier:
         return result
 
     def _put_or_lock(self, operation: PutWithTtl, overlay: Overlay) -> Result:
-        """Stored log entries of release 0.2.0 take a lock without the ExtendTtl that prevents eviction (rule 53)."""
+        """Apply a PutWithTtl, and keep the row from eviction if it is a new row with the value of a lock.
+
+        Stored log entries of release 0.2.0 take a lock without the ExtendTtl that prevents eviction (rule 53).
+        """
         result = self._put_with_ttl(operation, overlay)
         if not operation.version and is_lock_owner(operation.value):
             key = self._partition(operation.key)
@@ -247,7 +250,10 @@ class AtomicApplier:
         return self._write(Put(operation.key, operation.value), overlay, operation.ttl_ms)
 
     def _write_large(self, operation: PutLarge | AppendLarge, overlay: Overlay) -> Result:
-        """Write a header, if its upload is complete and is not the value of another row (rule 56)."""
+        """Write the row with the header of a large value (rule 56).
+
+        Fail with PIECES if the header is invalid, or if its upload is incomplete or is the value of another row.
+        """
         key, value = self._partition(operation.key), _header_in(operation)
         if value is None:
             return _NO_PIECES
@@ -272,7 +278,7 @@ class AtomicApplier:
         return self._write(Increment(operation.key, operation.by), overlay)
 
     def holds(self, checks: tuple[CheckVersion | CheckRange, ...], turn: WriteBatch) -> bool:
-        """Whether all conditions hold in the engine with these changes."""
+        """Whether all conditions hold for the rows of the engine together with the unwritten changes in `turn`."""
         none = Overlay(self._rows, turn)
         results = [
             self._check_version(check, none) if isinstance(check, CheckVersion) else self._check_range(check, none)
@@ -329,7 +335,10 @@ def _version(stored: bytes | None) -> int:
 
 
 def _without_version(result: Result) -> Result:
-    """The result of a prepared operation. Its row gets a version when the transaction has committed (rule 33)."""
+    """Return the result of a prepared operation with 0 as its version.
+
+    Its row gets a version only when the transaction has committed (rule 33).
+    """
     match result:
         case Deleted():
             return Deleted(result.existed, 0)

@@ -79,7 +79,10 @@ class Append(Message, tag=9, frozen=True, gc=False):
 
 
 class RaiseVersion(Message, tag=10, frozen=True, gc=False):
-    """All later versions in the shard of `key` are above `version`. The row does not change. Result: the counter."""
+    """Raise the version counter of the shard of `key` to at least `version`. Result: the counter.
+
+    All later versions in the shard are above `version`. No row changes.
+    """
 
     key: Key
     version: Count
@@ -96,7 +99,10 @@ class ReleaseLocks(Message, tag=11, frozen=True, gc=False):
 
 
 class IncrementWithTtl(Message, tag=12, frozen=True, gc=False):
-    """Without a row, store `by` for `ttl_ms`; the result is the version. Otherwise an Increment: the TTL stays."""
+    """Add `by` to the integer in a row as Increment does, and keep its TTL.
+
+    If there is no row, store `by` for `ttl_ms`; the result is then only the new version.
+    """
 
     key: Key
     by: Signed
@@ -125,14 +131,20 @@ class PutPiece(Message, tag=20, frozen=True, gc=False):
 
 
 class EndUpload(Message, tag=21, frozen=True, gc=False):
-    """The pieces can be deleted soon, unless a row names them. The batch has no other operation. Result: 0."""
+    """End an upload of a large value, so that its pieces are deleted soon unless a row names them.
+
+    The batch has no other operation. Result: 0.
+    """
 
     key: Key
     upload: UploadId
 
 
 class PutLarge(Message, tag=22, frozen=True, gc=False):
-    """As PutWithTtl, for a value whose pieces were uploaded for this key. `ttl_ms` 0: the row has no TTL."""
+    """Store the header of a large value whose pieces were uploaded for this key. `ttl_ms` 0: no TTL.
+
+    `version` and the result are as in PutWithTtl.
+    """
 
     key: Key
     value: LargeValue
@@ -141,7 +153,7 @@ class PutLarge(Message, tag=22, frozen=True, gc=False):
 
 
 class AppendLarge(Append, tag=23, frozen=True, gc=False):
-    """As Append. `value` is an encoded LargeValue whose pieces were uploaded for the prefix."""
+    """Append a row with a large value. `value` is an encoded LargeValue, uploaded for the prefix `key`."""
 
 
 UPLOAD_STEPS: Final = frozenset({PutPiece, EndUpload})
@@ -190,7 +202,7 @@ class AtomicBatch(Message, frozen=True, gc=False):
         return self.commit_shard is not None or bool(self.participants)
 
     def transaction(self, client: bytes) -> TransactionId:
-        """The transaction of this client that the batch is a part of."""
+        """Return the id of this client's transaction, which is the same for its batches in all shards."""
         return TransactionId(client, self.first if self.commit_shard is None else self.commit_shard.sequence)
 
 
@@ -278,7 +290,7 @@ def appended_range(prefix: bytes) -> tuple[bytes, bytes]:
 
 
 def keys_written(group: AtomicGroup) -> bool:
-    """Whether the request group can change rows. Conditions alone need no disk space."""
+    """Whether the request group has an operation other than a condition or a release of locks."""
     return any(not isinstance(operation, CheckVersion | CheckRange | ReleaseLocks) for operation in group.operations)
 
 
@@ -306,7 +318,7 @@ def pieces_bytes(operation: object) -> int:
 
 
 def has_only_puts(operations: tuple[AtomicOperation, ...]) -> bool:
-    """Whether all operations are puts, which cannot fail."""
+    """Whether all operations are of type Put, without a condition or a TTL, so that none can fail."""
     return {*map(type, operations)} == {Put}
 
 

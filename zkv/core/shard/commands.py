@@ -65,14 +65,14 @@ Operation = Put | PutIf | Delete | Increment
 
 
 class Deleted(Message, tag=1, frozen=True, gc=False):
-    """`existed`: whether there was a row. `version`: the version number of the deletion."""
+    """The result of a Delete: whether a row `existed`, and the `version` that the deletion has taken."""
 
     existed: bool
     version: int
 
 
 class Incremented(Message, tag=2, frozen=True, gc=False):
-    """The value after the addition, and the row's new version."""
+    """The result of an Increment: the value after the addition, and the row's new version."""
 
     value: int
     version: int
@@ -93,7 +93,10 @@ class ConditionError(IntEnum):
 
 
 class Failed(Message, tag=3, frozen=True, gc=False):
-    """The operation changed nothing. The result is stored like any other (rule 12). `version` 0: there is no row."""
+    """The result of an operation that changed nothing, for `reason`. It is stored like any other (rule 12).
+
+    After a failed condition on a row, `version` is the version that the row has; 0: there is no row.
+    """
 
     reason: ConditionError
     version: int
@@ -159,7 +162,10 @@ def invalid_write_level(group: WriteGroup, voters: int) -> str:
 
 
 class ReadGroup(Message, tag=2, frozen=True, gc=False):
-    """Keys to read. `any_replica`: the client accepts a stale reply, which includes a staleness bound."""
+    """A request to read the rows of `keys` from one shard. The reply is Values.
+
+    With `any_replica`, the client accepts a stale reply, which includes a staleness bound.
+    """
 
     id: Count
     shard: ShardId
@@ -204,9 +210,10 @@ class ScanGroup(Message, tag=3, frozen=True, gc=False):
 
 
 class Written(Message, tag=1, frozen=True, gc=False):
-    """The results of a request group, in order. `committed` False: w is below the majority, and the versions are 0.
+    """The reply to a request group of writes, with the result of each operation in order.
 
-    `holders`: the replicas known to have the writes on disk at the time of the reply.
+    `committed` False: w is below the majority, and the versions are 0. `holders`: the replicas known to have the writes
+    on disk at the time of the reply.
     """
 
     id: int
@@ -227,7 +234,7 @@ class Values(Message, tag=2, frozen=True, gc=False):
 
 
 class Page(Message, tag=3, frozen=True, gc=False):
-    """Rows in scan order. `more`: there may be further rows.
+    """The reply to a scan: rows in scan order, and whether there may be `more`.
 
     `resume` is the partition key where the next page starts, exclusive if reverse. It also advances if no row matched.
     """

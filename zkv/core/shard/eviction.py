@@ -39,14 +39,20 @@ def named_keys(payload: bytes) -> list[bytes]:
 
 
 def is_lock_owner(value: bytes) -> bool:
-    """Whether a lock can have this value. Protocol 3 has no mark for locks, in its clients or in its replicas."""
+    """Whether the value looks like the owner of a lock: `host:pid`, and perhaps a random text after it.
+
+    Protocol 3 has no mark for locks, in its clients or in its replicas.
+    """
     return _LOCK_OWNER.match(value) is not None
 
 
 def evicted_keys(
     payload: bytes, range_version: int, read: ReadRow, is_locked: Callable[[bytes], bool]
 ) -> Iterator[bytes]:
-    """The partition keys of the rows that an EVICT_ROWS entry deletes."""
+    """Yield the partition keys that an EVICT_ROWS entry deletes: of the rows that are unchanged and unlocked.
+
+    With `needs_ttl` in the entry, a row must also have a TTL. An entry for another range version yields nothing.
+    """
     entry = _decoder.decode(payload)
     for key, version in entry.rows if entry.range_version == range_version else ():
         stored = read(key)

@@ -9,9 +9,10 @@ from zkv.core.shard.commands import ScanGroup
 
 
 class CountKeys(ScanGroup, tag=40, frozen=True, gc=False):
-    """Count the whole shard. The Page has one row: the start of the shard, and the encoded KeyCounts.
+    """A request for the number of Redis keys in a whole shard.
 
-    While the leader still counts, it has no row and resumes at `start`. Each request advances the count.
+    The reply is a Page with one row: the start of the shard, and the encoded KeyCounts. While the leader still counts,
+    the page has no row and resumes at `start`. Each request advances the count.
     """
 
 

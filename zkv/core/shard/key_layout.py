@@ -63,7 +63,10 @@ def expiry_of(stored: bytes) -> int:
 
 
 def with_expiry(stored: bytes, time_ms: int | None, more_flags: int = 0) -> bytes:
-    """The row with this expiry time; None: without one. The reply to GetWithTtl has the remaining time there."""
+    """Return the stored row with `time_ms` as its expiry time and `more_flags` added; None removes the time.
+
+    The reply to GetWithTtl has the remaining time in that place.
+    """
     flags = stored[FLAGS_AT] | more_flags
     if time_ms is None and not flags & HAS_EXPIRY:
         return stored
@@ -81,7 +84,7 @@ def unpack_row_with_ttl(raw: bytes) -> tuple[Row, int | None]:
 
 
 class KvReader(Protocol):
-    """Ordered rows as of the last `apply`."""
+    """Read access to the ordered keys and values of the engine, as of the last batch applied to it."""
 
     def get(self, key: bytes) -> bytes | None:
         """The value, or None."""

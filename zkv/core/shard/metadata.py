@@ -46,7 +46,7 @@ class ShardMetadata:
         return self._records.items()
 
     def put(self, key: bytes, value: bytes) -> None:
-        """Store a record."""
+        """Add or replace a record in memory, and note it for `take_changes`."""
         assert is_metadata(key), "the key is that of a session"
         self._records[key] = self._changes[key] = value
 
@@ -56,12 +56,15 @@ class ShardMetadata:
             self._changes[key] = None
 
     def take_changes(self) -> dict[bytes, bytes | None]:
-        """What has changed since the last call; None: deleted."""
+        """Return and forget the records that have changed since the last call. None marks a deleted record."""
         changes, self._changes = self._changes, {}
         return changes
 
     def split(self, at: bytes) -> dict[bytes, bytes]:
-        """Keep what belongs to the keys below `at`. Returns the records of the new shard."""
+        """Keep the records for the partition keys below `at`, and return those of the new shard.
+
+        A record that concerns both shards is divided or copied.
+        """
         others: dict[bytes, bytes] = {}
         for key, value in list(self._records.items()):
             row_key = partition_key_of(key) or key_of_upload(key)
@@ -78,7 +81,7 @@ class ShardMetadata:
         return others
 
     def merge(self, others: Mapping[bytes, bytes]) -> None:
-        """Add the records of a merged shard."""
+        """Add the records of a merged shard. Two records under the same key are combined into one."""
         for key, value in others.items():
             mine = self._records.get(key)
             self.put(key, value if mine is None else merge_record(key, mine, value))

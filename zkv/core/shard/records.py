@@ -25,7 +25,7 @@ class Applied(Message, frozen=True, gc=False):
 
 
 class ReplicaRecord(Message, frozen=True, gc=False):
-    """The replica as of its applied index, and the space of its rows (rule 20).
+    """The stored record of a replica: its shard as of the applied index, and the spaces of its data (rule 20).
 
     A split does not move rows, so two replicas can share a space, each with its own range. Sessions have no range:
     `sessions` is their space, 0 if it is `space`. `more`: further spaces, from merged shards (`space_map`). `older`:
@@ -41,7 +41,7 @@ class ReplicaRecord(Message, frozen=True, gc=False):
 
 
 class PartialSnapshotRecord(Message, frozen=True, gc=False):
-    """What an incoming snapshot has filled so far: all rows of that space. It survives a restart."""
+    """The stored record of the space that an incoming snapshot fills, so that it can resume after a restart."""
 
     shard: ShardId
     space: int

@@ -12,5 +12,5 @@ COUNTER_STEP: Final = 1 << 32  # lost writes may have had any of these versions,
 
 
 def counter_step(before: Membership, after: Membership) -> int:
-    """Return by how much the version counter must jump with this membership change."""
+    """Return by how much a membership change raises the version counter: COUNTER_STEP in a recovery, else 0."""
     return COUNTER_STEP if after.version - before.version >= RECOVERY_STEP else 0

@@ -26,13 +26,13 @@ class Tombstones:
         self._keys: deque[bytes] = deque(maxlen=_SAMPLES_MAX)
 
     def add(self, engine_key: bytes) -> None:
-        """The row was deleted."""
+        """Count a deleted row, and keep the key of every SCAN_TOMBSTONES-th one in the sample."""
         self._count += 1
         if not self._count % limits.SCAN_TOMBSTONES:
             self._keys.append(engine_key)
 
     def next_stop(self, start: bytes, end: bytes) -> bytes:
-        """The first key of the sample between these two, or `end`."""
+        """Return the lowest sampled engine key strictly between `start` and `end`, or `end` if there is none."""
         return min([key for key in self._keys if start < key < end], default=end)
 
     def slice_end(self, start: bytes, end: bytes) -> bytes:
@@ -68,7 +68,7 @@ class ResumableScan:
 
     @property
     def is_paused(self) -> bool:
-        """Whether the next slice opens an iterator."""
+        """Whether no iterator is open, so that the next `read` opens one and sees the present rows."""
         return self._open is None
 
     @property
@@ -77,7 +77,10 @@ class ResumableScan:
         return self._ranges[0][0][SPACE_BYTES:]
 
     def read(self, most: int) -> tuple[list[tuple[bytes, bytes]], bool]:
-        """The next slice (`read_slice`), and whether there may be more."""
+        """Return the next rows, at most `most` and about SLICE_BYTES, and whether the scan may have more.
+
+        The list can be empty before the end of the scan.
+        """
         start, end = self._ranges.popleft()
         if self._open is None:
             self._stop = self._tombstones.next_stop(start, end)

@@ -24,7 +24,10 @@ _INTEGER_BYTES_MAX = 20
 
 
 def apply_write(operation: Operation, version: int, key: bytes, read: ReadRow) -> WriteOutcome:
-    """The result of the operation on the row with this partition key, and its change. A changed row gets `version`."""
+    """Return the result of one write to the row with this partition key, and the change to make.
+
+    A changed row gets `version`. The change is None if the write fails or deletes a missing row. Nothing is stored.
+    """
     if type(operation) is Put:
         return version, RowChange(key, version, operation.value)
     stored = read(key)

@@ -77,9 +77,10 @@ class Session:
         self.highest = max(self.highest, first + len(results) - 1)
 
     def results(self, first: int, count: int) -> dict[int, Result]:
-        """The stored results of the operations first, first + 1, ..., by number.
+        """Return the stored results of `count` operations from `first` on, by sequence number.
 
-        Operations that were never applied are missing.
+        Operations that were never applied are missing. The result can also have neighbouring operations of the same
+        runs.
         """
         known: dict[int, Result] = {}
         if first > self.highest:
@@ -107,7 +108,10 @@ class Sessions:
         return len(self._sessions)
 
     def find(self, client: ClientId) -> Session | None:
-        """The client's session, a new one for a new client, or None if it may have been evicted (rule 13)."""
+        """Return the client's session, and mark it as the most recently used. A new client gets a new session.
+
+        Return None if the client has none and may have been evicted (rule 13).
+        """
         session = self._sessions.pop(client, None)
         if session is None:
             if client[:BIRTH_BYTES] <= self.floor:
@@ -117,7 +121,7 @@ class Sessions:
         return session
 
     def known(self, client: ClientId) -> bool:
-        """Whether a request of this client can be accepted. Changes nothing."""
+        """Whether the client has a session, or has an id above the floor and so can get one. Changes nothing."""
         return client in self._sessions or client[:BIRTH_BYTES] > self.floor
 
     def expired(self, group: WritingGroup) -> Rejected:
@@ -126,12 +130,12 @@ class Sessions:
         return Rejected(group.id, Reason.SESSION_EXPIRED, effect, "the client session was evicted", floor=self.floor)
 
     def result(self, client: ClientId, sequence: int) -> Result | None:
-        """The stored result of one operation. Changes nothing."""
+        """Return the stored result of one operation of the client, or None if there is none. Changes nothing."""
         session = self._sessions.get(client)
         return None if session is None else session.results(sequence, 1).get(sequence)
 
     def lowest(self, client: ClientId) -> int:
-        """The lowest sequence number that is still accepted. Changes nothing."""
+        """Return the lowest sequence number still accepted from the client; 1 without a session. Changes nothing."""
         session = self._sessions.get(client)
         return 1 if session is None else session.lowest
 
@@ -168,7 +172,7 @@ class Sessions:
         return sum(_OVERHEAD_BYTES + 8 * session.size for session in self._sessions.values())
 
     def evictable(self) -> tuple[ClientId, ...]:
-        """The clients that a leader should evict now, a tenth of all at a time. Empty below the limits."""
+        """Return the least recently used tenth of the clients if the sessions are too many or too large, else ()."""
         count = len(self)
         if count <= limits.SESSIONS_PER_SHARD_MAX and (
             count < 64 or self.size_bytes() <= limits.SESSION_BYTES_PER_SHARD_MAX
@@ -206,7 +210,7 @@ def _stored(space: int, rows: KvReader) -> Iterator[tuple[bytes, bytes]]:
 
 
 def _union(one: Session, other: Session) -> Session:
-    """The union of two sessions.
+    """Return a session with the results of both sessions, from the higher of their `lowest` numbers on.
 
     An operation in both was applied before the shard was split, so its result is the same.
     """

@@ -86,7 +86,7 @@ class ShardRows:
         return None if self.is_gone(key, stored) else with_expiry(stored, None)
 
     def is_gone(self, key: bytes, stored: bytes) -> bool:
-        """Whether the stored row is gone by the applied clock."""
+        """Whether the row has expired by the applied shard clock, and no transaction's lock keeps it."""
         return is_gone(key, stored, self._expirations.clock_ms, self.keeps_row)
 
     def expiry_filter(self) -> ExpiryFilter:
@@ -128,9 +128,10 @@ class ShardRows:
         last: int = 0,
         cause: int | None = None,
     ) -> None:
-        """Change a row, its TTL, and the shard's history; see RowChange. `last`: the highest version of its batch.
+        """Add the change of a row or of its TTL to `turn`, and update expiry times, uploads and history.
 
-        `cause` None: EXPIRED if the stored row is gone.
+        RowChange describes the arguments. For changefeeds, `last` is the highest version of the row's batch, and
+        `cause` says why it changed. With None, that is EXPIRED if the stored row is gone, and otherwise REQUESTED.
         """
         expires_at = self._next_expiry(turn, key, ttl_ms) if ttl_ms or self._old.by_key else None
         if version != SAME_ROW:
@@ -156,9 +157,9 @@ class ShardRows:
         turn[self.spaces.row_key(key)] = row
 
     def keep_new_ttls(self, turn: WriteBatch, counter: int) -> int:
-        """Add `new_ttls` to the history, each under a version after `counter`. Returns the last one.
+        """Add the rows of `new_ttls` to the history under versions after `counter`, and return the new counter.
 
-        They also take a version without a history: it shows a continuous backup that it lacks changes (rule 70).
+        Without a history, they take one version together: it shows a continuous backup that it lacks changes (rule 70).
         """
         keys, self.new_ttls = self.new_ttls, []
         if not self._history.keep_ms:
@@ -178,7 +179,11 @@ class ShardRows:
         return EXPIRED if stored is not None and self.is_gone(key, stored) else REQUESTED
 
     def _next_expiry(self, turn: WriteBatch, key: bytes, ttl_ms: int) -> int | None:
-        """The expiry time to store in the changed row. Updates its old record."""
+        """Return the expiry time to store in the changed row, or None if the row stores none.
+
+        A shard that keeps expiry times in old records gets the time there instead. Otherwise the row's old record is
+        removed.
+        """
         expirations = self._expirations
         if ttl_ms == KEEP_TTL:
             if not expirations.in_rows:

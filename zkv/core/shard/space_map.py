@@ -96,7 +96,10 @@ def read_slice(rows: Iterator[tuple[bytes, bytes]], most: int) -> tuple[list[tup
 
 
 def read_rows(rows: KvReader, keys: list[bytes]) -> list[bytes | None]:
-    """The rows under these engine keys. Reading stops above limits.BATCH_BYTES_MAX, which is too large for a reply."""
+    """Return the row under each engine key, or None for a missing row.
+
+    The list ends early once the rows exceed limits.BATCH_BYTES_MAX, which is too large for a reply.
+    """
     get = rows.get
     if len(keys) <= _READ_KEYS:
         return [get(key) for key in keys]

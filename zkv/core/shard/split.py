@@ -81,7 +81,7 @@ def left_of(info: ShardDescriptor, split: Split) -> ShardDescriptor:
 
 
 def right_of(info: ShardDescriptor, split: Split) -> ShardDescriptor:
-    """The descriptor of the new shard."""
+    """Return the descriptor of the new shard of a split, which has the keys from `split.at` on."""
     return ShardDescriptor(
         split.shard,
         info.table,
@@ -95,7 +95,7 @@ def right_of(info: ShardDescriptor, split: Split) -> ShardDescriptor:
 
 
 def local_child_replica(info: ShardDescriptor, split: Split, replica: ReplicaId) -> ReplicaId | None:
-    """The new shard's replica on the node of `replica`, a member of the old shard."""
+    """Return the id of the new shard's replica on the same node as the old shard's `replica`, or None."""
     local = find(info.membership, replica)
     return next(
         (voter.replica for voter in split.members.voters if local is not None and _on_same_node(voter, local)), None

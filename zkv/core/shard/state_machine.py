@@ -155,9 +155,10 @@ class ShardStateMachine:
     def apply(
         self, entry: Entry, changes: WriteBatch, groups: tuple[WritingGroup, ...] | None
     ) -> list[list[Result] | Rejected]:
-        """Apply the entry after `applied`. Returns the outcome of each request group of a BATCH, in order.
+        """Apply the next entry of the log, and add its row changes to `changes`.
 
-        `groups`: the decoded payload, if the caller has it.
+        Return the results or the rejection of each request group of a BATCH, in order, and [] for other entries.
+        `groups` is the decoded payload, if the caller has it.
         """
         assert entry.index == self._index + 1, f"entry {entry.index} after {self._index}"
         outcomes: list[list[Result] | Rejected] = []
@@ -204,7 +205,10 @@ class ShardStateMachine:
         self._update_guard()
 
     def finish(self, changes: WriteBatch) -> None:
-        """Add the records that must be written together with the rows of this turn."""
+        """Add the changed sessions, metadata and replica record, and the applied index, to the turn's `changes`.
+
+        They must be written together with the rows.
+        """
         for client, session in self._changed_sessions.items():
             changes[session_key(self.session_space, client)] = records.encode(session.record())
         self._changed_sessions.clear()
@@ -218,7 +222,10 @@ class ShardStateMachine:
         changes[self._applied_key] = records.encode(applied)
 
     def take_split_result(self) -> split.SplitResult | None:
-        """The new shard that the last entry created, once. The owner of this replica starts its local replica."""
+        """Return the new shard that the last split has created, or None if there is none or it was taken.
+
+        The owner of this replica starts the new shard's local replica.
+        """
         result, self._split_result = self._split_result, None
         return result
 
@@ -253,7 +260,7 @@ class ShardStateMachine:
         return self.history.scan(self.descriptor.start, self.descriptor.end, position)
 
     def merge_state(self) -> merge.MergeState:
-        """The merges of this shard."""
+        """Return the replicated state of the shard's merges, such as whether it is frozen or copies a neighbour."""
         return self.merging.state
 
     def owned_ranges(self) -> list[tuple[bytes, bytes]]:
@@ -265,7 +272,7 @@ class ShardStateMachine:
         return self.counter, self.sessions.floor
 
     def evictable(self) -> tuple[ClientId, ...]:
-        """The client sessions that a leader should evict now."""
+        """Return the clients whose sessions a leader should evict now; () within the limits or while frozen."""
         return self.sessions.evictable() if self.merging.state.frozen is None else ()
 
     def _replica_record(self) -> records.ReplicaRecord:
@@ -276,7 +283,10 @@ class ShardStateMachine:
         )
 
     def _split(self, wanted: split.Split) -> None:
-        """Keep the keys below the split key. A split that no longer matches the shard has no effect."""
+        """Give up the keys from the split key on, and prepare the new shard for `take_split_result`.
+
+        A split that no longer matches the shard has no effect.
+        """
         if split.split_reject_reason(self.descriptor, wanted) or self.merging.state.is_busy:
             return
         if self.uploads.is_divided_by(wanted.at):
@@ -322,7 +332,10 @@ class ShardStateMachine:
         self._load_metadata()
 
     def _by_own_clock(self, entry: merge.BeginMerge | merge.MergeChunk) -> merge.BeginMerge | merge.MergeChunk:
-        """The entry with expiry times by the clock of this shard, in place of remaining times."""
+        """Return a merge chunk with its rows' remaining times turned into expiry times by this shard's clock.
+
+        Any other entry is returned unchanged.
+        """
         copying = self.merging.state.copying
         if not isinstance(entry, merge.MergeChunk) or copying is None or copying.merge.number != entry.number:
             return entry
@@ -356,7 +369,7 @@ class ShardStateMachine:
             drop_uploads(self.rows, changes, decode_drop(payload), self.transactions.is_locked)
 
     def _advance_clock(self, entry: Entry, changes: WriteBatch) -> None:
-        """Delete the expired rows. A frozen shard ignores the entry, as in `_resolve`."""
+        """Apply an entry that moves the shard clock and deletes expired rows. A frozen shard ignores it."""
         if self.merging.state.frozen is not None:
             return
         if entry.kind == EntryKind.EXPIRE:
@@ -382,7 +395,10 @@ class ShardStateMachine:
                 self.rows.expired.add(self.spaces.row_key(key))
 
     def _resolve(self, payload: bytes, changes: WriteBatch) -> None:
-        """End transactions. A frozen shard ignores the entry, because its state must not change while it is copied."""
+        """Apply a RESOLVE entry: commit or drop prepared writes, abort transactions, and release commit records.
+
+        A frozen shard ignores the entry, because its state must not change while it is copied.
+        """
         if self.merging.state.frozen is not None:
             return
         entry = decode_resolve(payload)
@@ -515,7 +531,10 @@ class ShardStateMachine:
         return result
 
     def _write(self, operation: SingleWrite, read: ReadRow) -> WriteOutcome:
-        """Give the write the next version. The caller makes the change."""
+        """Take the next version for a write, and return its result and the row change that the caller must make.
+
+        RaiseVersion only raises the counter.
+        """
         if isinstance(operation, RaiseVersion):
             self.counter = max(self.counter, operation.version)
             return self.counter, None

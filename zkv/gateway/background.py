@@ -22,9 +22,10 @@ def until_multiple_s(period_s: float) -> float:
 
 
 def keep_running(protocol: str, work: Callable[[], Awaitable[None]]) -> "asyncio.Task[None]":
-    """Run `work` in a task.
+    """Start a task that runs `work` until it returns, and return that task.
 
-    After an unexpected error, log it and start `work` again, so that no bug ends it unnoticed.
+    After an exception, the task logs it under `protocol` and starts `work` again a second later, so that no bug ends
+    the work unnoticed.
     """
 
     async def run() -> None:

@@ -18,7 +18,7 @@ _TEXT_CHARACTERS_MAX: Final = 400
 
 
 class UnexpectedError(ZkvError):
-    """A command has met a bug of the gateway."""
+    """The error that a client gets when its command has failed because of a bug in the gateway."""
 
     advice = "check the effect of a write before you repeat it, and report the line of the log"
 
@@ -62,7 +62,7 @@ class RateLimit(logging.Filter):
         self._kinds: dict[str, tuple[float, int]] = {}  # the time of the next line, and the number of dropped ones
 
     def filter(self, record: logging.LogRecord) -> bool:
-        """Whether the line is written."""
+        """Return whether to write the line. Otherwise count it as dropped, for the next line of its kind."""
         kind = getattr(record, "kind", None)
         if kind is None:
             return True

@@ -12,7 +12,10 @@ _ADVICE: Final = "give HOST:PORT, or HOST:FIRST-LAST for several ports"
 
 
 def parse_listeners(texts: Iterable[str]) -> list[Listener]:
-    """Return the address of each port of HOST:PORT and HOST:FIRST-LAST. Raises StartError."""
+    """Expand texts of the form HOST:PORT or HOST:FIRST-LAST into one address for each port.
+
+    Duplicates are left out. An invalid text raises StartError.
+    """
     found: dict[Listener, None] = {}
     for text in texts:
         host, _, ports = text.rpartition(":")

@@ -63,7 +63,10 @@ class Presence:
         return machine.monotonic_s() - self._renewed_s < self._renewal.ttl_s
 
     async def announce(self) -> None:
-        """Write the rows. Raises ZkvError."""
+        """Write all rows with their current values and a new TTL. Raises ZkvError.
+
+        If the table is SETTINGS_TABLE and does not exist, this creates it first.
+        """
         try:
             await self._put()
         except NoSuchTable:
@@ -73,7 +76,10 @@ class Presence:
             await self._put()
 
     async def keep(self, name: str, then: Callable[[], Awaitable[None]] | None = None) -> None:
-        """Renew the rows until the task is cancelled, and call `then` after each renewal. `name` is for the log."""
+        """Renew the rows until the task is cancelled, and await `then` after each successful renewal.
+
+        An error does not end the loop. It is stored in `failure`, and logged under `name` once for each outage.
+        """
         while True:
             await asyncio.sleep(until_multiple_s(self._renewal.every_s))
             try:
@@ -88,7 +94,7 @@ class Presence:
                 self.failure = error
 
     async def leave(self) -> None:
-        """Delete the rows. Call this after the task that runs `keep` has ended."""
+        """Delete the rows, and ignore errors, since they also expire. Call this after `keep` has ended."""
         with suppress(ZkvError):  # they expire by themselves
             for key in self._rows():
                 await self._client.delete(key, table=self._table, timeout_s=LEAVE_S)

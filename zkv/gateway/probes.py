@@ -44,7 +44,7 @@ class GatewayProbes:
         return self._ask(self._unready_reason(), timeout_s)
 
     def metrics(self, timeout_s: float) -> bytes | None:
-        """The metrics, or None while the cluster does not answer."""
+        """Return the text of `/metrics`, or None before `begin`, after an error, or after `timeout_s`."""
         return self._ask(self._overview.metrics_text(), timeout_s) if self._overview is not None else None
 
     async def _unready_reason(self) -> str:

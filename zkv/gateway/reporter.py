@@ -71,7 +71,7 @@ class Reporter:
         self._task: asyncio.Task[None] | None = None
 
     def report(self) -> GatewayReport:
-        """The present state of this gateway."""
+        """Build a report of this gateway's current state, such as uptime and memory, without writing it."""
         certificate, audit = self._access.options.certificate, self._access.options.audit
         return GatewayReport(
             self._name,
@@ -89,16 +89,19 @@ class Reporter:
 
     @property
     def failure(self) -> ZkvError | None:
-        """Why the last report was not written."""
+        """The error with which the last renewal of the report failed, or None if it succeeded."""
         return self._presence.failure
 
     def start(self) -> None:
-        """Report until `stop`."""
+        """Register this reporter in REPORTERS, and start the task that writes the report until `stop`."""
         REPORTERS[self._client] = self
         self._task = keep_running("status", self._run)
 
     async def stop(self) -> None:
-        """Report an orderly stop. The row stays, so that the next start under this name replaces no other gateway."""
+        """End the periodic reports, and write a last one that marks the gateway as stopped.
+
+        The row stays, so that the next start under this name replaces no other gateway. A failure is only logged.
+        """
         if self._task is None:
             return
         del REPORTERS[self._client]

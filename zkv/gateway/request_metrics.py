@@ -17,11 +17,14 @@ class RequestMetrics:
         self.counts: Counter[tuple[str, str]] = Counter()  # by command and outcome
 
     def add(self, command: str, outcome: str, seconds: float, count: int = 1) -> None:
-        """Count answered requests. `command` and `outcome` must have few different values."""
+        """Count `count` answered requests by command and outcome, each with a latency of `seconds`.
+
+        `command` and `outcome` must have few different values.
+        """
         self.counts[command, outcome] += count
         self.latencies.add(seconds, count)
 
 
 def request_metrics(protocol: str) -> RequestMetrics:
-    """The metrics of a protocol, for its service."""
+    """Return this process's metrics of a protocol, and create them at the first call."""
     return METRICS.setdefault(protocol, RequestMetrics())

@@ -157,7 +157,10 @@ async def _connect(
 
 
 async def _answered(ask: Callable[[], Awaitable[T]]) -> T:
-    """Ask until the cluster answers."""
+    """Return the result of `ask`, which is repeated without limit while the cluster is unavailable.
+
+    Raises StartError if the cluster refuses the gateway's keys.
+    """
     is_known = False
     while True:
         try:
@@ -197,7 +200,11 @@ def warn_in_use(name: str, addresses: Sequence[Listener]) -> None:
 async def listen(
     service: Service, address: Listener, accept: Callable[[NewProtocol], asyncio.Protocol], *, only_free: bool
 ) -> asyncio.Server | None:
-    """Returns None if the address is in use and `only_free` is set. Raises StartError."""
+    """Open a server for the service at this address, and return it. `accept` wraps each new connection.
+
+    An address in use raises StartError, or gives None with `only_free`. A service that is a `ClosesServers` also gets
+    the server.
+    """
     server = await _new_server(service, address, accept, only_free=only_free)
     if server is not None and isinstance(service, ClosesServers):
         service.adopt_server(address, server)

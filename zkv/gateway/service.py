@@ -40,7 +40,7 @@ class Service(Protocol):
         """Return the protocol object of a new connection to this address."""
 
     async def stop(self) -> None:
-        """End the service, after its addresses are closed."""
+        """Finish or close the service's connections, and end its tasks. Its addresses are already closed."""
 
 
 @runtime_checkable
@@ -66,5 +66,5 @@ def load_service(name: str) -> Callable[..., Service]:
 
 
 def module_of(name: str) -> str:
-    """The module with the class of one protocol."""
+    """Return the dotted name of the module with the service class of this protocol, without importing it."""
     return _CLASSES[name].rpartition(".")[0]

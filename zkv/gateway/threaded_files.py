@@ -83,7 +83,7 @@ class ThreadedFile:
         self._is_closed = False
 
     def seek(self, offset: int, /) -> int:
-        """Set the position."""
+        """Set the position of the next read or write, without touching the disk."""
         self._position = offset
         return offset
 
@@ -99,7 +99,7 @@ class ThreadedFile:
         return len(content)
 
     def read(self, size: int, /) -> bytes:
-        """Read bytes that were written."""
+        """Read `size` bytes from the current position. Buffered writes first go to the disk."""
         position = self._position
         if self._unstored:
             self._store(b"")

@@ -84,7 +84,11 @@ class Access:
             raise type(self.failure)(self.logins.refusal, advice=self.failure.advice)
 
     def permits(self, login: Login | None, right: Right, table: str) -> bool:
-        """Whether a client may do something with a table, or with the cluster (CLUSTER)."""
+        """Whether the login has the right on the table, or on the whole cluster if `table` is CLUSTER.
+
+        Without users, every client has all rights. With users, a client without a login has them only with
+        `--anonymous`.
+        """
         if not self.has_users or login is None:
             return self.is_admitted(login)
         return login.is_valid(self.rules) and self.rules.permits(login.user, right, table)
@@ -123,7 +127,7 @@ class Access:
         self._following.add_done_callback(self._followed)
 
     def stop(self) -> None:
-        """Stop reading the rules."""
+        """Stop reading the rules. From then on, a gateway that was following them refuses every client."""
         if self._following is not None:
             self._following.cancel()
 
@@ -157,7 +161,7 @@ class Access:
         self._decide_by(AccessRules(AccessPolicy(had_users=True)))
 
     def _fail(self, failure: ZkvError) -> None:
-        """Serve no client. The same cause is logged once."""
+        """Refuse all clients because of `failure`, until `use` accepts rules again. Log each new cause once."""
         if self.failure is None or self.failure.what != failure.what:
             log.error("the gateway serves no client: %s; %s", failure.what, failure.advice)
             self._close(failure)

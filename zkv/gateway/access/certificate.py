@@ -34,11 +34,11 @@ class Certificate:
             ) from error
 
     def context(self) -> ssl.SSLContext:
-        """The TLS context for a new connection."""
+        """Return the TLS context of the last certificate that loaded successfully, for a new connection."""
         return self._context
 
     def expiry_s(self) -> int | None:
-        """When the chain that a new connection would get expires, in seconds since 1970."""
+        """Return the earliest expiry in the loaded chain, in seconds since 1970, or None if it is unreadable."""
         return self._expiry_s
 
     def refresh(self) -> None:
@@ -47,7 +47,10 @@ class Certificate:
             log.info("using the new certificate %s", self._chain_file)
 
     def reload(self) -> bool:
-        """Read the files, and return whether they can be used. If not, log a warning and keep the old certificate."""
+        """Load the files for all new connections, and return whether that has succeeded.
+
+        If not, log a warning and keep the old certificate.
+        """
         self._stamp = self._look()
         try:
             self._context = self._load()

@@ -31,7 +31,7 @@ def _sequences(der: bytes) -> list[bytes]:
 
 
 def _elements(der: bytes) -> Iterator[tuple[int, bytes]]:
-    """The tag and the content of each element."""
+    """Yield the tag and the content of each top-level element in DER-encoded bytes."""
     while der:
         start, size = 2, der[1]
         if size & 0x80:  # the number of bytes of the size

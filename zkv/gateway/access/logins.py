@@ -52,7 +52,7 @@ class LoginPostponed(LoginRefused):
 
 
 class TooManyFailures(LoginPostponed):
-    """The user has failed too often at this address."""
+    """A login was refused unchecked, because too many logins of this user from this address have failed."""
 
     def __init__(self, wait_s: float) -> None:
         super().__init__(f"too many failed logins from this address: try again in {wait_s:.0f} s", wait_s)
@@ -99,7 +99,10 @@ class Logins:
         self._checks: dict[_Attempt, _Check] = {}  # in progress
 
     async def check(self, user: str, password: str, rules: AccessRules, host: str) -> Login:
-        """Check a password and return the login. A wrong password raises LoginRefused after a delay of FAILED_S."""
+        """Check a password and return the login. A wrong password raises LoginRefused after FAILED_S.
+
+        After too many failures, or while no login is possible, this raises LoginPostponed without a check.
+        """
         await self._require_below_limit(host, user)
         if len(f"{user}{password}".encode(errors="replace")) > limits.LOGIN_BYTES_MAX:
             self.count_failure(user, host)

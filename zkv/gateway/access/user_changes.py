@@ -18,7 +18,7 @@ _LOOKS: Final = 20  # how often `await_changed_rules` checks whether the gateway
 
 
 async def new_verifier(password: str) -> Verifier:
-    """The verifier of a password, computed while other clients are served."""
+    """Hash a password with a new random salt into the verifier to store. The hashing runs in a thread."""
     return await asyncio.to_thread(make_verifier, password, machine.token_bytes(SALT_BYTES))
 
 
@@ -34,7 +34,10 @@ async def changing_roles(client: AsyncClient) -> AsyncIterator[None]:
 
 
 async def await_changed_rules(client: AsyncClient, access: Access) -> None:
-    """Return when this gateway decides by the changed rules, so that a new user can log in at once."""
+    """Wait until this gateway has read the cluster's latest rules, so that a new user can log in at once.
+
+    It gives up silently after five times READ_S, or if the cluster does not answer.
+    """
     with suppress(ZkvError):  # the change has taken effect
         version = (await client.access_rules()).version
         for _ in range(_LOOKS):

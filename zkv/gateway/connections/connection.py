@@ -98,11 +98,11 @@ class Connection(asyncio.Protocol, ABC):
 
     @abstractmethod
     def _parse(self, data: bytes) -> None:
-        """Read the next bytes, at most CHUNK_BYTES."""
+        """Parse the next chunk of input, of at most CHUNK_BYTES, into commands or a part of one."""
 
     @abstractmethod
     def _proceed(self) -> None:
-        """Begin the commands that can begin."""
+        """Start the parsed commands that may run now. `advance` calls this after it has parsed input."""
 
     @abstractmethod
     def _command_bytes(self) -> int:
@@ -148,7 +148,7 @@ class Connection(asyncio.Protocol, ABC):
     # Called by the event loop ---------------------------------------------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Count the connection, or refuse it."""
+        """Add the new connection to its ConnectionSet and set it up, or refuse it if the set is full."""
         self._transport = cast(asyncio.Transport, transport)  # those of uvloop have other classes
         self._loop = asyncio.get_running_loop()
         self.host, self.port, *_ = transport.get_extra_info("peername") or ("", 0)
@@ -163,7 +163,10 @@ class Connection(asyncio.Protocol, ABC):
             self._refuse_connection()
 
     def data_received(self, data: bytes) -> None:
-        """Keep the bytes, and parse as many as the protocol wants."""
+        """Queue the received bytes, and parse and start as many commands as the protocol has room for.
+
+        After `stop_input`, the bytes are dropped.
+        """
         if not self._has_input:
             self._still_sends = True
             return
@@ -177,7 +180,10 @@ class Connection(asyncio.Protocol, ABC):
         self.advance()
 
     def eof_received(self) -> bool:
-        """The client has closed its side. The commands that have arrived are still executed and answered."""
+        """Note that the client has closed its side, and return whether the transport stays open for replies.
+
+        The commands that have arrived are still executed, and without TLS also answered.
+        """
         self._has_input = self._lingers = False
         if self._is_member:
             self._input_ended()
@@ -187,7 +193,7 @@ class Connection(asyncio.Protocol, ABC):
         return not self._has_tls  # TLS has no half-open state
 
     def connection_lost(self, error: Exception | None) -> None:
-        """End the connection after the commands that have arrived."""
+        """Drop the unsent replies, because the transport has ended. Commands that have arrived still run."""
         self._is_lost = self._is_closed = True
         self._has_input = False
         if self._is_member:
@@ -242,7 +248,7 @@ class Connection(asyncio.Protocol, ABC):
         self.advance()
 
     def evict(self, reason: str) -> None:
-        """Close the connection to free its memory."""
+        """Log a warning with the reason, and close the connection to free its memory."""
         protocol = self._connections.protocol
         what = f"{protocol}: closed the connection of {self.host}:{self.port} with {self.held_bytes} bytes: {reason}"
         client_log.warn(f"{protocol} memory", what)
@@ -252,7 +258,11 @@ class Connection(asyncio.Protocol, ABC):
     # Input ----------------------------------------------------------------------------------------------------------
 
     def advance(self, data: bytes = b"") -> None:
-        """Parse input and begin commands as far as possible. Then count the memory, and read on, pause or end."""
+        """Parse `data` and the queued input, and begin commands as far as there is room.
+
+        Then update the memory count, pause or resume reading, and close the connection if its input has ended and no
+        command is left. A nested call does nothing.
+        """
         if self._is_advancing:
             return
         self._is_advancing = True
@@ -273,7 +283,7 @@ class Connection(asyncio.Protocol, ABC):
             self._close_idle()
 
     def answered_all(self) -> None:
-        """Do what `advance` does after the last command has ended, but skip the work if there is nothing to do."""
+        """Call `advance` after the last command, unless there is no input, memory or closing to handle."""
         if self._unread or self.held_bytes or not self._has_input:
             self.advance()
 
@@ -349,7 +359,10 @@ class Connection(asyncio.Protocol, ABC):
         return not self._is_closed and not self._transport.is_closing()
 
     def write(self, data: bytes) -> None:
-        """Send bytes. What the client does not read counts against the budget."""
+        """Send bytes to the client, or queue them if it reads too slowly. A closed connection drops them.
+
+        Queued bytes count against the memory limits.
+        """
         self.written_bytes += len(data)
         if self._is_closed or self._transport.is_closing():
             return
@@ -363,18 +376,21 @@ class Connection(asyncio.Protocol, ABC):
 
     @property
     def unsent_bytes(self) -> int:
-        """The size of the replies that the client has not read."""
+        """The reply bytes that wait in this process because the client reads too slowly."""
         return self._unsent.size + self._buffered_bytes
 
     def received_bytes(self) -> int:
-        """How many of the `written_bytes` the client's host has received at least. 0: the connection is closed."""
+        """Return how many of the `written_bytes` have left the buffers and the socket's send queue.
+
+        The result is 0 for a closed connection.
+        """
         if not self.is_open():
             return 0
         buffered = self._unsent.size + self._transport.get_write_buffer_size()
         return self.written_bytes - buffered - (queued_bytes(self._transport) or 0)
 
     async def writable(self) -> None:
-        """Wait until the client has read its replies, or is gone."""
+        """Wait until the backlog of replies has drained so that `can_write` is true, or the client is gone."""
         while not self.can_write:
             self._writable = self._writable or asyncio.Event()
             await self._writable.wait()
@@ -444,7 +460,7 @@ class Connection(asyncio.Protocol, ABC):
     # The end --------------------------------------------------------------------------------------------------------
 
     def close(self) -> None:
-        """Close the connection after the replies that were written."""
+        """Ignore further input and writes, and close the connection once the written replies are sent."""
         self.stop_input(lingers=False)
         if not self._is_closed:
             self._is_closed = True

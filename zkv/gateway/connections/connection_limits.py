@@ -32,7 +32,7 @@ class Connections:
         self._charge = Charge()  # counts the bytes above CONNECTIONS_SHARE_BYTES
 
     def of(self, protocol: str) -> "ConnectionSet":
-        """The connections of one protocol."""
+        """Return the set of connections of one protocol, and create it at the first call."""
         if protocol not in self._sets:
             self._sets[protocol] = ConnectionSet(protocol, self)
         return self._sets[protocol]
@@ -44,7 +44,11 @@ class Connections:
             self._charge.set(max(self.held_bytes - limits.CONNECTIONS_SHARE_BYTES, 0))
 
     def make_room(self, grown: "Connection") -> None:
-        """If the budget is exceeded, close connections: first those without a login, then the largest."""
+        """Close connections if the shared budget is exceeded now that `grown` holds more memory.
+
+        Those without a login go first, and then the largest, until a tenth of the budget is free. Connections with at
+        most SMALL_BYTES neither cause this nor are closed.
+        """
         if self._is_evicting or grown.held_bytes <= SMALL_BYTES:
             return
         left = max(self._charge.size + self._charge.process.left(), 0)
@@ -82,7 +86,7 @@ class ConnectionSet:
 
     @property
     def has_room_for_handshake(self) -> bool:
-        """Whether a further connection can begin TLS."""
+        """Whether the connections and the running TLS handshakes together are fewer than CONNECTIONS_MAX."""
         return len(self.members) + self.handshakes < limits.CONNECTIONS_MAX
 
     def add(self, connection: "Connection") -> bool:
@@ -99,7 +103,7 @@ class ConnectionSet:
         return True
 
     def remove(self, connection: "Connection") -> None:
-        """Remove a connection that has ended, together with all its commands."""
+        """Forget a connection after it and all its commands have ended, and update the metrics."""
         self.members.pop(connection, None)
         self.metrics.connections = len(self.members)
 
@@ -127,6 +131,6 @@ class ConnectionSet:
             connection.abort()
 
     async def stop(self) -> None:
-        """Drain the connections, and close those that remain."""
+        """Give running commands up to STOP_S_MAX to finish, and then abort the connections that remain."""
         await self.drain(limits.STOP_S_MAX)
         self.abort()

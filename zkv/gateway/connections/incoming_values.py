@@ -31,16 +31,16 @@ class Incoming:
 
     @property
     def unread_bytes(self) -> int:
-        """The memory of the bytes that wait."""
+        """The number of buffered bytes that the command has not taken yet."""
         return len(self._unread)
 
     @property
     def wants_input(self) -> bool:
-        """Whether the reader waits for the client."""
+        """Whether the command has begun to read and needs more bytes, so that the connection should `add` some."""
         return self.is_read and not self._ready.is_set()
 
     def add(self, data: bytes) -> None:
-        """Append bytes that have arrived from the client."""
+        """Buffer bytes from the client, and wake the reading command once a whole part has accumulated."""
         self._unread += data
         if len(self._unread) >= _PART_BYTES:
             self._ready.set()
@@ -97,5 +97,5 @@ async def upload_parts(
 
 
 def discard_later(ask: AsyncAsk, upload: Upload, timeout_s: float | None = None) -> None:
-    """Let the shard delete the pieces. The caller does not wait, since the cluster may not answer."""
+    """Delete the pieces of an abandoned upload in the background, since the cluster may not answer."""
     start(run_async(ask, upload.discard(), timeout_s))

@@ -26,7 +26,10 @@ class Unsent:
             queue.append(bytearray(data))
 
     def take(self) -> bytes:
-        """Remove the next part. It is a copy, so that a transport does not keep the whole reply in memory."""
+        """Remove and return the next part, of at most PART_BYTES. The queue must not be empty.
+
+        The part is a copy, so that a transport does not keep the whole reply in memory.
+        """
         first, start = self._queue[0], self._taken
         self._taken += PART_BYTES
         if self._taken >= len(first):

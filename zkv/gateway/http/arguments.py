@@ -21,7 +21,10 @@ def raw(text: str | None) -> bytes | None:
 
 
 def duration_s(text: str | None, what: str) -> float | None:
-    """A time such as 500ms, 30s, 5m, 12h, 7d, or a number of seconds. Raises InvalidRequest."""
+    """Parse a duration such as 500ms, 30s, 5m, 12h, 7d or a bare number into seconds. None stays None.
+
+    Other text raises InvalidRequest, which names the parameter `what`.
+    """
     if text is None:
         return None
     found = _DURATION.fullmatch(text)
@@ -31,7 +34,7 @@ def duration_s(text: str | None, what: str) -> float | None:
 
 
 def number(text: str | None, what: str) -> int | None:
-    """A whole number. Raises InvalidRequest."""
+    """Parse the parameter `what` as a whole number from 0 on. None stays None. Raises InvalidRequest."""
     if text is None:
         return None
     if not re.fullmatch(r"\d{1,18}", text, re.ASCII):
@@ -47,7 +50,7 @@ def is_set(text: str | None, what: str) -> bool:
 
 
 def preferred_wait_s(request: Request) -> float:
-    """The time of `Prefer: wait=30`; 0 without it."""
+    """Return the seconds in the header `Prefer: wait=N`, at most PREFERRED_WAIT_S_MAX, or 0 without it."""
     found = _WAIT.search(request.header(b"prefer"))
     return min(float(found[1]), limits.PREFERRED_WAIT_S_MAX) if found is not None else 0.0
 
@@ -58,12 +61,12 @@ def accepts(request: Request, content_type: str) -> bool:
 
 
 def decoder(kind: type[T]) -> msgspec.json.Decoder[T]:
-    """A decoder for `from_json`."""
+    """Return a reusable JSON decoder that checks a body against the type `kind`, for `from_json`."""
     return msgspec.json.Decoder(kind)
 
 
 def from_json(body: bytes, decoder: msgspec.json.Decoder[T]) -> T:
-    """The body of the request. Raises InvalidRequest."""
+    """Decode a JSON body into the decoder's type. Raises InvalidRequest if it is malformed or does not fit."""
     try:
         return decoder.decode(body)
     except (msgspec.DecodeError, ValueError, RecursionError) as error:  # ValueError: not UTF-8

@@ -23,7 +23,7 @@ from zkv.limits import BATCH_OPERATIONS_MAX
 
 
 class BatchBody(msgspec.Struct, forbid_unknown_fields=True):
-    """The body of a batch."""
+    """The JSON body of a batch request: a list of independent get, put, delete and increment operations."""
 
     operations: list[rows.Operation]
 
@@ -86,7 +86,7 @@ class _Batch:
 
 
 async def transaction(call: Call) -> Response:
-    """Execute operations that all take effect, or none."""
+    """Answer a transaction request: atomically run `then` if all its conditions hold, and else `else`."""
     request, charge = call.request, Charge()
     try:
         text = request.body if request.incoming is None else await large_bodies.received(request.incoming, charge)

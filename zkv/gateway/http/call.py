@@ -82,23 +82,32 @@ class Call:
         return self._shared.access.has_users
 
     def may(self, right: Right, table: str) -> bool:
-        """Whether the caller has the right."""
+        """Whether the request's user has the right on the table. This neither opens the table nor raises."""
         return self._shared.access.permits(self.login, right, table)
 
     def open(self, table: str) -> AsyncClient:
-        """A client for one table, with the right of the route. Raises AccessDeniedError."""
+        """Check that the user has the route's right on the table, and return a client that may use the table.
+
+        Raises AccessDeniedError.
+        """
         assert isinstance(self.route.right, Right), "the route has no right on tables"
         return self.open_all([(self.route.right, table)])
 
     def open_all(self, uses: Sequence[Use]) -> AsyncClient:
-        """A client for several tables, each with a right up to that of the route. Raises AccessDeniedError."""
+        """Check the user's right for each pair of a right and a table, and return a client that may use them.
+
+        No right may exceed that of the route. Raises AccessDeniedError.
+        """
         for right, table in uses:
             assert right in _INCLUDED[self.route.right], "the route has declared a lower right"
             self._open(right, table)
         return self._caller_client()
 
     def open_cluster(self) -> AsyncClient:
-        """A client for the shard map and the status; with MANAGE_CLUSTER, also for nodes and replicas."""
+        """Return a client for the shard map and the status, without opening a table.
+
+        On a route with MANAGE_CLUSTER, it can also manage nodes and replicas.
+        """
         assert isinstance(self.route.right, Needs), "the route needs a right on a table"
         return self._caller_client()
 

@@ -36,7 +36,10 @@ def uses_in(read: Iterable[str], written: Iterable[str]) -> list[Use]:
 
 
 def uses_of(request: Request[object]) -> Sequence[Use]:
-    """The rights that a request to the cluster needs. An unknown kind of request needs the highest one."""
+    """Return the pairs of a right and a table that a request to the cluster needs.
+
+    An unknown kind of request needs ADMIN on the whole cluster.
+    """
     match request:
         case KeyRequest():
             return [(Right.WRITE if request.kind == WRITE else Right.READ, request.table)]
@@ -77,7 +80,10 @@ class CallerClient(AsyncClient):
         self._largest = -1  # the size of the largest value so far; -1 until a result has arrived
 
     def ask(self, request: Request[T], *, timeout_s: Duration | None = None) -> "asyncio.Future[T]":
-        """Submit a request. A refusal is the outcome of the future, like any other error."""
+        """Check the user's rights, send the request, and return its future. A refusal fails that future.
+
+        A read is queued while too many other reads are in flight.
+        """
         uses, timeout_s = uses_of(request), optional_seconds(timeout_s, "timeout_s")
         request.keeps_headers = True
         if isinstance(request, ChangesRequest):
@@ -106,7 +112,7 @@ class CallerClient(AsyncClient):
             self._sent.popitem()[0].cancel()
 
     async def close(self) -> None:
-        """The connections stay open: other callers use them."""
+        """Cancel this client's reads. The connections of the gateway's shared client stay open."""
         self.cancel_reads()
 
     def _has_room(self) -> bool:
@@ -138,7 +144,10 @@ class CallerClient(AsyncClient):
                 self._send(request, max(deadline_s - self._loop.time(), _LEAST_S), waiting)
 
     def _refusal(self, outcome: object) -> ZkvError | None:
-        """Why the caller does not get the result of a read."""
+        """Count a read's value in the budget, and return the error that must replace the result, or None.
+
+        There is an error if the user has lost a right meanwhile, or if the budget is exceeded.
+        """
         try:
             self._check(())
         except ZkvError as error:

@@ -20,7 +20,10 @@ _encode = msgspec.json.Encoder().encode
 
 
 async def watch(call: Call, table: bytes) -> Response:
-    """Send each change once it is committed. A browser resumes after the last one that it has received."""
+    """Answer with an endless stream of the table's changes, as server-sent events or lines of JSON.
+
+    The stream resumes after the cursor in the header Last-Event-ID or in the parameter `after`.
+    """
     request, query, name = call.request, call.query, table_name(table)
     after = request.header(b"last-event-id") or query.get("after")
     feed = call.open(name).watch(a.raw(query.get("prefix")), table=name, after=after, timeout_s=_QUIET_S)

@@ -25,7 +25,7 @@ class Conditions(NamedTuple):
     none_match: Versions = None
 
     def matches(self, version: int) -> bool:
-        """Whether If-Match holds."""
+        """Whether If-Match is absent or accepts this version. `*` accepts any existing entry."""
         return self.match is None or _is_among(version, self.match)
 
     def is_known(self, version: int) -> bool:
@@ -50,7 +50,7 @@ UNCONDITIONAL: Final = Conditions()
 
 
 def conditions_of(request: Request) -> Conditions:
-    """The conditions of a request for an entry. Raises InvalidRequest."""
+    """Parse If-Match and If-None-Match, or return UNCONDITIONAL without both. Raises InvalidRequest."""
     if TAG_HEADERS.isdisjoint(request.headers):
         return UNCONDITIONAL
     return Conditions(_versions(request, b"if-match"), _versions(request, b"if-none-match"))

@@ -96,7 +96,7 @@ class HttpConnection(Connection):
 
     @property
     def is_busy(self) -> bool:
-        """Whether a request lacks its response."""
+        """Whether a received request is still waiting, running, or sending its response."""
         return bool(self._replies or self._reader.requests)
 
     def _bytes_max(self) -> int:
@@ -110,7 +110,7 @@ class HttpConnection(Connection):
     # The end of the connection --------------------------------------------------------------------------------------
 
     def connection_lost(self, error: Exception | None) -> None:
-        """The connection has ended. Requests in progress are cancelled; they may still take effect."""
+        """Cancel the requests in progress, because the connection has ended. Their writes may still take effect."""
         self.stop_input()
         self._drop_commands()
         super().connection_lost(error)
@@ -227,7 +227,7 @@ class HttpConnection(Connection):
             self._add_reply(_CONTINUE)
 
     def _refuse(self, refused: Refused) -> None:
-        """Answer a request that cannot be read, and close."""
+        """Send the error response for `refused` after the earlier responses, ignore further input, and close."""
         self._refused = None
         self.stop_input()
         self._reader.clear()
@@ -380,7 +380,7 @@ class HttpConnection(Connection):
             self.write(b"0\r\n\r\n")
 
     def _streamed(self, task: "asyncio.Task[None]") -> None:
-        """A stream has ended. Continue with the responses after it. After an error, the body stays incomplete."""
+        """Continue with the next responses after a streamed body, or abort the connection if the stream failed."""
         error = None if task.cancelled() else task.exception()
         if error is not None and not isinstance(error, ZkvError):
             self.unexpected(error)
@@ -404,7 +404,7 @@ def _waits(request: Request) -> bool:
 
 
 def _path_without_key(request: Request) -> str:
-    """The start of the path, as far as it names a route and a table."""
+    """Return the start of the request's path, up to the route and table, so that the log shows no key."""
     parts = request.path.decode("latin-1").split("/", 5)
     kept = 5 if parts[1:3] == ["v1", "tables"] else 3 if parts[1] == "v1" else 2
     return "/".join(parts[:kept])

@@ -47,7 +47,10 @@ class Credentials:
         return None
 
     async def check(self, request: Request) -> Login:
-        """Check the password of a request for which `known` has returned None. Raises ZkvError."""
+        """Check the Basic password of a request for which `known` gave None, and remember and return the login.
+
+        Raises LoginRequired for a wrong password, and Overloaded if the check is postponed.
+        """
         header, host = request.headers[b"authorization"], request.host
         user, password = _user_and_password(header)
         try:

@@ -42,7 +42,7 @@ _BINARY: Final = "application/octet-stream"
 
 
 class IncrementBody(msgspec.Struct, forbid_unknown_fields=True):
-    """The body of an increment."""
+    """The JSON body of an increment request. `by` is the amount to add."""
 
     by: int = 1
 
@@ -51,7 +51,10 @@ _increment_body = a.decoder(IncrementBody)
 
 
 def get(call: Call, table: bytes, key: bytes) -> Answer:
-    """Read the value."""
+    """Answer a GET of one key with its value, as raw bytes or as JSON, or with 404 if there is none.
+
+    It honours If-Match and If-None-Match. With `Prefer: wait`, it can first wait for a change.
+    """
     request, name = call.request, table_name(table)
     read = ops.get_entry(key, table=name, r=call.query.get("r", "linearizable"))
     conditions, show = UNCONDITIONAL, cast(Show, _raw)
@@ -124,7 +127,10 @@ async def _get_later(call: Call, table: str, key: bytes, conditions: Conditions,
 
 
 def put(call: Call, table: bytes, key: bytes) -> Answer:
-    """Store the body as the value."""
+    """Store the request's body under the key, and answer with the new version.
+
+    It honours If-Match, If-None-Match and the parameters `ttl` and `w`. A large body is uploaded while it arrives.
+    """
     request, query, name = call.request, call.query, table_name(table)
     ttl_s, w, conditions = a.duration_s(query.get("ttl"), "ttl"), query.get("w", "majority"), conditions_of(request)
     if request.incoming is not None:
@@ -165,7 +171,7 @@ async def _put_large(call: Call, table: str, key: bytes, incoming: Incoming, con
 
 
 def delete(call: Call, table: bytes, key: bytes) -> Answer:
-    """Remove the entry."""
+    """Delete the key if If-Match and If-None-Match allow it. The response is 204, or 404 if there was no entry."""
     name, conditions = table_name(table), conditions_of(call.request)
     if conditions in (UNCONDITIONAL, Conditions(ANY)) or conditions.only_version:
         return call.submit(ops.delete(key, table=name, if_version=conditions.only_version), _deleted)
@@ -202,7 +208,10 @@ async def _write_if_met(
 
 
 async def increment(call: Call, table: bytes, key: bytes) -> Response:
-    """Add to the decimal integer under the key."""
+    """Add the body's `by`, or 1, to the decimal integer under the key, and answer with the new value.
+
+    The response is 409 if the value is no integer. Conditional headers and an Idempotency-Key are honoured.
+    """
     request, name = call.request, table_name(table)
     client = call.open(name)
     by = a.from_json(request.body or b"{}", _increment_body).by
@@ -238,7 +247,7 @@ async def _version(client: AsyncClient, table: str, key: bytes) -> int:
 
 
 def missing() -> Response:
-    """The response where there is no entry."""
+    """Return the 404 response for a key that has no entry."""
     return simple_problem(404, "there is no row under this key")
 
 

@@ -13,13 +13,13 @@ from zkv.gateway.http.request_reader import Refused
 
 
 class KeyReused(InvalidRequest):
-    """Another request had this Idempotency-Key."""
+    """An earlier request with the same Idempotency-Key had another URL, condition or body."""
 
     advice = "use a new key for each request"
 
 
 class UnsupportedCoding(InvalidRequest):
-    """The body is compressed or encoded."""
+    """The request's body has a Content-Encoding, such as gzip, which the gateway does not decode."""
 
     advice = "send the body as it is; to store compressed bytes, leave the header out"
 
@@ -82,13 +82,13 @@ def members(error: ZkvError, status: int) -> dict[str, object]:
 
 
 def problem(error: ZkvError, status: int | None = None) -> Response:
-    """The response for an error."""
+    """Return the `application/problem+json` response for an error. `status` overrides its usual status."""
     status = status_of(error) if status is None else status
     return Response(status, to_json(members(error, status)), _TYPE, headers_of(error, status))
 
 
 def headers_of(error: ZkvError, status: int) -> dict[str, str]:
-    """The headers that say when or how to send the request again."""
+    """Return the Retry-After, WWW-Authenticate or Accept-Encoding header that goes with an error, if any."""
     if isinstance(error, LoginRequired):
         return dict(LOGIN_HEADERS)
     if isinstance(error, UnsupportedCoding):
@@ -98,12 +98,15 @@ def headers_of(error: ZkvError, status: int) -> dict[str, str]:
 
 
 def refusal(refused: Refused) -> Response:
-    """The response for a request that cannot be read."""
+    """Return the problem response for input that was refused before it reached a handler."""
     return simple_problem(refused.status, refused.what)
 
 
 def simple_problem(status: int, what: str, **headers: str) -> Response:
-    """The response for a request that did not reach the cluster. An underscore in a header's name is a hyphen."""
+    """Return a problem response with this status, the text `what`, and the effect "none".
+
+    Keyword arguments become headers, with hyphens in place of underscores.
+    """
     body = {"title": HTTPStatus(status).phrase, "status": int(status), "detail": _text(what), "effect": "none"}
     return Response(status, to_json(body), _TYPE, {name.replace("_", "-"): text for name, text in headers.items()})
 

@@ -38,7 +38,10 @@ _LISTS: Final[Mapping[str, msgspec.json.Decoder[Any]]] = {
 
 
 async def received(incoming: Incoming, charge: Charge) -> bytearray:
-    """The whole body. Raises TooLarge and Overloaded."""
+    """Collect a streamed body, count its memory in `charge`, and return it.
+
+    Raises TooLarge above TRANSACTION_BODY_BYTES_MAX, and Overloaded if the process has too little memory.
+    """
     text = bytearray()
     async for part in incoming.parts():
         if len(text) + len(part) > limits.TRANSACTION_BODY_BYTES_MAX:
@@ -68,7 +71,7 @@ async def decoded(text: bytes | bytearray, charge: Charge) -> TransactionBody:
 
 
 class _Reader:
-    """A position in a JSON text. The methods raise InvalidRequest."""
+    """Parses the JSON body of a transaction piece by piece, with pauses. Invalid text raises InvalidRequest."""
 
     def __init__(self, text: bytes | bytearray, charge: Charge) -> None:
         self._text = text
@@ -77,13 +80,13 @@ class _Reader:
         self._pause_at = CHUNK_BYTES
 
     async def peek(self) -> bytes:
-        """The next byte that is no space; b"": there is none."""
+        """Skip white space, and return the next byte without consuming it, or b"" at the end of the text."""
         while (found := await self._after(_SPACES)) and found in b" \t\r\n":
             pass
         return found
 
     async def take(self, allowed: bytes) -> bytes:
-        """Read one of these bytes."""
+        """Consume and return the next byte after white space. Raises InvalidRequest unless it is in `allowed`."""
         found = await self.peek()
         if not found or found not in allowed:
             raise self.invalid(" or ".join([f"`{chr(one)}`" for one in allowed]))
@@ -91,13 +94,13 @@ class _Reader:
         return found
 
     async def skips(self, token: bytes) -> bool:
-        """Read this byte, if it is the next one."""
+        """Consume `token` if it is the next byte after white space, and return whether it was."""
         is_next = await self.peek() == token
         self._at += is_next
         return is_next
 
     async def name(self) -> str:
-        """Read the name of a list."""
+        """Consume and return a quoted field name, which must be `if`, `then` or `else`."""
         await self.take(b'"')
         self._pause_at -= ITEM_BYTES
         end = self._text.find(b'"', self._at, self._at + _NAME_BYTES_MAX) + 1
@@ -108,7 +111,10 @@ class _Reader:
         return name
 
     async def items(self, decoder: msgspec.json.Decoder[Any]) -> list[Any]:
-        """Read a list. Raises TooLarge and Overloaded too."""
+        """Consume a JSON array, and return its objects as `decoder` decodes them.
+
+        Too many items raise TooLarge, and too little memory raises Overloaded.
+        """
         await self.take(b"[")
         found: list[Any] = []
         has_more = not await self.skips(b"]")
@@ -122,7 +128,7 @@ class _Reader:
         return found
 
     def invalid(self, expected: str) -> InvalidRequest:
-        """The error for the present position."""
+        """Return the error that says what was `expected` at the current byte of the body."""
         return InvalidRequest(f"the body is not the expected JSON: expected {expected} (byte {self._at})")
 
     def _item(self, start: int, decoder: msgspec.json.Decoder[Any]) -> object:

@@ -21,7 +21,10 @@ _USER: Final = b" user="
 
 
 async def acquire(call: Call, name: bytes) -> Response:
-    """Take the lock, or renew it with its token."""
+    """Take the named lock, or renew it if the URL has its `token`, and answer with the token.
+
+    The response is 409 if another client still holds the lock after the time in the parameter `wait`.
+    """
     ttl_s, wait_s = a.duration_s(call.query.get("ttl"), "ttl"), a.duration_s(call.query.get("wait"), "wait")
     lock = await _lock(call, name, _TTL_S if ttl_s is None else ttl_s)
     if lock.token is not None:
@@ -32,7 +35,7 @@ async def acquire(call: Call, name: bytes) -> Response:
 
 
 async def release(call: Call, name: bytes) -> Response:
-    """Free the lock."""
+    """Release the named lock, whose `token` the URL must have, and answer with 204."""
     lock = await _lock(call, name, _TTL_S)
     if lock.token is None:
         raise InvalidRequest("the release of a lock needs its token", advice="add ?token=TOKEN to the URL")

@@ -21,7 +21,7 @@ _WITHOUT_BODY: Final = (204, 304)
 
 
 class Request:
-    """A request. The names of headers are in lower case."""
+    """A parsed HTTP request. The names of its headers are in lower case."""
 
     __slots__ = ("body", "has_login", "headers", "host", "incoming", "is_http_10", "keep_alive", "method", "target")
 
@@ -38,7 +38,7 @@ class Request:
 
     @property
     def path(self) -> bytes:
-        """The path as it was sent, with its percent escapes."""
+        """The path of the URL without the query, still with its percent escapes."""
         path = self.target.partition(b"?")[0]
         return path if path[:1] == b"/" else b"/" + path.partition(b"://")[2].partition(b"/")[2]
 
@@ -57,7 +57,7 @@ class Request:
         return found
 
     def header(self, name: bytes) -> str:
-        """The value of a header, or an empty text."""
+        """Return the header with this lower-case name as text, or "" if the request lacks it."""
         return self.headers.get(name, b"").decode("latin-1")
 
 
@@ -97,5 +97,5 @@ def encode(response: Response, *, date: str, connection: str, chunked: bool = Fa
 
 
 def to_json(body: object) -> bytes:
-    """A JSON body. It ends a line, as terminals expect."""
+    """Encode a value as JSON with a final newline, which suits output in a terminal."""
     return _encoder.encode(body) + b"\n"

@@ -51,9 +51,10 @@ class Overview:
         self._schemas = _schemas()  # now, so that no request waits for the disk
 
     async def health(self, call: Call) -> Response:
-        """200 if a node of the cluster answers, so that a load balancer can use this gateway.
+        """Answer `/healthz` with 200 if any node answers, and else with 503.
 
-        Raises Unavailable, Timeout or ClusterReplaced.
+        The body lists the silent processes and the shards that lack a leader or replicas. Raises Unavailable, Timeout
+        or ClusterReplaced.
         """
         del call
         statuses = await self._statuses.get()
@@ -67,7 +68,7 @@ class Overview:
         return Response(200 if answers else 503, to_json({"serves": answers, **body}))
 
     async def ready(self, call: Call) -> Response:
-        """200 if a load balancer may send new connections to this gateway."""
+        """Answer `/readyz` with 200 if this gateway may get new connections, or with 503 and the reason."""
         del call
         reason = await self.unready_reason()
         return Response(503 if reason else 200, f"{reason or 'ok'}\n".encode(), "text/plain; charset=utf-8")
@@ -85,12 +86,12 @@ class Overview:
             return error.what
 
     async def metrics(self, call: Call) -> Response:
-        """The metrics of all processes and of this gateway."""
+        """Answer `/metrics` with the metrics of all processes and of this gateway, in Prometheus's format."""
         del call
         return Response(200, await self.metrics_text(), prometheus.CONTENT_TYPE)
 
     async def metrics_text(self) -> bytes:
-        """The body of `/metrics`."""
+        """Query the cluster's state, and return its metrics and this gateway's in Prometheus's text format."""
         metrics, statuses = prometheus.Metrics(), await self._statuses.get()
         state = await read_cluster_state(self._client, statuses)
         await asyncio.to_thread(add_cluster, metrics, statuses, state)  # thousands of shards would delay other clients

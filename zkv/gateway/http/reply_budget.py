@@ -23,7 +23,7 @@ class Budget:
         self._unpaused_bytes = 0  # the bytes encoded since other clients were last served
 
     def add(self, size: int) -> None:
-        """Count more bytes."""
+        """Count `size` more bytes for this request and in the shared budget. Only `excess` checks the limits."""
         self._size += size
         self._shared.charge.set(self._shared.charge.size + size)
 
@@ -35,7 +35,7 @@ class Budget:
             await self._shared.large_replies.wait_to_encode(size)
 
     def release(self) -> None:
-        """Count from zero again."""
+        """Reset this request's count to zero, and give its bytes back to the shared budget."""
         self.add(-self._size)
 
     def excess(self) -> ZkvError | None:

@@ -61,7 +61,10 @@ class RequestReader:
         return self.body_bytes + max(self._head_bytes, self._silent_bytes) + _HEADER_BYTES * len(self.headers)
 
     def feed(self, data: bytes) -> None:
-        """Read more bytes, fewer than HEAD_BYTES_MAX. Raises Refused."""
+        """Parse the next bytes, fewer than HEAD_BYTES_MAX, and append new requests to `requests`.
+
+        Raises Refused for input that is invalid or exceeds a limit.
+        """
         self._silent_bytes += len(data)
         while data and not self.is_ended:
             data = self._parse(data)
@@ -80,7 +83,7 @@ class RequestReader:
         self.wants_continue = False
 
     def _parse(self, data: bytes) -> bytes:
-        """Returns what is left to parse."""
+        """Give the bytes to the parser, and return those that must be parsed again after an ignored Upgrade."""
         try:
             self._parser.feed_data(data)
         except httptools.HttpParserUpgrade as upgrade:  # the offer of another protocol is ignored
@@ -106,7 +109,7 @@ class RequestReader:
     # Called by the parser -------------------------------------------------------------------------------------------
 
     def on_message_begin(self) -> None:
-        """The first byte of a request has arrived."""
+        """Reset the state for a new request, whose first byte has arrived. Raises Refused after the last request."""
         if self.is_ended:
             raise Refused(400, "there are bytes after the last request")  # stops the parser, and is not sent
         self.is_between_requests = False
@@ -115,7 +118,7 @@ class RequestReader:
         self._target = b""
 
     def on_url(self, part: bytes) -> None:
-        """A part of the URL."""
+        """Append a piece of the URL to the target of the request that is being read."""
         self._target += part
         self._head_bytes += len(part)
 
@@ -176,7 +179,10 @@ class RequestReader:
         self.headers = {}
 
     def on_body(self, part: bytes) -> None:
-        """A part of the body."""
+        """Append a piece of the body, or pass it to `incoming` if the body is streamed.
+
+        Above BODY_BYTES_MAX, a PUT or a transaction switches to streaming, and any other request raises Refused.
+        """
         self.wants_continue, self._silent_bytes = False, 0
         if self.incoming is None and self.body_bytes + len(part) > limits.BODY_BYTES_MAX:  # it is in chunks
             if self._body_bytes_max() == limits.BODY_BYTES_MAX:
@@ -194,7 +200,7 @@ class RequestReader:
             self._body = bytearray(self._body + part)
 
     def on_message_complete(self) -> None:
-        """The request is complete."""
+        """Queue the finished request in `requests`, or end its streamed body, and prepare for the next request."""
         headers, self.headers = self.headers, {}
         if self._head_again:
             return

@@ -41,7 +41,10 @@ class Router:
             place.routes[route.method] = route
 
     def find(self, request: Request) -> tuple[Route, list[bytes]] | Response:
-        """The route with the variable parts of the path, or the response if there is none."""
+        """Return the request's route and the decoded variable parts of its path, or else a finished response.
+
+        That response is 404 for an unknown path, 405 for another method, or the allowed methods for OPTIONS.
+        """
         place: _Place | None = self._root
         variables: list[bytes] = []
         for segment in request.path[1:].split(b"/"):
@@ -67,7 +70,7 @@ class Router:
 
 
 def table_name(segment: bytes) -> str:
-    """The name of a table from a path. Raises InvalidRequest."""
+    """Decode a segment of the path as a table name. Raises InvalidRequest unless it is ASCII."""
     try:
         return segment.decode("ascii")
     except UnicodeDecodeError as error:

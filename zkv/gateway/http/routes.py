@@ -38,5 +38,5 @@ class Route(NamedTuple):
 
     @property
     def name(self) -> str:
-        """The route without the keys in its path, for the audit log."""
+        """The method and the path template, such as `GET /v1/tables/{table}`, for the audit log."""
         return f"{self.method} {self.path}"

@@ -40,34 +40,34 @@ def named(name: str, data: bytes) -> Row:
 
 
 class Keyed(msgspec.Struct, tag_field="op", forbid_unknown_fields=True, kw_only=True):
-    """What all operations have: the key, as text or as base64."""
+    """The base class of the operations in a batch or transaction: a table, and a key as text or base64."""
 
     table: str = "default"
     key: str | None = None
     key_base64: bytes | None = None
 
     def name(self) -> bytes:
-        """The key. Raises InvalidRequest."""
+        """Return the key as bytes. Raises InvalidRequest unless exactly one of `key` and `key_base64` is set."""
         return _either(self.key, self.key_base64, "key")
 
 
 class Get(Keyed, tag="get"):
-    """Read the value."""
+    """The operation of a batch or transaction that reads the value under a key."""
 
 
 class Put(Keyed, tag="put"):
-    """Store a value."""
+    """The operation of a batch or transaction that stores a value, given as text or base64, under a key."""
 
     value: str | None = None
     value_base64: bytes | None = None
 
     def content(self) -> bytes:
-        """The value. Raises InvalidRequest."""
+        """Return the value as bytes. Raises InvalidRequest unless exactly one of its two forms is set."""
         return _either(self.value, self.value_base64, "value")
 
 
 class Delete(Keyed, tag="delete"):
-    """Remove the entry."""
+    """The operation of a batch or transaction that deletes a key."""
 
 
 class Increment(Keyed, tag="increment"):
@@ -90,11 +90,14 @@ class Condition(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     value: str | None = None
 
     def name(self) -> bytes:
-        """The key. Raises InvalidRequest."""
+        """Return the key as bytes. Raises InvalidRequest unless exactly one of `key` and `key_base64` is set."""
         return _either(self.key, self.key_base64, "key")
 
     def holds(self, version: int, value: StoredValue | None) -> bool:
-        """Whether a row meets it. Raises InvalidRequest if the condition says nothing."""
+        """Whether a row with this version and value meets all parts of the condition that are set.
+
+        Raises InvalidRequest if no part is set, and TooLarge if it would have to compare a large value.
+        """
         if (self.version, self.exists, self.value) == (None, None, None):
             raise InvalidRequest("a condition needs `version`, `exists` or `value`")
         if isinstance(value, LargeValue) and self.value is not None and len(self.value.encode()) == value.size:

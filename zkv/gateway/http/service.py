@@ -140,15 +140,15 @@ class HttpService:
         self._server = HttpServer("http", access, failure=problem, refusal=refusal)
 
     async def start(self) -> None:
-        """Prepare the service."""
+        """Start the timer of the Date header, and the console's background work."""
         self._server.start()
         self._console.start()
 
     def connection(self, listener: Listener) -> HttpConnection:
-        """A new connection."""
+        """Return the protocol object of a new connection, whose requests are checked and then routed."""
         return self._server.connection(self._guard.handler(self._router, listener))
 
     async def stop(self) -> None:
-        """Finish the requests in progress."""
+        """Give the requests in progress up to STOP_S_MAX, close all connections, and stop the console."""
         await self._server.stop()
         await self._console.stop()

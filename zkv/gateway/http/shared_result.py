@@ -17,7 +17,7 @@ class SharedResult(Generic[T]):
         self._begun_s = 0.0
 
     async def get(self) -> T:
-        """Return the result, or raise its error."""
+        """Return the result of the last call of `read`, or raise its error. Call it anew once that is too old."""
         now_s = asyncio.get_running_loop().time()
         if self._result is None or now_s - self._begun_s > self._age_s:
             self._begun_s = now_s

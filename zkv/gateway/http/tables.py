@@ -40,12 +40,12 @@ _table_body = a.decoder(TableBody)
 
 
 async def show_all(call: Call) -> Response:
-    """All tables."""
+    """Answer with the name, the settings and the number of shards of each table."""
     return Response(200, to_json({"tables": await _rows(call.open_cluster())}))
 
 
 async def show(call: Call, table: bytes) -> Response:
-    """One table."""
+    """Answer with the settings and the number of shards of one table. Raises NoSuchTable."""
     name = table_name(table)
     found = [row for row in await _rows(call.open(name)) if row["table"] == name]
     if not found:
@@ -54,7 +54,10 @@ async def show(call: Call, table: bytes) -> Response:
 
 
 async def create(call: Call, table: bytes) -> Response:
-    """Create a table. The same request again changes nothing."""
+    """Create a table with the settings in the body, and answer with 201 and its description.
+
+    The same request again changes nothing.
+    """
     name = table_name(table)
     client = call.open(name)
     settings = msgspec.structs.asdict(a.from_json(call.request.body or b"{}", _table_body))
@@ -70,7 +73,10 @@ async def drop(call: Call, table: bytes) -> Response:
 
 
 async def scan(call: Call, table: bytes) -> Response:
-    """A page of rows, or with `Accept: application/x-ndjson` all of them as a stream."""
+    """Answer with one page of the table's rows and a cursor for the next page.
+
+    With `Accept: application/x-ndjson`, stream all rows instead. The URL's parameters choose range, order and limit.
+    """
     query, name = call.query, table_name(table)
     client = call.open(name)
     limit, is_stream = a.number(query.get("limit"), "limit"), a.accepts(call.request, NDJSON)
@@ -130,7 +136,10 @@ async def current_map(client: AsyncClient) -> MapSnapshot:
 async def _lines(
     found: AsyncScanIterator, rows: AsyncIterator[VersionedRow], row: VersionedRow | None
 ) -> AsyncGenerator[bytes, None]:
-    """A line for each row, in parts of some size. The last line says whether these are all rows."""
+    """Yield the rows as lines of JSON, in parts of about 32 KiB, beginning with the already read `row`.
+
+    A last line has the count and the cursor, and says whether the scan is complete or has met an error.
+    """
     part, size, count = list[bytes](), 0, 0
     end: Row = {"complete": True}
     try:

@@ -105,14 +105,21 @@ def _digest_of_head(request: Request) -> blake2b:
 
 
 def open_tables(call: Call, *lists: Sequence[rows.Operation | rows.Condition]) -> AsyncClient:
-    """A client for these operations. Raises AccessDeniedError if one of them lacks its right."""
+    """Open the tables of these operations and conditions, for reading or writing, and return their client.
+
+    Raises AccessDeniedError if the user lacks one of the rights.
+    """
     reads = (rows.Get, rows.Condition)
     read = {one.table: None for one in chain(*lists) if type(one) in reads}
     return call.open_all(uses_in(read, {one.table: None for one in chain(*lists) if type(one) not in reads}))
 
 
 async def run(call: Call, body: TransactionBody, once: Once | None, body_bytes: int = 0) -> Result:
-    """Execute the transaction, and repeat it after a conflict with another write. Raises Conflict after the timeout."""
+    """Execute the transaction, and repeat it after a conflict. Raises Conflict after the timeout.
+
+    With `once`, the commit also stores the result, and a repeated request gets that result without running again. A
+    large `body_bytes` extends the timeout.
+    """
     parts: tuple[Sequence[rows.Operation | rows.Condition], ...] = (body.conditions, body.then, body.otherwise)
     require_transaction_size(max(map(len, parts)), 0)
     client = open_tables(call, *parts)
@@ -132,7 +139,7 @@ async def run(call: Call, body: TransactionBody, once: Once | None, body_bytes: 
 
 
 class _Attempts:
-    """The attempts of one transaction."""
+    """Runs one attempt of a transaction at a time: tests its conditions, and adds its operations to `txn`."""
 
     def __init__(self, call: Call, client: AsyncClient, body: TransactionBody, once: Once | None) -> None:
         self._call = call
@@ -221,7 +228,10 @@ async def _read_together(txn: AsyncTransaction, named: Sequence[rows.Condition |
 
 
 async def _execute(txn: AsyncTransaction, operation: rows.Operation) -> rows.Row:
-    """Add the operation, and return its result. Its row was read before, so no request is sent."""
+    """Apply one operation to the transaction, and return its JSON result.
+
+    It sends no request, because the rows that it reads were read before.
+    """
     table, key = operation.table, operation.name()
     match operation:
         case rows.Put():

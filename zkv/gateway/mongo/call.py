@@ -270,7 +270,7 @@ class Call:
 
     @property
     def allowance(self) -> Allowance:
-        """The deadline of the command, and the check for other reasons to interrupt it."""
+        """The Allowance for this command's operations: its `maxTimeMS` deadline, and its check for interruptions."""
         return Allowance(self.deadline, self._interruption)
 
     def _interruption(self) -> str:
@@ -305,7 +305,7 @@ class Call:
 
     @property
     def caller(self) -> Caller:
-        """The client, and what it may do."""
+        """A Caller that checks the rights of this connection's login, with this command's name for the audit log."""
         return Caller(self.gateway.access, self.peer.login, host=self.peer.host, command=self.name)
 
     @property
@@ -315,7 +315,10 @@ class Call:
 
     @property
     def retry_id(self) -> RetryId:
-        """The session and number of a retryable write or a transaction."""
+        """The session, `txnNumber` and user that identify a retryable write or a transaction.
+
+        Raises DocumentError if the command lacks `lsid` or `txnNumber`.
+        """
         if not self.session or self.command.get("txnNumber") is None:
             raise DocumentError("a retryable write or a transaction needs lsid and txnNumber", Code.InvalidOptions)
         return RetryId(self.session, self.number("txnNumber", 0), "" if self.peer.login is None else self.owner.id)
@@ -354,7 +357,7 @@ class Call:
 
     @property
     def namespace(self) -> Namespace:
-        """The collection that the command is for."""
+        """The database, with the collection that the command's first field names. Raises DocumentError."""
         name = self.command[self.name]
         if type(name) is not str:  # JavaScript is a subclass
             raise DocumentError(f"collection name has invalid type {type_name(name)}", Code.InvalidNamespace)
@@ -379,11 +382,11 @@ class Call:
         return int(value)
 
     def text(self, name: str) -> str:
-        """Return a field that must be a string."""
+        """Return the command's field `name`. Raises DocumentError if it is missing or no string."""
         return self._typed(name, str, "a string", None)
 
     def array(self, name: str) -> list[Any]:
-        """Return a field that must be an array."""
+        """Return the command's field `name`. Raises DocumentError if it is missing or no array."""
         return self._typed(name, list, "an array", None)
 
     def document(self, name: str) -> Mapping[str, Any]:
@@ -418,7 +421,10 @@ class Call:
                 raise DocumentError(f"{name} is not supported by the command {self.name}", Code.NotImplemented)
 
     def inner(self, command: Mapping[str, Any]) -> "Call":
-        """Return the Call for a command that is nested in this one, as in `explain`."""
+        """Check and return the Call for a command that is nested in this one, as in `explain`.
+
+        Both then have the earlier of their deadlines, and this Call takes over the rights of the inner one.
+        """
         name = next(iter(command), "")
         declared = find_command(name)
         if command.get("$db", self.database) != self.database:

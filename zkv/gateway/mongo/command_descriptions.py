@@ -45,7 +45,7 @@ def brief(value: Any) -> Any:
 
 
 def namespace_of(call: "Call") -> str:
-    """The collection that the command names, or `$cmd` of its database."""
+    """Return "database.collection" for a command on a collection, and else "database.$cmd"."""
     name = call.command.get("collection" if call.name == "getMore" else call.name)
     is_on_data = call.declared.is_on_data or call.name == "killCursors"
     is_collection = is_on_data and type(name) is str and not call.declared.is_for_admin
@@ -67,7 +67,7 @@ class _Copy:
         self._left = limits.DESCRIBED_BYTES_MAX
 
     def of(self, value: Any) -> Any:
-        """The value, with `...` in place of what does not fit."""
+        """Return a copy of the value, with `...` for what exceeds the remaining size, and use up that size."""
         self._left -= _VALUE_BYTES
         if isinstance(value, Mapping):
             return self._fields(value)

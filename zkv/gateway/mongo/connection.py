@@ -185,7 +185,7 @@ class Connection(AnyConnection):
         self.answered_all()
 
     async def _answer_next(self) -> None:
-        """Run the command that begins the buffer. Raises BadFrame and CloseConnection."""
+        """Parse and run the first command in the buffer, and send its reply. Raises BadFrame and CloseConnection."""
         start, request = self._buffer[:ENVELOPE_BYTES], None
         try:
             is_slow = self._length > _MEASURED_BYTES and has_large_body(self._buffer, self._length)
@@ -207,7 +207,7 @@ class Connection(AnyConnection):
             self._send(request or envelope_of(start), error_reply(self.unexpected(error)))
 
     def _take_request(self) -> Request:
-        """Parse the next frame, and count its memory."""
+        """Remove the first frame from the buffer, count its memory, and return the parsed request."""
         frame = self._take_frame()
         return parse_request(frame) if len(frame) <= _MEASURED_BYTES else self._counted(*parse_and_count(frame))
 
@@ -266,7 +266,7 @@ class Connection(AnyConnection):
 
 
 def _namespace(request: Request) -> str:
-    """The database, and the collection if the command has one."""
+    """Return "database.collection" for the log of slow requests, or only the database without a collection."""
     names = [request.body.get("$db"), request.body.get("collection" if request.name == "getMore" else request.name)]
     return ".".join([name for name in names[: 2 if request.name in COMMANDS else 1] if isinstance(name, str)])
 

@@ -76,7 +76,10 @@ class Cursors(Generic[C]):
         return [(cursor_id, cursor) for cursor_id, cursor in self._open.items() if not cursor.is_in_use]
 
     def add(self, cursor: OpenCursor[C]) -> int:
-        """Return the id of a new cursor, which is never 0. It is in use until `put_back`. Raises DocumentError."""
+        """Register a cursor for its owner, and return its new id, which is never 0.
+
+        It is in use until `put_back`. Raises DocumentError if the owner has used up its share of cursors.
+        """
         self.delete_idle()
         self._slots.add(cursor.owner.account, 1)
         cursor_id = machine.random_id() + 1
@@ -85,7 +88,10 @@ class Cursors(Generic[C]):
         return cursor_id
 
     def take(self, cursor_id: int, namespace: str, owner: Owner) -> OpenCursor[C]:
-        """Begin to read a batch. No other request reads the cursor until `put_back`. Raises DocumentError."""
+        """Return the owner's cursor, and mark it as in use until `put_back`.
+
+        Raises DocumentError if it does not exist, is already in use, or belongs to another namespace.
+        """
         self.delete_idle()
         found = self.find(cursor_id, owner)
         if found is None or found.is_in_use:
@@ -121,7 +127,7 @@ class Cursors(Generic[C]):
             self._open[cursor_id] = self._open.pop(cursor_id)
 
     def delete(self, cursor_id: int) -> None:
-        """Delete the cursor, if it is still open."""
+        """Forget the cursor if it is still open, and give its slot and memory back to its owner's share."""
         cursor = self._open.pop(cursor_id, None)
         if cursor is not None:
             self._slots.add(cursor.owner.account, -1)
@@ -134,7 +140,7 @@ class Cursors(Generic[C]):
             self.delete(cursor_id)
 
     def delete_idle(self) -> None:
-        """Delete the cursors that have expired."""
+        """Delete the cursors that were unused for CURSOR_IDLE_S, except those with `noCursorTimeout`."""
         oldest, idle = self._clock() - limits.CURSOR_IDLE_S, []
         for cursor_id, cursor in self._open.items():
             if cursor.used > oldest:

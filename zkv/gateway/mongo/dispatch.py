@@ -43,7 +43,10 @@ class CloseConnection(Exception):
 
 
 async def reply_to(gateway: Gateway, peer: Peer, request: Request) -> Reply:
-    """Run the command. Errors of the command are replies too. Raises CloseConnection."""
+    """Run one command, and return its reply with the cluster times. A failed command gives an error reply.
+
+    Raises CloseConnection for a fail point, or for a command with `txnNumber` on a connection from before a stall.
+    """
     if "txnNumber" in request.body and peer.stalls != gateway.stalls.count:
         raise CloseConnection
     start = _start_of(gateway, request.name, request.body)

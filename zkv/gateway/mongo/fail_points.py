@@ -30,7 +30,7 @@ class _FailPoint:
     skipped: int = 0
 
     def fails(self) -> bool:
-        """Count a command, and return whether it fails."""
+        """Return whether the next command must fail, and use up one of `skipped` or `times`."""
         if self.skipped:
             self.skipped -= 1
             return False
@@ -48,7 +48,10 @@ class FailPoints:
         self._last_write: object = None
 
     def configure(self, command: Mapping[str, Any]) -> None:
-        """Apply the command `configureFailPoint`. Raises DocumentError."""
+        """Set, replace or turn off the fail point that a `configureFailPoint` command names.
+
+        Raises DocumentError for an unknown name or mode.
+        """
         name, mode = command["configureFailPoint"], command.get("mode")
         data = {field: value for field, value in (command.get("data") or {}).items() if value is not None}
         if name not in _NAMES:

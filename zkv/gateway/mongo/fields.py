@@ -47,7 +47,7 @@ def document_of(**fields: Kind) -> Kind:
 
 
 def array_of(elements: Kind) -> Kind:
-    """An array with elements of one kind."""
+    """Return the type of an array whose elements must all be of the given kind."""
     return ARRAY._replace(elements=elements)
 
 

@@ -151,7 +151,10 @@ def _parse_message(frame: bytes, request_id: int) -> Request:
 
 
 def _split(frame: bytes, at: int, end: int) -> list[bytes]:
-    """The documents of a sequence. Raises BadFrame and DocumentError."""
+    """Cut the document sequence from `at` to `end` into its documents, without decoding them.
+
+    Raises BadFrame for a wrong length, and DocumentError for too many documents.
+    """
     documents: list[bytes] = []
     while at < end:
         (length,) = _LENGTH.unpack_from(frame, at)
@@ -215,13 +218,13 @@ def _parse_query(frame: bytes, request_id: int) -> Request:
 
 
 def encode_reply(reply: Mapping[str, Any], request: int, *, reply_id: int, flags: int = 0) -> bytes:
-    """The frame of a reply to the request with this id."""
+    """Encode a reply as an OP_MSG frame that answers the request with the id `request`."""
     body = encode(reply)
     return _MESSAGE.pack(_MESSAGE.size + len(body), reply_id, request, OP_MSG, flags, 0) + body
 
 
 def encode_legacy_reply(reply: Mapping[str, Any], request: int, *, reply_id: int) -> bytes:
-    """The frame of a reply to OP_QUERY."""
+    """Encode a reply as an OP_REPLY frame that answers the OP_QUERY with the id `request`."""
     body = encode(reply)
     length = _LEGACY_REPLY.size + len(body)
     return _LEGACY_REPLY.pack(length, reply_id, request, OP_REPLY, _AWAIT_CAPABLE, 0, 0, 1) + body

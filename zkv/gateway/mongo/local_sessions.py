@@ -21,7 +21,11 @@ _UNSUPPORTED_FORMAT: Final = 12
 
 
 def local_sessions(call: Call, options: Mapping[str, Any]) -> list[dict[str, Any]]:
-    """The sessions of the user, or of those that the options name. Raises ZkvError."""
+    """Return the documents of `$listLocalSessions`: one for each session with work open at this gateway.
+
+    By default they are those of the command's user. Asking for other users needs the right to read the cluster. Raises
+    ZkvError.
+    """
     check_fields("$listLocalSessions", options, _FIELDS)
     own, is_for_all = _name(call.owner), options.get("allUsers")
     if is_for_all and options.get("users"):

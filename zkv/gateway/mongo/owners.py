@@ -72,7 +72,10 @@ class Shares:
         return (self._limit() - self.total + own) * limits.SHARE_PERCENT_MAX // 100 - own
 
     def add(self, account: str, amount: int) -> None:
-        """Charge an amount to the account, or give back a negative one. Raises DocumentError above its share."""
+        """Charge an amount to the account, or give back a negative one.
+
+        Raises DocumentError, and charges nothing, if the amount exceeds what is `left` for the account.
+        """
         own = self._used.get(account, 0)
         if amount > 0 and amount > self.left(account):
             what = f"{account} would have more than its part of the gateway's {self._limit()} {self._what}"
@@ -84,7 +87,7 @@ class Shares:
 
 
 def keep(charge: Charge, size: int) -> None:
-    """Charge `size` bytes of a cursor or transaction to the memory budget of the process. Raises DocumentError."""
+    """Set `charge` to `size` bytes for a cursor or transaction. Raises DocumentError if the process lacks room."""
     if not charge.fits(size):
         raise DocumentError(f"{no_memory().what}; close cursors, or end transactions", Code.ExceededMemoryLimit)
     charge.set(size)

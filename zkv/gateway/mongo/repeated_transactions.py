@@ -26,7 +26,7 @@ class Failure(NamedTuple):
 
 
 class Repetitions:
-    """The last failure of each session, by owner and session."""
+    """Remembers for each session its last transaction that ended with a conflict, to recognize a retry."""
 
     def __init__(self, clock: Callable[[], float]) -> None:
         self._clock = clock
@@ -40,9 +40,9 @@ class Repetitions:
             del self._failures[next(iter(self._failures))]
 
     def take(self, session: bytes, disk: Disk | None) -> tuple[Repetition | None, float]:
-        """Return the failed transaction that a new one of this session retries, or None, and forget it.
+        """Forget the session's last conflict, and return the Repetition for its retry and when the first try began.
 
-        The second result is the time at which the first attempt began.
+        Without a conflict in the last REPETITION_S, the result is None and the current time.
         """
         failure, now_s = self._failures.pop(session, None), self._clock()
         if failure is None or now_s - failure.ended_s > limits.REPETITION_S:

@@ -143,7 +143,7 @@ class ReplicaSet:
             await self._presence.leave()
 
     async def wait_for_change(self, changes: int, timeout_s: float) -> None:
-        """Return when the topology has changed since `changes`, or after `timeout_s`."""
+        """Wait until the counter `self.changes` differs from `changes`, but at most for `timeout_s`."""
         if self.changes == changes:
             changed = asyncio.ensure_future(self._changed.wait())
             try:
@@ -152,7 +152,7 @@ class ReplicaSet:
                 changed.cancel()
 
     async def _follow(self) -> None:
-        """Read the rows whenever they change."""
+        """Watch the gateways' rows forever, update the topology from them, and become the primary if there is none."""
         is_failing = False  # an outage is logged once
         while True:
             try:
@@ -184,7 +184,7 @@ class ReplicaSet:
         self.set_topology(topology)
 
     def set_topology(self, topology: Topology) -> None:
-        """Report the topology to drivers if it differs from the last one."""
+        """Store the topology if it differs from the last one, and wake each `hello` that waits for a change."""
         if topology == self.topology:
             return
         if topology.primary != self.topology.primary:

@@ -46,7 +46,10 @@ class ReplyTimes:
         self._writes: dict[object, Moment] = {}  # the commands in progress, the oldest first
 
     def start(self, has_others: bool) -> Start:
-        """Return the start of a command that begins now. `has_others` says whether this gateway knows of others."""
+        """Return the Start of a command that begins now, from which `fields` later computes its reply's times.
+
+        `has_others` says whether this gateway knows of other gateways.
+        """
         clock, now_ms = self._clock, int(machine.wall_s() * 1_000)
         since = next(iter(self._writes.values())) if self._writes else clock.now
         if has_others:  # to the millisecond, so that a stream one increment later leaves out their earlier writes
@@ -61,11 +64,14 @@ class ReplyTimes:
             self._clock.follow(stamp_of(seen), int(machine.wall_s() * 1_000))
 
     def end(self, call: object) -> None:
-        """Note that a command of any kind has ended."""
+        """Stop tracking the command as a write in progress. This does nothing for a command that is no write."""
         self._writes.pop(call, None)
 
     def fields(self, command: str, start: Start | None) -> Mapping[str, Any]:
-        """Return the times of a reply. `start` is None if the command continues a transaction, snapshot or cursor."""
+        """Return the fields `$clusterTime` and `operationTime` for the reply to the command with this name.
+
+        `start` is None if the command continues a transaction, snapshot or cursor.
+        """
         last, now_s = self._clock.last, int(machine.wall_s())
         if start is None:
             return _fields(now_s, last, reading_time(now_s * 1_000))

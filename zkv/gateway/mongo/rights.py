@@ -108,6 +108,6 @@ def _checked_names(namespace: Namespace) -> tuple[str, ...]:
 
 
 def _can_begin_with(pattern: str, prefix: str) -> bool:
-    """Whether the pattern of a grant matches a name with this prefix."""
+    """Whether the pattern of a grant can match at least one name that begins with `prefix`."""
     start, star, _ = pattern.partition("*")
     return start.startswith(prefix) or (bool(star) and prefix.startswith(start))

@@ -81,7 +81,11 @@ def existing(policy: AccessPolicy, given: object, database: str) -> str:
 
 
 def require_no_excess(policy: AccessPolicy, roles: Collection[str], added: Collection[str]) -> None:
-    """Raise DocumentError if a user with these roles would have more rights than in MongoDB."""
+    """Raise DocumentError if a user with `roles` would have more rights than in MongoDB.
+
+    That is so for `dbAdmin` without a role that permits writes, and for a built-in role among the newly `added` ones to
+    which `zkv role` has given other grants.
+    """
     for name in added:
         if (grant := built_in(name)) is not None and grants_of(policy, name) not in ((), (grant,)):
             raise DocumentError(f"`zkv role` has given the role {name} other grants", Code.IllegalOperation)

@@ -73,7 +73,7 @@ class MongoService:
         self._housekeeping: asyncio.Task[None]
 
     async def start(self) -> None:
-        """Join the other gateways."""
+        """Join the replica set of the gateways, and start the background work of `keep_tidy`."""
         await self._gateway.replica_set.start()
         self._housekeeping = asyncio.create_task(keep_tidy(self._gateway))
 
@@ -112,7 +112,7 @@ async def keep_tidy(gateway: Gateway) -> None:
 
 
 async def _end_idle(gateway: Gateway) -> None:
-    """Free the memory of expired cursors, transactions and snapshots. Each gateway has its own."""
+    """Periodically end this gateway's expired cursors, transactions and snapshots, and beat for `Stalls`."""
     while True:
         gateway.stalls.beat()
         await asyncio.sleep(mongo_limits.HOUSEKEEPING_S)

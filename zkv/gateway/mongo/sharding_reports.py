@@ -38,7 +38,7 @@ class Placement(NamedTuple):
     routers: tuple[str, ...]
 
     def chunks(self, collection: Collection) -> list[ShardDescriptor]:
-        """The shards with keys of the collection."""
+        """Return the shards whose key ranges overlap that of the collection, in key order."""
         start, end = collection.id, after_prefix(collection.prefixes[-1])
         return [shard for shard in self.shards if shard.start < end and not b"" < shard.end <= start]
 
@@ -57,7 +57,7 @@ async def _placement(call: Call, database: str | None = None) -> Placement:
 
 
 def nodes_as_shards(cluster: MapSnapshot) -> list[Document]:
-    """The documents of `config.shards`."""
+    """Return the documents of `config.shards`, which show each node of zkv as one MongoDB shard."""
     return [
         {
             "_id": str(node.node),
@@ -140,7 +140,10 @@ CONFIG: Final[Mapping[str, Callable[[Placement], list[Document]]]] = {
 
 
 async def config_documents(name: str, call: Call) -> list[Document]:
-    """The documents of a collection of `config`. Raises ZkvError."""
+    """Compute the documents of the collection `name` in `config`, such as `chunks`, from the shard map.
+
+    Raises ZkvError, also if the client may not read the cluster.
+    """
     call.require_cluster()
     return CONFIG[name](await _placement(call))
 
@@ -164,7 +167,10 @@ async def collection_stats(call: Call) -> list[Document]:
 
 
 async def data_distribution(call: Call) -> list[Document]:
-    """The documents of `$shardedDataDistribution`. Raises ZkvError."""
+    """Return the documents of `$shardedDataDistribution`: each sharded collection's count and size by node.
+
+    Raises ZkvError, also if the client may not read the cluster.
+    """
     call.require_cluster()
     placement, found = await _placement(call), list[Document]()
     for collection in placement.sharded:

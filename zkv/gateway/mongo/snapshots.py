@@ -87,7 +87,7 @@ class Snapshots:
         return kept
 
     def find(self, time: Timestamp, owner: Owner) -> KeptSnapshot:
-        """The owner's snapshot of this time. Raises DocumentError."""
+        """Return the owner's snapshot with this `atClusterTime`. Raises DocumentError if it is unknown or too old."""
         kept = self._open.get(time)
         if kept is None or kept.owner.id != owner.id or kept.until <= self._clock():
             raise too_old(f"this gateway has none of {time}; it has expired, or is of another gateway")
@@ -109,7 +109,7 @@ class Snapshots:
         kept.used = self._clock()
 
     def delete_idle(self) -> list[KeptSnapshot]:
-        """Forget the snapshots that have expired. The caller closes them."""
+        """Remove and return the unused snapshots that are idle for too long or too old. The caller closes them."""
         now, expired = self._clock(), []
         for kept in list(self._open.values()):
             idle_s = limits.CURSOR_IDLE_S if self._has_cursor(kept) else limits.SNAPSHOT_IDLE_S

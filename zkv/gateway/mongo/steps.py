@@ -33,7 +33,7 @@ class Allowance:
 
     @property
     def left_s(self) -> float:
-        """The time until the deadline."""
+        """The seconds until the deadline: infinite without one, and negative after it."""
         return self.deadline if self.deadline == inf else self.deadline - asyncio.get_running_loop().time()
 
     @property

@@ -24,7 +24,10 @@ class TemporaryFiles:
         return self._shares.total
 
     def new_file(self, account: str, *, has_rights: bool = True) -> File:
-        """Create a file, whose `write` can also raise DocumentError. `has_rights`: the user may read some documents."""
+        """Create a temporary file that is charged to the account. Its `write` raises DocumentError above the limit.
+
+        `has_rights` says that the user may read some documents. Without that, a smaller limit applies.
+        """
         return _CountedFile(ThreadedFile(machine.temporary_file), self, account, has_rights=has_rights)
 
     def is_short(self, account: str) -> bool:

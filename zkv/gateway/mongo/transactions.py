@@ -75,7 +75,10 @@ class Transactions:
         self._aborted: dict[RetryId, None] = {}  # the latest that an error has ended, the oldest first
 
     def begin(self, retry: RetryId, owner: Owner, store: DocumentStore, disk: Disk | None = None) -> None:
-        """Begin a transaction. An earlier one of the session is aborted. Raises DocumentError."""
+        """Register a new transaction for the session in `retry`, and abort the session's earlier one.
+
+        Raises DocumentError if the earlier one does not have a lower number, or the owner has too many transactions.
+        """
         self.abort_idle()
         earlier = self._open.get(retry.owned_session)
         if earlier is not None and earlier.retry.number >= retry.number:
@@ -116,7 +119,7 @@ class Transactions:
         transaction.running.release()
 
     def fail(self, retry: RetryId, transaction: OpenTransaction) -> None:
-        """End the transaction after an error of one of its commands."""
+        """Remove and unlock the transaction after a command's error, and remember it for `has_failed`."""
         self.end(retry, transaction)
         self._aborted[retry] = None
         if len(self._aborted) > limits.TRANSACTIONS_MAX:
@@ -136,7 +139,7 @@ class Transactions:
         return retry in self._aborted
 
     def abort_idle(self) -> None:
-        """Abort the transactions that have expired."""
+        """Abort the transactions that have had no command for TRANSACTION_IDLE_S."""
         oldest, idle = self._clock() - limits.TRANSACTION_IDLE_S, []
         for transaction in self._open.values():
             if transaction.used > oldest:

@@ -47,9 +47,9 @@ class AuditLog:
         self._log_at_s = 0.0
 
     def write(self, event: str, user: str, source: str, **fields: object) -> None:
-        """Write an event of the client at the address `source`.
+        """Queue a line for an event of the client at the address `source`, unless the same one came within a second.
 
-        `user` is "" for a client with an administrator's key.
+        `user` is "" for a client with an administrator's key. Long texts are shortened.
         """
         entry = {"process": self._process, "event": event, "user": user or None, "source": source, **fields}
         text, now_s = json.dumps({name: _cut(value) for name, value in entry.items()}), self._clock()
@@ -65,7 +65,7 @@ class AuditLog:
             self._log_lost()
 
     def write_events(self, clients: ClientAccess) -> None:
-        """Write the events that a node or coordinator has collected."""
+        """Take the events that `clients` has collected and write them, with a line that counts any lost ones."""
         if clients.lost_events > self._lost_events:
             count, self._lost_events = clients.lost_events - self._lost_events, clients.lost_events
             log.error("the audit log %s lacks %d events: too many have come at once", self._path, count)
@@ -94,7 +94,7 @@ class AuditLog:
         return json.dumps({"time": _now(), **entry}).encode() + b"\n"
 
     def _append(self, lines: bytes) -> None:
-        """Runs in the thread. Events that the file does not take go to the log of the process."""
+        """Append lines to the file, in the writer's thread. If that fails, log them and raise the OSError."""
         try:
             self._follow_rotation()
             write_all(self._file, lines)

@@ -19,7 +19,10 @@ RETRY_MS = 1_000
 
 
 class Connector:
-    """Connects, and logs each failure once for each address and reason, until the connection succeeds."""
+    """Creates sockets to other processes, with a pause after each failure to connect.
+
+    It logs a failure once for each address and reason, until the connection succeeds.
+    """
 
     def __init__(self, context: zmq.Context[Source]) -> None:
         self._context = context
@@ -27,7 +30,7 @@ class Connector:
         self._events: list[str] = []
 
     def connect(self, factory: SocketFactory, address: str) -> Source | None:
-        """Return a new socket, or None if the connection failed within the last second."""
+        """Return a new socket to the address from `factory`. None: that has failed, now or within RETRY_MS."""
         retry_at_ms, last_reason = self._failed.get(address, (0, ""))
         if last_reason and now_ms() < retry_at_ms:
             return None

@@ -155,7 +155,10 @@ class CoordinatorProcess:
     # For `run_turn` --------------------------------------------------------------------------------------------------
 
     def receive(self) -> tuple[Iterator[tuple[bytes, IncomingMessage | PeerFrame | GroupMessage]], bool]:
-        """Wait until a socket or the disk is ready, then receive everything."""
+        """Wait for a socket, the disk or the poll timeout, and return the waiting messages with their senders.
+
+        The second result says whether the broadcast has a new subscriber.
+        """
         self.store.flusher.signal()
         ready = self._poller.ready(self._poll_ms)
         self._has_input = bool(ready)
@@ -184,7 +187,7 @@ class CoordinatorProcess:
                     self.bad_frames += 1
 
     def now_ms(self) -> int:
-        """Read the clock."""
+        """Read the clock, and keep that time for the rest of the turn."""
         self._now_ms = now_ms()
         return self._now_ms
 
@@ -222,7 +225,7 @@ class CoordinatorProcess:
         self.core.driver.requests.users.has_keys = has_keys
 
     def close_audit(self) -> None:
-        """Write the last events to the audit log, also after an error."""
+        """Write the last events to the audit log and close it, if there is one. It is also called after an error."""
         if self._audit is not None:
             self._audit.write_events(self.core.driver.access.clients)
             self._audit.close()
@@ -232,7 +235,10 @@ class CoordinatorProcess:
         log_lines(events)
 
     def run_background_work(self, now_ms: int) -> None:
-        """Let the store do its work. Store the cluster's id in the data directory once there is one."""
+        """Let the store flush its engine, shorten the log and check the free space.
+
+        It also stores the cluster's id in the data directory once there is one.
+        """
         cluster = self.core.state.map.cluster
         if cluster and not self.store.data_dir.cluster:
             self.store.data_dir.set_cluster(cluster)

@@ -36,7 +36,7 @@ class CoordinatorLink:
             self._connect(self._dealers, sockets.dealer, address)
 
     def follow(self, coordinators: Sequence[str], publishers: Sequence[str]) -> None:
-        """Set the addresses of the coordinators and of their broadcasts. Unsubscribe from all other broadcasts."""
+        """Set the coordinators' addresses, subscribe to these `publishers`, and unsubscribe from all others."""
         self.choice.set_coordinators(coordinators)
         self._publishers = publishers
         for address in [address for address in self._subscribers if address not in publishers]:
@@ -44,7 +44,10 @@ class CoordinatorLink:
         self._subscribe()
 
     def drain(self, ready: Container[object]) -> tuple[list[tuple[str, bytes]], list[bytes]]:
-        """Receive the coordinators' replies, each with its sender's address, and their broadcasts."""
+        """Read the `ready` sockets. Return the coordinators' replies, each with its address, and their broadcasts.
+
+        A reply counts as a sign of life of its coordinator.
+        """
         replies = [
             (address, body)
             for address, dealer in self._dealers.items()
@@ -64,7 +67,10 @@ class CoordinatorLink:
         return replies, broadcasts
 
     def send(self, body: bytes, now_ms: int) -> None:
-        """Send to the coordinator that leads, as far as this node knows."""
+        """Send to the coordinator that leads, as far as this node knows. Without a connection, the message is lost.
+
+        If that coordinator has been silent for too long, its socket is replaced, and the next one gets the message.
+        """
         address, abandoned = self.choice.select(now_ms), self.choice.abandoned
         if abandoned:
             self._connect(self._dealers, sockets.dealer, abandoned)

@@ -32,7 +32,10 @@ class CpuMeter:
         self._read_s = self._busy_s = 0.0
 
     def read(self) -> CpuTimes | None:
-        """Return the counters. None: the system does not show them."""
+        """Return the machine's id, the usable cores, their busy seconds, and this process's run and wait times.
+
+        The times are running totals. None: the system does not show them.
+        """
         stat = _text(self._stat)
         if not self._boot or not stat or not hasattr(os, "sched_getaffinity"):
             return None

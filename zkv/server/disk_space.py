@@ -72,7 +72,7 @@ class DiskSpace:
 
     @property
     def is_full(self) -> bool:
-        """Whether client writes must be refused."""
+        """Whether only the reserve is free or the engine has found no space, so that client writes are refused."""
         return self.pressure is Pressure.FULL or self._rows.lacks_space
 
     @property
@@ -81,11 +81,14 @@ class DiskSpace:
         return self._job is not None
 
     def found_full(self) -> None:
-        """A write of the log has found no space."""
+        """Mark the disk as full until a check finds room, because a write of the log has found no space."""
         self.pressure = Pressure.FULL
 
     def maintain(self, now_ms: int) -> None:
-        """Check the free space if that is due, and begin the engine's next job."""
+        """Check the free space if that is due, and start the engine's next job that frees space, if it has one.
+
+        Raises the error of a job that has failed.
+        """
         if now_ms >= self._check_at_ms or self._rows.applied_bytes >= self._check_at_bytes:
             self._check_at_ms = now_ms + CHECK_MS
             self._check()
@@ -99,7 +102,7 @@ class DiskSpace:
         self._rows.writes_whole = self._job is not None or self.pressure is not Pressure.NONE
 
     def close(self) -> None:
-        """End the running job. The engine takes no writes afterwards."""
+        """Stop a running job that frees space, and wait for its thread. The engine takes no writes afterwards."""
         if self._job is not None:
             self._engine.stop_job()
         self._executor.shutdown()

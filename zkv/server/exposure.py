@@ -12,7 +12,10 @@ log = logging.getLogger("zkv")
 
 
 def use_keys(path: Path | None, *listening: str) -> None:
-    """Use the keys for all sockets of this process, which listens at these addresses. Raises StartError."""
+    """Use the key file at `path` for all sockets of this process. Raises StartError, as for a client's file.
+
+    Without keys, it logs a warning if other hosts can reach one of the `listening` addresses.
+    """
     PROCESS_KEYS.use(path)
     keys = PROCESS_KEYS.current
     if keys is not None and not keys.accepts:
@@ -22,7 +25,7 @@ def use_keys(path: Path | None, *listening: str) -> None:
 
 
 def open_access(listening: Iterable[str]) -> str:
-    """Return a warning about the addresses that other hosts can reach without keys, or "" if there are none."""
+    """Return the warning for a process without keys that listens at these addresses. "": all are loopback."""
     addresses = [address for address in listening if not is_loopback(address)]
     if not addresses:
         return ""

@@ -51,11 +51,11 @@ class Flush(Protocol):
     has_other_clients: bool  # several clients are active, so a stalled flush must not block the loop
 
     def submit(self, payload: bytes) -> int:
-        """Write and flush one encoded batch (`Log.encode`)."""
+        """Start to write and flush one encoded batch (`Log.encode`), and return its ticket for `done`."""
         ...
 
     def submit_checkpoint(self, payload: bytes) -> int:
-        """Start a new log with one encoded batch (`Log.checkpoint`)."""
+        """Start to write a checkpoint with one encoded batch (`Log.checkpoint`), and return its ticket for `done`."""
         ...
 
     def fileno(self) -> int:
@@ -74,7 +74,7 @@ class Flush(Protocol):
         ...
 
     def close(self) -> None:
-        """Finish all submitted calls and release everything but the log. Raises as `done`."""
+        """Finish all submitted calls and release everything but the log. Raises the error of a failed call."""
         ...
 
 

@@ -18,12 +18,12 @@ class Interruptions:
         self._lock = RLock()  # a signal handler can interrupt its holder
 
     def handle_signals(self) -> None:
-        """Set the handlers of SIGTERM and SIGINT."""
+        """Make SIGTERM and SIGINT set `stopping_since_ms` and wake the event loop."""
         for number in (signal.SIGTERM, signal.SIGINT):
             signal.signal(number, self._stop)
 
     def has_stopped_for(self, duration_ms: int) -> bool:
-        """Whether the signal arrived more than this time ago."""
+        """Whether SIGTERM or SIGINT first arrived more than `duration_ms` ago."""
         return self.stopping_since_ms is not None and now_ms() - self.stopping_since_ms > duration_ms
 
     def fileno(self) -> int:

@@ -73,9 +73,9 @@ class KeyMigration:
                 self._file.unlink(missing_ok=True)
 
     def answer(self, frame: bytes) -> KeyStepAnswer | None:
-        """Handle a frame that is not for the core. Returns None if it is invalid.
+        """Handle a frame that may be a SetKeyStep: take its step if that is allowed, and return the present state.
 
-        Takes the requested step, if there is one. Raises StartError; the process must then start again.
+        None: the frame is no such request. Raises StartError; the process must then start again.
         """
         try:
             request = codec.decode_to_process(frame)

@@ -29,7 +29,7 @@ class NodeLatencies:
         self._slice_ends_ms = 0
 
     def begin_turn(self) -> float:
-        """Record that the loop has woken, and return the time."""
+        """Note the start of a turn, measure the loop's delay if that is due, and return the time in seconds."""
         now_s = self._requests.turn_began_s = time.perf_counter()
         self._requests.slow_before_s = now_s - SLOW_LOG.after_s
         if now_s >= self._loop_delay.due_s:
@@ -37,7 +37,10 @@ class NodeLatencies:
         return now_s
 
     def end_turn(self, reads_served: int, writes_applied: int) -> None:
-        """Record that the replies of the turn are sent. The counts are totals since the start of the process."""
+        """Record the latencies of the requests that this turn has answered, and log slow ones and a slow turn.
+
+        The two counts are totals since the start of the process.
+        """
         requests, served = self._requests, reads_served + writes_applied
         if served == self._served and not requests.has_ended_requests:
             return
@@ -59,7 +62,10 @@ class NodeLatencies:
         self._requests.slow.clear()
 
     def wait_ms(self, wait_ms: int, *, idle: bool = False) -> int:
-        """Return how long the loop may sleep, `wait_ms` at most. An `idle` loop is not woken only to be measured."""
+        """Return how long the loop may sleep: `wait_ms`, or less if its delay must be measured before that.
+
+        An `idle` loop is not woken only to be measured.
+        """
         if self._loop_delay.due_s - self._requests.turn_began_s > wait_ms / 1_000 + _TURN_S:
             return wait_ms
         if idle:
@@ -76,7 +82,7 @@ class NodeLatencies:
             latencies.end_slice()
 
     def statistics(self) -> dict[str, object]:
-        """Return the latencies for the node's status."""
+        """Return summaries of the latencies of reads, writes, flushes, the loop and each peer, for the status."""
         now_s, trips = time.perf_counter(), self._round_trips
         return {
             "latencies": {name: latencies.summary() for name, latencies in self._by_name().items()},

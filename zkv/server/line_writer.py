@@ -41,7 +41,10 @@ class LineWriter:
         Thread(target=self._run, name="lines", daemon=True).start()
 
     def put(self, lines: bytes) -> None:
-        """Queue whole lines. While the output keeps up, they are written when this returns, and so survive a kill."""
+        """Queue whole lines. While the output keeps up, they are written when this returns, and so survive a kill.
+
+        After `close`, they only count as dropped.
+        """
         if self._is_closed:  # before the lock: the exit of the interpreter can stop the thread while it has the lock
             self.dropped += lines.count(b"\n")
             return
@@ -55,7 +58,10 @@ class LineWriter:
                 self._wait_briefly()
 
     def close(self) -> bool:
-        """Write what waits, within a time limit, and end the thread. Returns whether the output has taken it."""
+        """Write the queued lines within a time limit, drop the rest, and tell the thread to end.
+
+        Return False if the thread is still blocked in a write, so that the output must stay open.
+        """
         if self._is_closed:
             return not self._writing
         with self._changed:

@@ -29,9 +29,9 @@ _stderr: LineWriter | None = None
 
 
 def begin_logging(process: str, level: LogLevel | None = None, form: LogFormat | None = None) -> None:
-    """Write all log records to stderr, with the process's name and the time in UTC. Call it once per process.
+    """Send all log records to stderr, with the process's name and the time in UTC. Call it once per process.
 
-    None: as the environment says. Libraries log no debug lines.
+    Without `level` or `form`, ZKV_LOG_LEVEL or ZKV_LOG_FORMAT decides. Libraries log no debug lines.
     """
     is_json = (form or os.environ.get(FORMAT_VARIABLE)) == "json"
     formatter = _JsonLines(process) if is_json else _TextLines(process)
@@ -43,14 +43,17 @@ def begin_logging(process: str, level: LogLevel | None = None, form: LogFormat |
 
 
 def set_level(name: str) -> None:
-    """Log from this level on. An unknown name means `info`."""
+    """Set the lowest level that is logged. An unknown name means `info`, and `debug` applies only to zkv."""
     number = logging.getLevelNamesMapping()[name.upper()] if name in get_args(LogLevel) else logging.INFO
     logging.root.setLevel(max(number, logging.INFO))
     log.setLevel(logging.DEBUG if number == logging.DEBUG else logging.NOTSET)
 
 
 def queue_stderr(formatter: logging.Formatter) -> None:
-    """Put a queue before stderr, also for tracebacks and messages. A stream that the program has replaced stays."""
+    """Replace `sys.stderr` by a queue that a thread writes out, unless the program has replaced it already.
+
+    Tracebacks and messages then use the queue too. `formatter` formats the line that reports dropped lines.
+    """
     global _stderr
     original = sys.__stderr__
     if sys.stderr is original and original is not None:
@@ -60,7 +63,10 @@ def queue_stderr(formatter: logging.Formatter) -> None:
 
 
 def end_logging() -> None:
-    """Write the lines that wait, within a time limit. Call it before `os._exit`; a normal exit does so itself."""
+    """Write the queued log lines within a time limit, and close the queue, which drops all later lines.
+
+    Call it before `os._exit`. A normal exit calls it by itself.
+    """
     if _stderr is not None:
         _stderr.close()
 
@@ -77,7 +83,7 @@ def _gap_line(formatter: logging.Formatter, count: int) -> bytes:
 
 
 def log_lines(lines: Iterable[str]) -> None:
-    """Log the lines that the core has returned, each at its level."""
+    """Log the lines that the core has returned: as warnings if it has marked them so, and otherwise as info."""
     for line in lines:
         log.log(logging.WARNING if is_warning(line) else logging.INFO, "%s", line)
 

@@ -46,7 +46,10 @@ def process_metrics(process: str, listen: str, timeout_s: float) -> bytes:
 
 @contextmanager
 def metrics_endpoint(address: str, metrics: ReadMetrics, readiness: AskReadiness) -> Iterator[None]:
-    """Serve the metrics and the probes at `address`; "": not at all. Raises StartError."""
+    """Serve `/metrics`, `/healthz` and `/readyz` at `address` in threads while the block runs.
+
+    With an empty address, it serves nothing. Raises StartError if it cannot listen.
+    """
     if not address:
         yield
         return
@@ -72,7 +75,10 @@ class _Places:
         self._deadlines_s: dict[socket.socket, float] = {}  # the connections that wait for their clients, oldest first
 
     def admit(self, connection: socket.socket, host: str) -> bool:
-        """Decide whether to accept a connection. At the limit, the host with the most loses its oldest waiting one."""
+        """Give a new connection a place and a deadline. Return False if all places are taken and being served.
+
+        At the limit, the host with the most connections loses its oldest waiting one.
+        """
         with self._lock:
             if len(self._hosts) >= _CONNECTIONS_MAX:
                 if not self._deadlines_s:
@@ -84,12 +90,12 @@ class _Places:
             return True
 
     def begin_work(self, connection: socket.socket) -> bool:
-        """The request is complete. Returns whether the connection still has its place."""
+        """End the connection's deadline, because its request is complete. False: it was disconnected already."""
         with self._lock:
             return self._deadlines_s.pop(connection, None) is not None
 
     def end_work(self, connection: socket.socket) -> None:
-        """The client must read the response now."""
+        """Give the connection a new deadline, by which its client must have read the response."""
         with self._lock:
             self._deadlines_s[connection] = time.monotonic() + _TIMEOUT_S
 
@@ -129,11 +135,11 @@ class _Server(ThreadingTCPServer):
         super().__init__(("" if host == "*" else host.strip("[]"), int(port)), _Handler)
 
     def verify_request(self, request: Any, client_address: Any) -> bool:
-        """Whether there is room for a further connection."""
+        """Give a new connection a place, perhaps by closing a waiting one. Return False to refuse it."""
         return self.places.admit(request, client_address[0])
 
     def service_actions(self) -> None:
-        """Called after each new connection, and twice a second."""
+        """Disconnect clients past their deadline. The server calls it after each connection, and twice a second."""
         self.places.disconnect_late()
 
     def finish_request(self, request: Any, client_address: Any) -> None:
@@ -142,7 +148,7 @@ class _Server(ThreadingTCPServer):
             super().finish_request(request, client_address)
 
     def shutdown_request(self, request: Any) -> None:
-        """Close a connection."""
+        """Free the place of a connection, and close it."""
         self.places.release(request)
         super().shutdown_request(request)
 

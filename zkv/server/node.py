@@ -172,7 +172,7 @@ class NodeProcess:
         self.close()
 
     def turn(self) -> None:
-        """Run one turn, then background work."""
+        """Run one turn, then the background work that is due, and set how long the next turn may wait for input."""
         stopping = self._interruptions.stopping_since_ms is not None
         self._transferred = run_turn(self.node, self, self._shortcuts, stopping=stopping)
         if not (self.node.has_timers or self._needs_turn):
@@ -197,7 +197,10 @@ class NodeProcess:
         self._wake_at_ms = now + self._poll_ms
 
     def _maintain(self, now: int) -> None:
-        """Do the work that is not needed in each turn."""
+        """Do the periodic work: refresh the conditions, and maintain the links, send buffers and metrics.
+
+        It also tells the flusher whether several clients are active.
+        """
         self._maintain_at_ms = now + _MAINTAIN_MS
         node, store = self.node, self.store
         self._conditions = NodeConditions(
@@ -229,7 +232,10 @@ class NodeProcess:
     # For `run_turn` --------------------------------------------------------------------------------------------------
 
     def receive(self) -> Received:
-        """Wait until a socket or the disk is ready, then receive everything."""
+        """Wait for a socket, the disk or the poll timeout, and return the waiting messages.
+
+        These are the frames of clients and peers, and the replies and broadcasts of the coordinators.
+        """
         self.store.flusher.signal()
         ready = self._poller.ready(self._poll_ms)
         self._turn_started_s = self._latencies.begin_turn()
@@ -274,7 +280,10 @@ class NodeProcess:
         return [(peer, message)]
 
     def has_more(self) -> bool:
-        """Whether this turn should continue with further waiting messages. Only large frames lead to this check."""
+        """Whether messages are waiting with which this turn should continue. True counts as one continuation.
+
+        It checks only after frames that show load, and at most _CONTINUATIONS_MAX times in a turn.
+        """
         if not self._is_loaded or self._continuations == _CONTINUATIONS_MAX or not has_message(self.router):
             return False
         self._continuations += 1
@@ -282,16 +291,22 @@ class NodeProcess:
         return True
 
     def now_ms(self) -> int:
-        """Read the clock."""
+        """Read the clock, and keep that time for the rest of the turn."""
         self._now_ms = now_ms()
         return self._now_ms
 
     def conditions(self) -> NodeConditions:
-        """The state of the process, at the start of a turn with timers."""
+        """Return what the core must know of its process, such as the engine's backlog and whether snapshots pause.
+
+        It is called at the start of a turn with timers, and begins that turn for the snapshot throttle.
+        """
         return self._conditions._replace(snapshots_paused=True) if self._throttle.begin() else self._conditions
 
     def _decode_requests(self, frames: list[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, ClientMessage | PeerFrame]]:
-        """Decode the frames one by one. Each is counted after it was handled, so that counting delays no reply."""
+        """Yield the decoded frames with their senders. Each is counted after it was handled, to delay no reply.
+
+        A SetKeyStep is answered here, and an invalid frame only counts as bad.
+        """
         size = 0
         for peer, body in frames:
             size += len(body)
@@ -377,11 +392,14 @@ class NodeProcess:
         log_lines(events)
 
     def refused(self, reason: str) -> None:
-        """End the process: the coordinator refuses this node permanently."""
+        """Raise StorageError, which ends the process, because the coordinator refuses this node permanently."""
         raise StorageError(f"the coordinator refuses this node: {reason}", advice="see docs/operate/recover.md")
 
     def follow_map(self) -> None:
-        """Connect to the nodes and coordinators of the shard map. Store the cluster's id in the data directory."""
+        """If the shard map has changed, give its addresses to the links to peers and coordinators.
+
+        It also stores the cluster's id in the data directory, if that has none yet.
+        """
         shard_map = self.node.follower.map
         if shard_map is None:
             return
@@ -428,7 +446,7 @@ class NodeProcess:
         return self._transferred or self._interruptions.has_stopped_for(_TRANSFER_TIMEOUT_MS)
 
     def close_audit(self) -> None:
-        """Write the last events to the audit log, also after an error."""
+        """Write the last events to the audit log and close it, if there is one. It is also called after an error."""
         if self._audit is not None:
             self._audit.write_events(self.node.access.clients)
             self._audit.close()

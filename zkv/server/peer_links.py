@@ -65,7 +65,10 @@ class PeerLinks:
     def send(
         self, cluster: int, peer: PeerAddress, messages: Sequence[PeerMessage], now_ms: int, *, kind: int = RAFT_LINK
     ) -> None:
-        """Send the messages in one frame, or in several if it would be too large."""
+        """Send the messages to a peer over the link `kind`, in one frame or in several if it would be too large.
+
+        Messages for an unknown peer, or that the link cannot take now, only count in `dropped`.
+        """
         node, incarnation = peer
         known = self._addresses.get(node)
         if known is None:
@@ -106,7 +109,7 @@ class PeerLinks:
             socket_io.send_nowait(link.socket, body)
 
     def answer(self, cluster: int, now_ms: int) -> None:
-        """Return timestamps to peers that measure their round trips."""
+        """Send an empty frame, which echoes their timestamps, to the peers that wait to measure a round trip."""
         for node in self.round_trips.take_peers_to_answer():
             self.send(cluster, (node, 0), (), now_ms)
 
@@ -133,7 +136,7 @@ class PeerLinks:
             self._link(node, address, kind)
 
     def unconnected(self) -> list[str]:
-        """The addresses of peers to which there is no connection."""
+        """Return the address of each open link that has no connection. A peer without a link is not listed."""
         return [link.address for link in self._links.values() if not sockets.is_connected(link.socket)]
 
     def close(self, *, clean: bool) -> None:

@@ -22,17 +22,20 @@ class Probes:
         self._reason = ""
 
     def begin(self, wake: Callable[[], None] = lambda: None) -> None:
-        """The event loop runs from now on. `wake` ends its wait."""
+        """Let probes ask the event loop from now on, and no longer report a start. `wake` ends the loop's wait."""
         self._wake = wake
 
     def answer(self, unready_reason: str) -> None:
-        """Answer all probes that wait."""
+        """Give all waiting probes the reason why the process is not ready; "" means that it is ready."""
         with self._answered:
             self._reason, self.is_asked = unready_reason, False
             self._answered.notify_all()
 
     def ask(self, timeout_s: float) -> str | None:
-        """Why the process is not ready, or "". None: its event loop has not answered in time."""
+        """Wake the event loop, and wait for its answer: why the process is not ready, or "" if it is ready.
+
+        None: the loop has not answered within `timeout_s`.
+        """
         if self._wake is None:
             return STARTING
         with self._answered:

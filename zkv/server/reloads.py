@@ -21,15 +21,18 @@ class Renewable(Protocol):
     """A TLS certificate that can be read again from its files."""
 
     def refresh(self) -> None:
-        """Read its files if they have changed."""
+        """Load the certificate again if its files have changed."""
 
     def reload(self) -> bool:
-        """Read its files. Returns whether they can be used."""
+        """Load the certificate from its files now. Return False, and keep the old one, if they cannot be used."""
 
 
 @contextmanager
 def reloading(read_level: Callable[[], LogLevel], certificate: Renewable | None = None) -> Iterator[None]:
-    """Handle SIGHUP, and follow the files of the certificate. `read_level` raises StartError."""
+    """While the block runs, reload the log level and the certificate on SIGHUP.
+
+    The certificate is also reloaded when its files change. If `read_level` raises StartError, the level stays.
+    """
     requests: SimpleQueue[bool] = SimpleQueue()  # its `put` is safe in a signal handler. False: end
     Thread(target=_serve, args=(requests, read_level, certificate), name="reloads", daemon=True).start()
     previous = signal.signal(signal.SIGHUP, lambda number, frame: requests.put(True))

@@ -34,7 +34,10 @@ log = logging.getLogger(__name__)
 
 
 def next_pause_s(pause_s: float, uptime_s: float) -> float:
-    """Return the pause before the next start. `pause_s`: the last pause, 0.0 if there was none."""
+    """Return the pause before a restart: twice the last `pause_s`, up to PAUSE_S_MAX.
+
+    It is PAUSE_S_MIN after the first crash (`pause_s` 0), and after a run of STABLE_S or longer.
+    """
     if uptime_s >= STABLE_S or not pause_s:
         return PAUSE_S_MIN
     return min(2 * pause_s, PAUSE_S_MAX)
@@ -58,7 +61,11 @@ class Restarter:
         signal.signal(signal.SIGHUP, self._pass_on)
 
     def run(self) -> int:
-        """Run until a signal. Returns the exit status: 0, or the final status of the child."""
+        """Run the command, and start it again after each crash, until a stop signal. Then return 0.
+
+        After a final exit status, it only waits for the signal, and returns that status. With `until_killed`, it
+        returns at once then, and also after the child was ended by SIGKILL or SIGTERM.
+        """
         pause_s = 0.0
         while not self._stopping:
             started_s = time.monotonic()
@@ -80,7 +87,7 @@ class Restarter:
         return 0
 
     def _run_child(self) -> tuple[int, str]:
-        """Run the child. Returns its exit status and the outcome for the log.
+        """Start the child and wait for its end. Return its exit status and the outcome for the log.
 
         If the system cannot start it now, that counts as a crash: for example, memory is short or the command's file is
         being replaced. Raises FileNotFoundError if the command is missing at the first start.

@@ -62,7 +62,10 @@ def _run(process: NodeProcess | CoordinatorProcess, probes: Probes) -> None:
 
 
 def exit_status(error: Exception) -> Exit:
-    """Return the exit status for an error."""
+    """Return the exit status for an error: STORAGE or START if an operator must act, and otherwise FAILED.
+
+    A full disk and a temporary StartError give FAILED, because a restart can succeed.
+    """
     match error:
         case DiskFull():  # temporary
             return Exit.FAILED
@@ -75,7 +78,10 @@ def exit_status(error: Exception) -> Exit:
 
 
 def run_to_end(serve: Callable[[], None]) -> int:
-    """Call `serve` and return 0 after a clean stop. If it raises, log the error and end the process."""
+    """Tune the process, call `serve`, and return 0 after a clean stop.
+
+    If `serve` raises, log the error and end the process at once with its `exit_status`.
+    """
     tune_malloc()
     raise_open_files_limit()
     try:

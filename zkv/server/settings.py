@@ -55,14 +55,17 @@ GATEWAY_VARIABLES: Final = {
 
 
 def without_settings(environment: Mapping[str, str]) -> dict[str, str]:
-    """The environment for processes that get all settings as options."""
+    """Return the environment without the variables for options of nodes, coordinators and gateways.
+
+    It is for child processes that get all settings as options.
+    """
     settings = {*VARIABLES.values(), *GATEWAY_VARIABLES.values()}
     return {name: value for name, value in environment.items() if name not in settings}
 
 
 @dataclass(frozen=True, slots=True)
 class NodeSettings:
-    """One data node."""
+    """The options of one node process, as `zkv node` takes them."""
 
     id: str
     """Its permanent name: 1 to 64 letters, digits, `_`, `.` or `-`."""
@@ -122,7 +125,7 @@ class NodeSettings:
 
 @dataclass(frozen=True, slots=True)
 class CoordinatorSettings:
-    """One coordinator."""
+    """The options of one coordinator process, as `zkv coordinator` takes them."""
 
     id: str
     """Its permanent name: 1 to 64 letters, digits, `_`, `.` or `-`."""
@@ -153,7 +156,7 @@ class CoordinatorSettings:
 
     @property
     def members(self) -> tuple[CoordinatorInfo, ...]:
-        """The members of the coordinator group, as configured."""
+        """The configured members of the coordinator group: `group`, or only this coordinator if that is empty."""
         return self.group or (CoordinatorInfo(NodeId(self.id), self.listen, self.publish),)
 
     def validate(self) -> None:
@@ -220,13 +223,13 @@ def _data_faults(data: Path) -> list[str]:
 
 
 def _listen_faults(option: str, address: str) -> list[str]:
-    """Check an address to listen on."""
+    """Return the fault of an option whose value is no valid address to listen on, or an empty list."""
     reason = invalid_listen_address(address)
     return [] if reason is None else [f"{option} {address!r} {reason}"]
 
 
 def _advertise_faults(option: str, address: str) -> list[str]:
-    """Check an address to which other hosts connect."""
+    """Return the fault of an option whose value is no address that others can connect to, or an empty list."""
     reason = invalid_advertise_address(address)
     return [] if reason is None else [f"{option} {address!r} {reason}"]
 

@@ -89,7 +89,7 @@ class Store:
 
     @property
     def busy(self) -> bool:
-        """Whether `run_background_work` has unfinished work."""
+        """Whether rows, engine flushes, a batch that found no space, or the freeing of space still need turns."""
         has_flush = self._engine_flush is not None or self._host_flush is not None or self._host_wants_flush
         has_space_work = self._found_full is not None or self.space.busy or self.log.has_obsolete_segments
         return self.engine.busy or has_flush or has_space_work
@@ -101,7 +101,10 @@ class Store:
 
     @property
     def backlogged(self) -> bool:
-        """Whether the engine is backlogged. Incoming snapshots must then slow down, so that memory stays bounded."""
+        """Whether the memtable is full while the engine flushes or lacks space.
+
+        Incoming snapshots must then slow down, so that memory stays bounded.
+        """
         return self.engine.backlogged
 
     @property
@@ -110,12 +113,12 @@ class Store:
         return self._held_back is not None
 
     def is_disk_stalled(self, now_ms: int) -> bool:
-        """Whether the current batch has been in flight for longer than any flush should take."""
+        """Whether the flush of the current log batch has been running for DISK_STALL_MS or longer."""
         return self._in_flight is not None and now_ms - self._flushed_ms >= limits.DISK_STALL_MS
 
     @property
     def write_stalled(self) -> bool:
-        """Whether the engine's backlog is so large that client writes must slow down."""
+        """Whether the engine's backlog is so large that the node refuses client writes as overloaded."""
         return self.engine.write_stalled
 
     def writes_at_once(self, now_ms: int) -> bool:
@@ -127,7 +130,10 @@ class Store:
         return not self._is_log_long(now_ms)
 
     def write(self, effects: Effects, now_ms: int) -> None:
-        """Start to flush the turn's log batch, if it has one."""
+        """Start to flush the turn's log batch, if it has one. `flushed` reports when it is on disk.
+
+        If a due checkpoint needs an idle log, the batch is held back until `run_background_work`.
+        """
         if effects.log is None:
             return
         if self.writes_at_once(now_ms):
@@ -146,7 +152,11 @@ class Store:
         self._host_wants_flush = self._host_wants_flush or effects.flush_engine
 
     def flushed(self) -> bool:
-        """Whether the flush in flight has finished since the last call. Raises FlushFailed if it failed."""
+        """Whether the log batch in flight has reached the disk since the last call.
+
+        A batch that found the disk full is kept for a retry, and gives False. A failed flush marks the data directory
+        as failed, and raises FlushFailed.
+        """
         try:
             done = self.flusher.done()
         except DiskFull:
@@ -185,7 +195,10 @@ class Store:
         return host_flush_finished or (flush is not None and (progressed or self.engine.is_flushed(flush)))
 
     def _flush_for(self, host: Owner) -> bool:
-        """Flush the engine as the host requested. Returns whether such a flush has finished."""
+        """Start the engine flush that the host has requested, and tell the host when it begins and ends.
+
+        Return whether such a flush has finished in this call.
+        """
         is_done = self._host_flush is not None and self.engine.is_flushed(self._host_flush)
         if is_done:
             self._host_flush = None
@@ -249,7 +262,7 @@ class Store:
         self.data_dir.close()
 
     def _checkpoint(self, host: Owner, points: Mapping[ReplicaId, EntryId], flush: int, now_ms: int) -> None:
-        """Rewrite the log, if the engine has flushed everything up to `points`."""
+        """Submit a checkpoint of the log from `points` on, if the engine flush with the number `flush` is done."""
         if self.engine.is_flushed(flush):
             self._engine_flush = None
             self._checkpoint_at_ms = now_ms + _CHECKPOINT_RETRY_MS

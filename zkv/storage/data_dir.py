@@ -36,12 +36,11 @@ Migration = Callable[[Path], None]
 
 
 def _no_change(path: Path) -> None:
-    """Each format only adds to the one before, so its files are valid in the next format.
+    """Migrate a directory by changing nothing, because the files of each format are valid in the next one.
 
     Format 2 adds splits and merges to the log, and ranges in several spaces. Format 3 adds atomic batches to the log,
-    and shard metadata beside the sessions.
-    Format 4 adds the versions of dropped tables (rule 37), and rows of the gateways.
-    Format 5 adds closed shards and tables, the first step of a drop (rule 38).
+    and shard metadata beside the sessions. Format 4 adds the versions of dropped tables (rule 37), and rows of the
+    gateways. Format 5 adds closed shards and tables, the first step of a drop (rule 38).
     """
 
 
@@ -97,8 +96,11 @@ class DataDir:
     def open(cls, path: Path, *, name: str, role: str) -> "DataDir":
         """Lock the directory at `path`. An empty or missing one is initialized for `name`.
 
-        Raises StorageError if it is in use, foreign, unreadable or of another format. Raises CorruptionError if files
-        are missing or a flush failed here before. Nothing is written to a refused directory, not even the lock.
+        A directory of an older format is upgraded, and other users lose their permissions on it.
+
+        Raises StorageError if it is in use, foreign, unreadable or of a format that this release cannot read. Raises
+        CorruptionError if files are missing or a flush failed here before. Nothing is written to a refused directory,
+        not even the lock.
         """
         owner = DirOwner(role, name)
         try:
@@ -193,7 +195,7 @@ class DataDir:
         return earlier
 
     def keep_spare(self) -> None:
-        """Allocate the file `spare`, if it is missing or short. Raises DiskFull."""
+        """Allocate the file `spare`, whose space a later start can free if the disk is full. Raises DiskFull."""
         disk, path = Disk(), self.path / _SPARE
         file = disk.open(path) if path.exists() else disk.create(path)
         try:
@@ -221,13 +223,13 @@ class DataDir:
             return  # the disk is failing; the exit status tells the restarter the same
 
     def close(self) -> None:
-        """Release the directory."""
+        """Delete the file `pid`, and release the directory's lock."""
         (self.path / _PID).unlink(missing_ok=True)
         os.close(self._lock)
 
 
 def release_spare(path: Path) -> bool:
-    """Delete the file `spare` of a data directory. Returns whether it had one."""
+    """Free the space that a data directory keeps for a start, by deleting `spare`. Return whether it did."""
     try:
         (path / _SPARE).unlink()
     except OSError:
@@ -286,7 +288,11 @@ def make_private(path: Path) -> None:
 
 
 def _check_owner(path: Path, owner: DirOwner) -> DataDirIdentity | None:
-    """Returns the owner of the directory, or None. Only reads. Raises StorageError if `owner` cannot use it."""
+    """Return the directory's stored identity, or None if it is empty. This only reads.
+
+    Raises StorageError if it has foreign files or another owner, and CorruptionError after a failed flush or if its log
+    or rows are lost.
+    """
     file = path / _IDENTITY
     if not file.exists():
         _refuse_foreign_files(path)
@@ -386,7 +392,7 @@ def _store_identity(path: Path, identity: DataDirIdentity) -> None:
 
 
 def _missing_part(path: Path) -> str:
-    """The part that a directory of a cluster member lacks, or "" if it is complete."""
+    """Return the name of the part that the directory lacks, its log or its rows, or "" if it has both."""
     if not any((path / "log").glob(f"*{SUFFIX}")):
         return "log (log/)"
     return "" if stored_kind(path / "rows") else "state rows (rows/)"

@@ -49,7 +49,7 @@ class Disk:
         return path.stat().st_size
 
     def create(self, path: Path) -> int:
-        """Create an empty file and return its descriptor. Raises DiskFull, FlushFailed."""
+        """Create an empty file, which must not exist, and return its descriptor. Raises DiskFull, FlushFailed."""
         try:
             return os.open(path, _NEW_FILE, 0o644)
         except OSError as error:
@@ -121,7 +121,7 @@ class Disk:
         self._open_directory = (folder, _open_to_sync(folder))
 
     def close_directory(self) -> None:
-        """Close the descriptor of the directory."""
+        """Close the directory that `keep_directory_open` has opened, if there is one."""
         if self._open_directory is not None:
             os.close(self._open_directory[1])
             self._open_directory = None
@@ -164,7 +164,11 @@ class Disk:
 
 
 def storage_error(error: OSError, what: str, *, otherwise: type[StorageError] = FlushFailed) -> StorageError:
-    """Map an OSError: DiskFull and OutOfFiles are temporary and lose no data. All others become `otherwise`."""
+    """Return zkv's error for an OSError, with a text that begins with `what`.
+
+    A lack of space gives DiskFull and a lack of descriptors OutOfFiles, which are temporary and lose no data. All other
+    errors become `otherwise`.
+    """
     kind = DiskFull if error.errno in FULL else OutOfFiles if error.errno in OUT_OF_FILES else otherwise
     return kind(f"{what}: {error.strerror}")
 

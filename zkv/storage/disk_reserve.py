@@ -34,7 +34,10 @@ class FileSizes(NamedTuple):
 
 
 def file_sizes(disk_bytes: int) -> FileSizes:
-    """The sizes for a disk of this size."""
+    """Return the sizes of log segments, checkpoints, flushes and the first level for a disk of `disk_bytes`.
+
+    They grow with the disk, up to fixed maximums.
+    """
     level = min(max(disk_bytes // _LEVELS_PER_DISK, _LEVEL_BYTES_MIN), LEVEL_BYTES_MAX)
     segment, checkpoint = min(level, limits.LOG_SEGMENT_BYTES), min(2 * level, limits.LOG_CHECKPOINT_BYTES)
     return FileSizes(level, segment, checkpoint, min(level // 2, UNFLUSHED_BYTES))
@@ -60,7 +63,10 @@ class Reserve(NamedTuple):
 
 
 def reserve_for(sizes: FileSizes, *, log_bytes: int, compaction_bytes: int) -> Reserve:
-    """The reserve of a process whose log takes `log_bytes`, and whose engine needs `compaction_bytes`."""
+    """Return the free space that a process needs for its log, a flush, a compaction and incoming data.
+
+    `log_bytes` is the present size of the log, and `compaction_bytes` what the engine's next compaction needs.
+    """
     longest_log = sizes.checkpoint_bytes + 2 * sizes.segment_bytes
     return Reserve(
         log=max(longest_log - log_bytes, sizes.segment_bytes),

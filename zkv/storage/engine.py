@@ -43,11 +43,11 @@ class Engine(Protocol):
         ...
 
     def size_bytes(self) -> int:
-        """The approximate size on disk and in memory."""
+        """Return the approximate bytes of the engine's files plus its unflushed rows in memory."""
         ...
 
     def close(self) -> None:
-        """Release files and locks. Does not flush."""
+        """Release files and locks. Changes since the last `flush` are not guaranteed to be on disk."""
         ...
 
 
@@ -69,7 +69,7 @@ class EngineSpace(Protocol):
         ...
 
     def next_job(self, now_ms: int) -> Callable[[], None] | None:
-        """Return a job that frees the space of deleted rows, if one is worth its cost.
+        """Return a job that frees the space of deleted rows, for another thread. None: no job is worth its cost.
 
         Call it only after the last job has ended. A job may flush the engine at any time.
         """
@@ -85,5 +85,5 @@ class DiskEngine(Engine, Protocol):
 
     @property
     def space(self) -> EngineSpace:
-        """Its disk space."""
+        """The object that reports the engine's need for disk space, and frees the space of deleted rows."""
         ...

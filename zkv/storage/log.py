@@ -116,7 +116,10 @@ class Log:
 
     @staticmethod
     def encode(batch: LogBatch) -> bytes:
-        """Encode a batch for `write` and `checkpoint`. Runs on the loop's thread: the flush thread only does I/O."""
+        """Return a batch as the payload for `write` or `checkpoint`: its msgpack encoding with a CRC and a length.
+
+        It runs on the loop's thread, so that the flush thread only does I/O.
+        """
         return segment_format.seal(_encoder.encode(batch))
 
     @property
@@ -136,7 +139,7 @@ class Log:
 
     @property
     def has_obsolete_segments(self) -> bool:
-        """Whether `delete_obsolete` has work."""
+        """Whether segments that a checkpoint has replaced still wait for `delete_obsolete`."""
         return bool(self._obsolete)
 
     def write(self, payload: bytes) -> None:
@@ -182,9 +185,9 @@ class Log:
             raise
 
     def delete_obsolete(self, *, whole: bool = False) -> None:
-        """Free a part of the obsolete segments, or with `whole` one segment. Raises FlushFailed.
+        """Shorten the oldest obsolete segment by one step, or delete it if it is small or `whole` is set.
 
-        The step grows with the backlog, so that the log cannot grow faster than it is freed.
+        The step grows with the backlog, so that the log cannot grow faster than it is freed. Raises FlushFailed.
         """
         if not self._obsolete:
             return

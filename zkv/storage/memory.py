@@ -44,11 +44,11 @@ class MemoryEngine:
 
     @property
     def mark(self) -> int:
-        """The current position, for `flush_to`."""
+        """The number of `apply` and `delete_range` calls so far, which `flush_to` takes as a position."""
         return self._calls
 
     def flush_to(self, mark: int) -> None:
-        """Complete a flush that began at `mark`. Later changes are not covered."""
+        """Make the changes up to `mark` survive a simulated crash. Later changes stay unflushed."""
         del self._undo[: max(0, mark - self._calls + len(self._undo))]
 
     def size_bytes(self) -> int:
@@ -63,7 +63,7 @@ class MemoryEngine:
         return len(self._undo)
 
     def on_disk(self, key: bytes) -> bytes | None:
-        """The value of this row that survives every crash."""
+        """Return the row's value as of the last flush, or None if it did not exist then."""
         return next((replaced[key] for replaced in self._undo if key in replaced), self._rows.get(key))
 
     def crash(self, survivors: int) -> None:

@@ -176,17 +176,20 @@ class Memtable:
 
     @property
     def applied_bytes(self) -> int:
-        """The size of all changes so far."""
+        """The bytes of all keys and values that were applied since the start, also of overwritten ones."""
         return self._frozen_bytes + self._active.size
 
     @property
     def may_reclaim(self) -> bool:
-        """Whether a job of the engine may begin: the engine has whole memtables, and nothing waits for it."""
+        """Whether a job that frees space may begin: no memtable is partly written or full, and no flush is due.
+
+        It is also False while the engine lacks space.
+        """
         is_awaited = self._flushing is not None or self._flushed < self._flush_requested or self._is_full()
         return not (self._queue or self.lacks_space or is_awaited)
 
     def wait_for(self, job: Future[None]) -> None:
-        """Write nothing to the engine until this job has ended."""
+        """Hold back writes to the engine until this job has ended. The call itself does not wait."""
         self._job = job
 
     def try_again(self) -> None:
@@ -203,9 +206,9 @@ class Memtable:
     # Background work ------------------------------------------------------------------------------------------------
 
     def request_flush(self, *, hurry: bool = False) -> int:
-        """Request a flush of everything applied so far, and return a number for `is_flushed`.
+        """Request a background flush of everything applied so far, and return a number for `is_flushed`.
 
-        `hurry`: a caller waits for the flush.
+        With `hurry`, the rows go to the engine in larger steps, because a caller waits for the flush.
         """
         self._flush_requested = self._number if self._active.rows else self._number - 1
         self._hurried_until = self._flush_requested if hurry else self._hurried_until
@@ -222,18 +225,19 @@ class Memtable:
 
     @property
     def backlogged(self) -> bool:
-        """Whether the memtable is full during a flush, so that deferrable work should wait."""
+        """Whether the memtable is full while the engine flushes or lacks space. Deferrable work then waits."""
         return (self._flushing is not None or self.lacks_space) and self._is_full()
 
     @property
     def write_stalled(self) -> bool:
-        """Whether the backlog during a flush is so large that writes must be throttled."""
+        """Whether _STALL_BACKLOG memtables have piled up during a flush, so that client writes must be refused."""
         return self._flushing is not None and self._backlog() >= _STALL_BACKLOG
 
     def run_background_work(self, *, idle: bool = False) -> bool:
-        """Do one step of background work, and return whether there was one. Raises the errors of the engine.
+        """Do one step: write some rows to the engine, start a flush, delete a range or freeze the memtable.
 
-        `idle`: the process has no other work.
+        Return whether there was such a step. With `idle`, the process has no other work, so a memtable that is not full
+        is frozen too. Raises the errors of the engine, but a lack of space only sets `lacks_space`.
         """
         try:
             return not self._waits_for_space and self._finish_flush(wait=False) and self._step(idle=idle)
@@ -277,7 +281,10 @@ class Memtable:
         return len(self._active.rows) >= self._rows_max or self._active.size >= MEMTABLE_BYTES
 
     def _drain_some(self, changed: int) -> None:
-        """Write twice as many rows to the engine as were just added, because background work does not keep up."""
+        """Write about twice the `changed` rows to the engine, because background work does not keep up.
+
+        It starts a flush instead if one is due. During a flush it writes nothing, or blocks at _BACKLOG_MAX.
+        """
         if self._waits_for_space or not self._finish_flush(wait=self._backlog() >= _BACKLOG_MAX):
             return
         if not self._queue and self._unflushed_bytes >= self._unflushed_max:  # the reserve has room for one such flush
@@ -296,7 +303,10 @@ class Memtable:
         self._frozen_bytes += self._immutable.size
 
     def _write(self, count: int) -> None:
-        """Write up to `count` rows of the immutable memtable to the engine."""
+        """Write up to `count` rows of the immutable memtable to the engine, or all of them with `writes_whole`.
+
+        The engine has _INCOMPLETE_KEY while it contains only a part of the memtable.
+        """
         queue, rows = self._queue, self._immutable.rows
         if not queue:
             return
@@ -321,9 +331,9 @@ class Memtable:
             self._write(len(self._queue))
 
     def _finish_flush(self, *, wait: bool) -> bool:
-        """Returns whether no flush or blocking job is running, so that rows may be written.
+        """Take the result of an ended flush or blocking job. Return False if one still runs, so that rows must wait.
 
-        With `wait`, blocks until it ended. Raises the errors of the flush.
+        With `wait`, it blocks until they have ended. Raises their errors.
         """
         job = self._job
         if job is not None:
@@ -349,7 +359,7 @@ class Memtable:
     # Row cache ------------------------------------------------------------------------------------------------------
 
     def _cache_written(self) -> None:
-        """The rows of the memtable that was just written become the newest part of the cache."""
+        """Move the rows of the memtable that was just written into the row cache, as its newest part."""
         written, self._immutable = self._immutable, _MemtableRows()
         if len(written.rows) * 4 < len(self._recent):
             self._recent.update(written.rows)
@@ -399,7 +409,7 @@ class _MemtableRows:
         return self._keys
 
     def between(self, start: bytes, end: bytes) -> WriteBatch:
-        """The changes with start <= key < end."""
+        """Return the changes with start <= key < end, in key order. A value of None is a deletion."""
         rows, keys = self.rows, self.in_order()
         return {key: rows[key] for key in keys[bisect_left(keys, start) : bisect_left(keys, end)]}
 

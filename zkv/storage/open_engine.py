@@ -38,9 +38,9 @@ def open_engine(directory: Path, kind: Kind | None = None, level_bytes: int = LE
 
 
 def select_kind(directory: Path, kind: Kind | None = None) -> Kind:
-    """The kind of engine to open. An existing engine keeps its kind; a new one is RocksDB if that is installed.
+    """Return the kind of engine to open: `kind`, or else the directory's, or else RocksDB if it is installed.
 
-    Raises StorageError if the directory has another engine than `kind`.
+    The last resort is SQLite. Raises StorageError if the directory has another engine than `kind`.
     """
     existing = stored_kind(directory)
     if kind is not None and existing is not None and kind != existing:

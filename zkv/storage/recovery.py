@@ -104,7 +104,10 @@ class _Reader:
 
 
 def _since_checkpoint(paths: list[Path], disk: Disk) -> list[tuple[Path, SegmentHeader]]:
-    """The segments from the newest checkpoint on, in order and without a gap."""
+    """Return the segments from the newest checkpoint on, in order, each with its header.
+
+    Raises CorruptionError if a header is damaged or a segment is missing.
+    """
     chain: list[tuple[Path, SegmentHeader]] = []
     for path in reversed(paths):
         header = segment_format.decode_header(disk.read(path, HEADER_BYTES))

@@ -26,13 +26,16 @@ class RecoveredReplica:
 
 
 class Replay:
-    """Applies batches in the order in which they were written. Does no I/O, so the simulator uses it too."""
+    """Rebuilds each replica's logged state in `replicas` from the log's batches, in the order of their writes.
+
+    It does no I/O, so the simulator uses it too.
+    """
 
     def __init__(self) -> None:
         self.replicas: dict[ReplicaId, RecoveredReplica] = {}
 
     def apply(self, batch: LogBatch) -> None:
-        """Apply one batch. Raises CorruptionError if it does not follow the previous ones."""
+        """Update `replicas` by one batch. Raises CorruptionError if its entries leave a gap in a replica's log."""
         for item in batch.items:
             if item.deleted:
                 self.replicas.pop(item.replica, None)
@@ -40,7 +43,7 @@ class Replay:
                 _apply(self.replicas.setdefault(item.replica, RecoveredReplica()), item)
 
     def check(self) -> None:
-        """To be called after the last batch. Raises CorruptionError if a commit mark names a missing entry."""
+        """Raise CorruptionError if a replica's commit index is beyond its last entry. Call it after all batches."""
         for replica, state in self.replicas.items():
             if state.commit > state.last_index:
                 raise CorruptionError(

@@ -185,7 +185,10 @@ def _scan_backward(rows: rocksdict.RdictIter, bounds: rocksdict.ReadOptions, sta
 
 
 def storage_error(error: Exception) -> StorageError:
-    """The error of zkv for an error of rocksdict: DiskFull and OutOfFiles are temporary."""
+    """Return zkv's error for an error of rocksdict, by its text.
+
+    EngineWaits, DiskFull and OutOfFiles are temporary. Damage gives CorruptionError, and all else StorageError.
+    """
     what = f"the state engine failed: {error}"
     if os.strerror(errno.ENOSPC) in what and not any(text in what for text in _FAILED_SYNC_TEXTS):
         return EngineWaits(what)

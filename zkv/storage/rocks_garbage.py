@@ -37,7 +37,7 @@ class Garbage:
         self.deletions: list[Span] = []
 
     def add(self, span: Span, *, is_drop: bool) -> None:
-        """Note a span. If there are too many, neighbours are merged."""
+        """Add a key range with deleted rows to `drops` or `deletions`. Above _SPANS_MAX, neighbours are merged."""
         spans = self.drops if is_drop else self.deletions
         end = span.end if len(span.end) <= _KEY_BYTES_MAX else span.end[: _KEY_BYTES_MAX - 1] + b"\xff"
         spans.append(Span(span.start[:_KEY_BYTES_MAX], end, span.size))
@@ -49,13 +49,17 @@ class Garbage:
         return sum([span.size for span in self.drops + self.deletions])
 
     def may_be_worth(self, pressure: Pressure, *, with_deletions: bool) -> bool:
-        """Whether enough is deleted for `take` to look at the files."""
+        """Whether the deleted bytes reach the minimum for a compaction, which is lower on a full disk.
+
+        Without `with_deletions`, only `drops` count.
+        """
         size = self.size() if with_deletions else sum([span.size for span in self.drops])
         return size >= _worth(pressure)[0]
 
     def take(self, files: list[Span], fixed_bytes: int, pressure: Pressure, *, with_deletions: bool) -> list[Span]:
         """Remove and return the spans whose compaction rewrites no more than a multiple of what it frees.
 
+        The result is empty if they free too little together. Without `with_deletions`, only `drops` are considered.
         `files` lists the files of the last level, in key order. `fixed_bytes` is what any compaction rewrites in the
         upper levels.
         """
@@ -76,7 +80,7 @@ def _worth(pressure: Pressure) -> tuple[int, int]:
 
 
 def _merged(spans: list[Span]) -> Span:
-    """One span for several that are sorted."""
+    """Return one span that covers these sorted spans, with the sum of their sizes, but at most LARGE."""
     return Span(spans[0].start, max([span.end for span in spans]), min(sum([span.size for span in spans]), LARGE))
 
 

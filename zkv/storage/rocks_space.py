@@ -56,7 +56,10 @@ class _DeletedRange:
         self._rows.seek(start)
 
     def measure(self) -> bool:
-        """Read some rows. Returns whether `size` is final."""
+        """Add the next rows of the range to `size`, and return whether that is final.
+
+        A range with too many bytes or tombstones gets the size LARGE.
+        """
         rows, stop = self._rows, self.size + _MEASURE_BYTES
         for _ in range(_MEASURE_ROWS):
             if not rows.valid() or self.size >= stop:
@@ -121,7 +124,10 @@ class RocksSpace:
         self._db.write(rocksdict.WriteBatch(raw_mode=True), self._write)
 
     def store_garbage(self) -> None:
-        """Write the garbage to a row, so that the next flush has it beside the tombstones. Runs in any thread."""
+        """Store the ranges with deleted rows in a private row, so that a restart can still free their space.
+
+        The next flush has that row beside the tombstones. With little garbage, it is deleted. Runs in any thread.
+        """
         if not self._is_changed:
             return
         self._is_changed = False
@@ -137,7 +143,10 @@ class RocksSpace:
         self._is_stored = is_worth_storing
 
     def compaction_option(self, free: int) -> dict[str, str]:
-        """The change of options that lets RocksDB begin compactions only while they fit into `free` bytes."""
+        """Return the option that turns RocksDB's compactions on if they fit into `free` bytes, and otherwise off.
+
+        It is empty if the setting stays. The caller must apply it, because it counts as applied from now on.
+        """
         may_compact = free >= self.needed_bytes() + _MARGIN_BYTES
         if may_compact == self._may_compact:
             return {}

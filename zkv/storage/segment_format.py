@@ -64,7 +64,7 @@ def decode_header(data: bytes) -> SegmentHeader | None:
 
 
 def seal(body: bytes) -> bytes:
-    """The part of a record that does not depend on its position: CRC, length, body."""
+    """Return the body with its CRC and length before it: the part of a record that is independent of position."""
     assert len(body) < BODY_BYTES_MAX, "the batch of one turn is far smaller"
     return _BODY.pack(crc32(body), len(body)) + body
 
@@ -75,12 +75,15 @@ def record_bytes(sealed: bytes) -> int:
 
 
 def prefix(sealed: bytes, position: int, salt: int) -> bytes:
-    """The bytes before a sealed body at `position`. The cost does not depend on the size of the body."""
+    """Return the bytes that precede a sealed body in its record: the magic, a salted CRC and `position`.
+
+    The cost does not depend on the size of the body.
+    """
     return _PREFIX.pack(_RECORD_MAGIC, crc32(_POSITION.pack(position) + sealed[: _BODY.size], salt), position)
 
 
 def records(data: bytes, header: SegmentHeader) -> Iterator[tuple[int, bytes]]:
-    """The intact records from the first on, each with the offset after it. Stops at the first damaged one."""
+    """Yield the end offset and the body of each record in a segment's bytes, until a damaged one or the end."""
     offset = HEADER_BYTES
     while True:
         length = _length_at(data, offset, header)

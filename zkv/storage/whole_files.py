@@ -14,9 +14,10 @@ UNFINISHED: Final = ".part"
 
 @contextmanager
 def whole_file(path: str, *, mode: int = 0o666) -> Iterator[BinaryIO]:
-    """Write a file beside its path, then flush and rename it. So a failure keeps the old one.
+    """Yield a temporary file, which is flushed and renamed to `path` if the block succeeds, and else deleted.
 
-    A pipe or a device is written directly. `mode`: the permissions of a new file, before the umask.
+    A failure therefore keeps the old file. A pipe or a device is written directly. `mode` has the permissions of the
+    new file, before the umask.
     """
     if Path(path).exists() and not Path(path).is_file():
         with Path(path).open("wb") as opened:

@@ -93,7 +93,10 @@ class Layout:
         return Weight(len(key) + len(value))
 
     def is_temporary(self, key: bytes) -> bool:
-        """Whether deletions need to upload pieces for this key, which no row will name."""
+        """Whether pieces uploaded for this key are a temporary copy that a deletion needs.
+
+        A full table does not count them unless a row names them.
+        """
         return False
 
 
@@ -205,7 +208,11 @@ class _QueueLayout(Layout):
 
 
 def layout_of(table: str, delimiter: bytes = b"") -> Layout:
-    """The layout of the table with this name and delimiter."""
+    """Return the layout that tells quotas what the table's rows mean.
+
+    Redis databases and documents are known by the table's name, and queues by the delimiter "/". All other tables get
+    the base class.
+    """
     if is_redis_database(table):
         return _RedisLayout(has_dependents=True)
     if table == "documents":

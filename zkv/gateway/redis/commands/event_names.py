@@ -114,7 +114,7 @@ def _of_value(name: str, arguments: Words, before: KeyState, after: KeyState) ->
 
 
 def _options(words: Words) -> Iterator[bytes]:
-    """The words of ZADD before its first score."""
+    """Yield in upper case the options of ZADD, such as NX and INCR, that come before its first score."""
     for word in map(bytes.upper, words):
         if word not in (b"NX", b"XX", b"GT", b"LT", b"CH", b"INCR"):
             return

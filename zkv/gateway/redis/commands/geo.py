@@ -50,7 +50,7 @@ def _decode(score: float) -> Place:
 
 
 def _middle(cell: int, limits: tuple[float, float]) -> float:
-    """The middle of a cell, rounded as Redis does."""
+    """Return the middle, in degrees, of cell number `cell` on the axis from `limits`, rounded as Redis does."""
     low, size = limits[0], limits[1] - limits[0]
     return min((low + cell / (1 << _BITS) * size + (low + (cell + 1) / (1 << _BITS) * size)) / 2, limits[1])
 
@@ -187,7 +187,10 @@ def _member_place(c: Context, key: bytes, member: bytes) -> Place:
 def _parse(
     c: Context, name: str, key: bytes, options: Options, centre: Place | None = None, target: bytes | None = None
 ) -> Search:
-    """Parse the words of GEOSEARCH, or those of GEORADIUS after its centre."""
+    """Parse the options of GEOSEARCH, or with a `centre` those of GEORADIUS. Raises RedisError.
+
+    FROMMEMBER reads the position of its member from `key`. `target` is the key of GEOSEARCHSTORE.
+    """
     area = None if centre is None else _circle(options)
     order, limit = "", 0
     flags: set[str] = set()
@@ -227,7 +230,11 @@ Found = tuple[float, float, bytes]  # distance in m, score, member
 
 
 def _candidates(value: SortedSet, search: Search) -> Iterable[tuple[float, bytes]]:
-    """The members in the cells that cover the area, and those whose score is no position, in the order of scores."""
+    """Return the (score, member) pairs that may lie in the search area; the caller must check each distance.
+
+    These are the members in the cells that cover the area, and those whose score is no position, in the order of
+    scores.
+    """
     cells = [(-inf, 0.0), *_covering_cells(search.centre, search.area), (_SCORES, inf)]
     ranks = together(lambda score: value.by_score.find((score, b""))[0], [one for cell in cells for one in cell])
     ranges = [*zip(ranks[::2], [*ranks[1:-1:2], len(value)], strict=True)]
@@ -237,7 +244,7 @@ def _candidates(value: SortedSet, search: Search) -> Iterable[tuple[float, bytes
 
 
 def _covering_cells(centre: Place, area: Area) -> list[tuple[float, float]]:
-    """The scores [low, high) of a few cells that contain all places of an area."""
+    """Return the score ranges [low, high) of a few geohash cells that together contain the whole area."""
     is_circle = area.height_m is None
     north = (area.width_m if area.height_m is None else area.height_m / 2) / _RADIUS_M  # radians
     east = min((area.width_m if is_circle else area.width_m / 2) / _RADIUS_M, pi)

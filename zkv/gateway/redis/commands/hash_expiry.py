@@ -62,7 +62,10 @@ def _fields(rest: Options, width: int) -> Sequence[bytes]:
 
 
 def _expiry_ms(c: Context, name: str, options: Mapping[str, bytes]) -> int:
-    """The expiry time among the options; 0: there is none."""
+    """Convert the option EX, PX, EXAT or PXAT to ms since the epoch, or return 0 without such an option.
+
+    Raises RedisError for an invalid time, or if the cluster does not yet allow TTLs of fields.
+    """
     unit = next((one for one in _UNITS if one in options), None)
     if unit is None:
         return 0
@@ -115,7 +118,10 @@ def hpersist(c: Context, key: bytes, *words: bytes) -> Reply:
 def _set_expiries(
     c: Context, key: bytes, fields: Sequence[bytes], expires_ms: int, conditions: Collection[str] = ()
 ) -> list[int]:
-    """Set the expiry time of fields, and return the code for each. `expires_ms` 0 removes their TTLs."""
+    """Set the expiry time of the fields that meet the `conditions` (NX, XX, GT, LT), and add the keyspace event.
+
+    `expires_ms` 0 removes their TTLs, and a time in the past deletes the fields. Returns HEXPIRE's code for each field.
+    """
     value = c.read(key, HashValue)
     if value is None:
         return [_NO_FIELD] * len(fields)
@@ -172,7 +178,10 @@ def hpexpiretime(c: Context, key: bytes, *words: bytes) -> Reply:
 
 
 def _times(c: Context, key: bytes, words: Sequence[bytes], unit_ms: int, base_ms: int) -> Reply:
-    """Return the expiry time of each field minus `base_ms`, rounded up to `unit_ms`."""
+    """Return each named field's expiry time minus `base_ms`, in units of `unit_ms` and rounded up.
+
+    A field without a TTL gets -1, and a missing field -2.
+    """
     value = c.read(key, HashValue)
 
     def time(field: bytes) -> int:

@@ -37,7 +37,10 @@ def held_key(key: bytes) -> bytes:
 
 
 def holding_pops(is_job_list: IsJobList) -> dict[str, Command]:
-    """By name, the commands that replace the blocking pops outside transactions and scripts."""
+    """Return, by name, variants of BLPOP, BRPOP and BLMPOP that keep a copy of what they pop from job lists.
+
+    They replace the blocking pops outside transactions and scripts.
+    """
     return {
         pop.name: replace(pop, keys=partial(_keys, pop, is_job_list), run=partial(_pop, pop, is_job_list))
         for pop in [COMMANDS[name] for name in _POPS]
@@ -64,7 +67,7 @@ def _pop(pop: Command, is_job_list: IsJobList, c: Context, *arguments: bytes) ->
 
 
 def _taken(name: str, arguments: Sequence[bytes], popped: Any) -> tuple[bytes, Sequence[bytes]]:
-    """The end of the list, L or R, and the elements in the order of their pops."""
+    """Return the end from which a pop has taken elements, L or R, and those elements in the order of their pops."""
     if name == "blmpop":
         return numbered_keys(arguments[1:])[1].value()[:1].upper(), popped
     return b"L" if name == "blpop" else b"R", [popped]

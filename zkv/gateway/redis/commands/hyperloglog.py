@@ -44,7 +44,7 @@ def _registers(c: Context, key: bytes) -> bytes | None:
 
 
 def _expanded(runs: bytes) -> bytes:
-    """The registers of the sparse form, in which Redis stores small counts. zkv writes only the dense one."""
+    """Convert the sparse form, in which Redis stores small counts, to dense registers. Raises RedisError."""
     ranks, codes = bytearray(), iter(each(runs))
     for code in codes:
         if code & 0x80:
@@ -111,7 +111,10 @@ def _maxima(one: int, other: int) -> int:
 
 
 def _estimate(registers: bytes) -> int:
-    """The estimator of Otmar Ertl, "New cardinality estimation algorithms for HyperLogLog sketches" (2017)."""
+    """Estimate the number of distinct elements from the registers of a HyperLogLog.
+
+    It uses the estimator of Otmar Ertl, "New cardinality estimation algorithms for HyperLogLog sketches" (2017).
+    """
     whole = int.from_bytes(registers, "little")
     groups = [(whole >> shift).to_bytes(len(registers), "little")[::3] for shift in (0, 6, 12, 18)]
     ranks = b"".join(groups).translate(bytes(range(64)) * 4)

@@ -70,7 +70,7 @@ def pexpiretime(c: Context, key: bytes) -> Reply:
 
 
 def _expires(c: Context, key: bytes) -> int:
-    """The time of expiry; -1: none, -2: there is no such key."""
+    """Return a key's expiry time in ms since the epoch, -1 if it has no TTL, or -2 if it does not exist."""
     if c.find(key) is None:
         return -2
     return c.expires_ms(key) or -1
@@ -198,7 +198,7 @@ def move(c: Context, key: bytes, database: bytes) -> Reply:
 
 
 def database_number(text: bytes) -> int:
-    """The number of a database. Raises RedisError if there is none."""
+    """Parse an argument as the number of a database. Raises RedisError unless it is 0 to 15."""
     number = n.integer(text)
     if not 0 <= number < DATABASES:
         raise RedisError("ERR DB index is out of range")

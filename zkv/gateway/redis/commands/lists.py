@@ -147,7 +147,10 @@ def linsert(c: Context, key: bytes, where: bytes, pivot: bytes, element: bytes) 
 
 
 def _places(c: Context, value: ListValue, word: bytes, *, is_reversed: bool, longest: int = 0) -> Iterator[int]:
-    """Yield the indexes at which a list has an element. Only `longest` elements are compared, or all with 0."""
+    """Yield the indexes of the elements that equal `word`, from the head or with `is_reversed` from the tail.
+
+    Only the first `longest` elements from that end are compared, or all with 0.
+    """
     length, (element,) = len(value), c.elements([word])
     is_large = len(element) > loaded_bytes_max()
     count = min(longest or length, length)
@@ -328,7 +331,11 @@ def _blocking_move(c: Context, source: bytes, target: bytes, from_left: bool, to
 
 
 def wait(c: Context, keys: Sequence[bytes], limit_s: float, nothing: Reply) -> Reply:
-    """Wait for one of the keys, or return `nothing` if the time has passed."""
+    """Return `Blocked`, which makes the engine repeat the command when a key changes, or after `limit_s`.
+
+    In the last attempt, as after the timeout or in a script, it returns `nothing` instead. Raises RedisError for too
+    many keys.
+    """
     if c.is_last_attempt:
         return nothing
     if len(keys) > limits.AWAITED_KEYS_MAX:

@@ -17,18 +17,18 @@ class Options:
         return self._at < len(self._words)
 
     def word(self) -> str:
-        """The next word in upper case."""
+        """Consume the next word, and return it in upper case. Raises RedisError if none is left."""
         return self.value().decode("latin-1").upper()
 
     def value(self) -> bytes:
-        """The next word as it is."""
+        """Consume the next word, and return it unchanged. Raises RedisError if none is left."""
         if self._at >= len(self._words):
             raise RedisError(SYNTAX_ERROR)
         self._at += 1
         return self._words[self._at - 1]
 
     def values(self, count: int) -> Sequence[bytes]:
-        """The next words, or fewer if there are no more."""
+        """Consume and return the next `count` words, or fewer if there are no more."""
         self._at += count
         return self._words[self._at - count : self._at]
 
@@ -37,11 +37,11 @@ class Options:
         return self._words[self._at].decode("latin-1").upper()
 
     def integer(self) -> int:
-        """The next word as an integer."""
+        """Consume the next word, and parse it as an integer. Raises RedisError if it is missing or no integer."""
         return integer(self.value())
 
     def rest(self) -> Sequence[bytes]:
-        """All remaining words."""
+        """Consume and return all remaining words."""
         rest, self._at = self._words[self._at :], len(self._words)
         return rest
 

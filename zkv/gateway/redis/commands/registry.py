@@ -103,7 +103,11 @@ class Context(Keys):
         return self._working_set.fields_ms
 
     def call(self, command: "Command", arguments: Sequence[bytes]) -> Reply:
-        """Run a command, and note its events or its lookups. Raises RedisError."""
+        """Run a command's handler on the working set, and return its reply. Raises RedisError.
+
+        For a write it records the keyspace events. For a read it counts hits and misses, and notes the keys for client
+        tracking. The caller checks the arity and the command's right.
+        """
         working_set = self._working_set
         if command.flags & RUNS_SCRIPT:  # the commands of the script are counted when they come here
             return command.run(self, *arguments)
@@ -156,7 +160,7 @@ class Context(Keys):
         return [LargeElement(one.parts) if isinstance(one, LargeString) else one for one in map(string_of, words)]
 
     def are_equal(self, one: String, other: String) -> bool:
-        """Compare elements, which can be large."""
+        """Whether two elements have the same content. It compares hashes, so a large one can raise MissingDigest."""
         return len(one) == len(other) and self._working_set.digest(one) == self._working_set.digest(other)
 
     def shown(self, string: String | None) -> Reply:
@@ -166,7 +170,11 @@ class Context(Keys):
         return self._working_set.shown(string, may_stream=self.may_stream and not self.may_write)
 
     def other_database(self, database: int) -> Keys:
-        """Return the keys of another database, for a change, or of the database of scripts. Raises RedisError."""
+        """Return the keys of another database in the same working set.
+
+        Except for the database of scripts, it raises RedisError if the client may not write that database, or if
+        cluster mode forbids it.
+        """
         if database != SYSTEM_DATABASE:
             reachable("Another database", database, is_cluster=self.is_cluster)
             if self.rights is not None:
@@ -254,7 +262,10 @@ def command(
     values: range = range(0),
     elements: range = range(0),
 ) -> Callable[[F], F]:
-    """Add a command to the table. The name of a subcommand is `xgroup|create`."""
+    """Return a decorator that adds its function to COMMANDS as the handler of a command.
+
+    `Command` explains the arguments. A subcommand has a name like `xgroup|create`.
+    """
 
     def add(run: F) -> F:
         declare(Command(name, arity, keys, help, right, flags, run, values=values, elements=elements))
@@ -264,7 +275,7 @@ def command(
 
 
 def declare(new: Command) -> None:
-    """Add a command to the table."""
+    """Add a command to COMMANDS, and a subcommand also to SUBCOMMANDS. Its name must be new."""
     assert new.name not in COMMANDS, f"{new.name} is declared twice"
     COMMANDS[new.name] = new
     container, _, subcommand = new.name.partition("|")
@@ -286,7 +297,7 @@ def without_session(c: Context, *arguments: bytes) -> Reply:
 
 
 def reachable(what: str, database: int, *, is_cluster: bool) -> int:
-    """Return the database. Raises RedisError about `what` in cluster mode, which has only database 0."""
+    """Return `database` unchanged. In cluster mode, any but 0 raises a RedisError that says `what` is not allowed."""
     if database and is_cluster:
         raise RedisError(f"ERR {what} is not allowed in cluster mode")
     return database
@@ -339,7 +350,10 @@ def every_second(arguments: Sequence[bytes]) -> Sequence[bytes]:
 
 
 def counted_keys(position: int, *before: int) -> KeyFinder:
-    """The argument at `position` is the number of keys that follow it. The arguments at `before` are keys, too."""
+    """Return a key finder for a command whose argument at `position` is the number of keys that follow it.
+
+    The arguments at the indexes `before` are keys too.
+    """
 
     def find(arguments: Sequence[bytes]) -> Sequence[bytes]:
         text = arguments[position] if len(arguments) > position else b""

@@ -21,7 +21,10 @@ _SCANNED_WHOLE_BYTES: Final = 64 * 1024
 
 
 def sample(items: PagedList[T] | list[T] | None, count: int, random: Callable[[], float]) -> list[T]:
-    """Return `count` different items, or as many as there are. If it is negative, items can repeat."""
+    """Pick `count` different items at random, or all if there are fewer. Raises RedisError above a limit.
+
+    A negative `count` picks exactly `-count` items, which can repeat. Without items, the result is empty.
+    """
     if -count > n.INT_MAX // 2:
         raise RedisError("ERR value is out of range")
     if not items:
@@ -62,12 +65,12 @@ class ScanOptions(NamedTuple):
     kind: str
 
     def selects(self, key: ListedKey) -> bool:
-        """Whether SCAN returns this key."""
+        """Whether SCAN returns this key: it exists, has the wanted type, and matches the pattern."""
         return key.kind != "" and self.kind in ("", key.kind) and self.pattern.fullmatch(key.name)
 
 
 def scan_options(cursor: bytes, words: Sequence[bytes], *, has_type: bool = False) -> ScanOptions:
-    """Read the cursor, MATCH, COUNT, and perhaps TYPE."""
+    """Parse the cursor of a scan, MATCH, COUNT (default 10), and with `has_type` TYPE. Raises RedisError."""
     start = n.unsigned(cursor, "ERR invalid cursor")
     options, pattern, count, kind = Options(words), compile_glob(b"*"), _SCAN_ITEMS, ""
     while options:

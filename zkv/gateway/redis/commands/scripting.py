@@ -83,7 +83,7 @@ async def _run(c: ScriptContext, code: Code, words: Sequence[bytes], *, read_onl
 
 
 def _shebang(source: bytes) -> list[bytes]:
-    """The words of the first line, which begins with `#!`."""
+    """Split a script's first line, which begins with `#!`, into words. Raises RedisError if it is too long."""
     line = source[: _SHEBANG_BYTES + 1].partition(b"\n")[0]
     if len(line) > _SHEBANG_BYTES:
         raise RedisError("ERR Invalid script shebang")
@@ -91,7 +91,7 @@ def _shebang(source: bytes) -> list[bytes]:
 
 
 def _flags(source: bytes) -> list[bytes]:
-    """The flags in the first line of a script, `#!lua flags=FLAG,...`."""
+    """Return the flags of a first line `#!lua flags=FLAG,...`, or none without `#!`. Raises RedisError if invalid."""
     if not source.startswith(b"#!"):
         return []
     engine, *options = _shebang(source)
@@ -185,7 +185,7 @@ def _known_flags(function: Function) -> list[bytes]:
 
 
 def _library_name(source: bytes) -> bytes:
-    """The name in the first line, `#!lua name=NAME`."""
+    """Return NAME from a library's first line, `#!lua name=NAME`. Raises RedisError without such a line."""
     if not source.startswith(b"#!"):
         raise RedisError("ERR Missing library metadata")
     words = _shebang(source)
@@ -361,7 +361,10 @@ async def _call_function(c: ScriptContext, name: bytes, words: Sequence[bytes], 
 
 
 async def _find_function(c: ScriptContext, name: bytes) -> tuple[Library, Function]:
-    """The function with this name, or else one whose name differs only in case."""
+    """Return the stored function with this name and its library, loading libraries as needed.
+
+    Without an exact match, a name that differs only in case counts. Raises RedisError if there is none.
+    """
     libraries = []
     for source in _libraries(c).values():
         libraries.append(library := await c.runner.library(c, source))

@@ -56,7 +56,7 @@ def _rank(value: SortedSet, limit: Item | None) -> int:
 
 
 def _ranks(c: Context, key: bytes, wanted: Range) -> tuple[SortedSet | None, int, int]:
-    """The sorted set, and the ranks [start, stop) of a range in it."""
+    """Read the sorted set, and return it with the ranks [start, stop) of a range; (None, 0, 0) if that is empty."""
     _ranks_in(None, wanted)  # a wrong limit is the first error
     value = c.read(key, SortedSet)
     start, stop = _ranks_in(value, wanted)
@@ -76,13 +76,13 @@ def _count(c: Context, key: bytes, wanted: Range) -> int:
 
 
 def _score_limits(low: bytes, high: bytes) -> tuple[Item | None, Item | None]:
-    """The first item of the range, and the first one after it; None: the end."""
+    """Parse a range of scores into two search keys: its start, and the first key after it. None means the end."""
     least, most = n.limit(low.removeprefix(b"("), _NOT_SCORE), n.limit(high.removeprefix(b"("), _NOT_SCORE)
     return _after(least) if low[:1] == b"(" else (least, b""), (most, b"") if high[:1] == b"(" else _after(most)
 
 
 def _after(score: float) -> Item | None:
-    """The lowest possible item above all items of this score."""
+    """Return the lowest possible (score, member) above all items of this score, or None for infinity."""
     return None if score == inf else (nextafter(score, inf), b"")
 
 
@@ -200,7 +200,7 @@ def zrangestore(c: Context, target: bytes, source: bytes, first: bytes, last: by
 
 
 def store(c: Context, target: bytes, pairs: Sequence[tuple[bytes, float]]) -> int:
-    """Replace a key with a sorted set of (member, score). Returns its length."""
+    """Replace a key with a sorted set of (member, score), or delete it without pairs. Returns their number."""
     if pairs:
         c.set(target, new(SortedSet, [(member, stored_score(score)) for member, score in pairs]))
     else:

@@ -55,7 +55,10 @@ def zadd(c: Context, key: bytes, *words: bytes) -> Reply:
 
 
 def _add(value: SortedSet, flags: set[str], pair: tuple[float, bytes]) -> tuple[float | None, float] | None:
-    """The old and the new score of a member. None: the flags leave it as it is."""
+    """Apply one (score, member) pair of ZADD. Returns the old score (None if new) and the new one.
+
+    Returns None, and changes nothing, if NX, XX, GT or LT excludes the member.
+    """
     score, member = pair
     old = value.score(member)
     if "INCR" in flags and old is not None:

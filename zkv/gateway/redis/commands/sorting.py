@@ -94,9 +94,9 @@ def _sorted(
 
 
 def _look_up(c: Context, pattern: bytes) -> Callable[[bytes], bytes | None]:
-    """Finds the value that a pattern names for an element.
+    """Return a function that reads the value that a BY or GET pattern names for an element, or None.
 
-    `#` is the element, `user:*` a string, `user:*->name` a field of a hash.
+    `#` is the element, `user:*` a string, `user:*->name` a field of a hash. The element replaces the star.
     """
     before, star, after = pattern.partition(b"*")
     end, _, field = after.partition(b"->")

@@ -155,7 +155,7 @@ def xgroup_delconsumer(c: Context, key: bytes, name: bytes, consumer: bytes) -> 
 
 
 def _seen(c: Context, stream: StreamValue, group: Group, consumer: bytes, *, is_active: bool = False) -> None:
-    """Note a request of a consumer, which is created if it is new."""
+    """Record the time of a consumer's request, and with `is_active` of its last delivery. A new one is created."""
     _, active_ms = group[2].get(consumer, (0, -1))
     group[2][consumer] = [c.now_ms, c.now_ms if is_active else active_ms]
     _changed(stream)
@@ -196,7 +196,7 @@ def xreadgroup(c: Context, *words: bytes) -> Reply:
 
 
 def _history_start(text: bytes) -> EntryId | None:
-    """The id after which the pending entries of the consumer are wanted; None: new entries are."""
+    """Parse an id of XREADGROUP, after which pending entries are wanted. Returns None for `>`: new entries."""
     if text == b"$":
         raise RedisError(
             "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the history of this consumer "
@@ -224,7 +224,7 @@ def _has_gaps(stream: StreamValue, start: EntryId) -> bool:
 
 
 def _entries_until(stream: StreamValue, until: EntryId) -> int:
-    """How many entries were ever added up to this id. That is known only at the ends of a stream."""
+    """Return how many entries were ever added up to this id, or -1 if unknown. Only the stream's ends tell it."""
     added: int = state_of(stream)["added"]
     last, first, deleted = last_id(stream), first_id(stream), deleted_id(stream)
     if not added or until == last or (not len(stream) and until < last):
@@ -244,7 +244,11 @@ def _lag(stream: StreamValue, group: Group) -> int | None:
 
 
 def _deliver_again(c: Context, stream: StreamValue, group: bytes, consumer: bytes, after: EntryId, count: int) -> Reply:
-    """The entries that are pending for a consumer. A deleted one has no fields."""
+    """Return a consumer's pending entries after an id, and count another delivery of each at the present time.
+
+    It takes at most `count`, or all if that is negative. An entry that was deleted from the stream has no fields, and
+    is not counted.
+    """
     pending = _pending(c, stream, group)
     owned = [*islice(pending.walk(after.following, consumer), None if count < 0 else count)]
     replies: list[Reply] = []
@@ -408,7 +412,10 @@ def xinfo_stream(c: Context, key: bytes, *words: bytes) -> Reply:
 
 
 def _full(stream: StreamValue, words: Sequence[bytes]) -> dict[Reply, Reply]:
-    """The entries, and the groups with their consumers and pending entries, at most COUNT of each; 0: all."""
+    """Parse `FULL [COUNT count]` of XINFO STREAM, and return the reply's entries and consumer groups.
+
+    Each list of entries or pending entries has at most COUNT items: 10 by default, and all with 0.
+    """
     if [word.upper() for word in words[:2]] != ([b"FULL", b"COUNT"] if len(words) == 3 else [b"FULL"]):
         raise _bad_syntax("XINFO", "STREAM")
     most = n.integer(words[2]) if len(words) == 3 else _SHOWN

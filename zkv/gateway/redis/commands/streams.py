@@ -40,20 +40,24 @@ Entry = tuple[int, int, Sequence[bytes]]  # id, then fields and values in turn
 
 
 def parse_id(text: bytes, number: int = 0, error: str = INVALID_ID) -> EntryId:
-    """Parse `MS-NUMBER` or `MS`, which gets this number."""
+    """Parse a stream id `MS-NUMBER`, or `MS`, whose second part is then `number`. Raises RedisError."""
     first, dash, second = text.partition(b"-")
     return EntryId(n.unsigned(first, error), n.unsigned(second, error) if dash else number)
 
 
 def state_of(stream: StreamValue) -> dict[str, Any]:
-    """The state besides the entries: last id, highest deleted id, number of entries ever added, consumer groups."""
+    """Return the stream's mutable `extra`, and create it for a new stream.
+
+    It has the last id, the highest deleted id, the number of entries ever added, and the consumer groups. After a
+    change, the caller sets `has_new_extra`.
+    """
     if stream.extra is None:
         stream.extra = {"last": FIRST_ID, "deleted": FIRST_ID, "added": 0, "groups": {}}
     return cast(dict[str, Any], stream.extra)
 
 
 def last_id(stream: StreamValue | None) -> EntryId:
-    """The id of the last entry that was ever added."""
+    """Return the last id that XADD or XSETID has set, even if its entry is gone; 0-0 without a stream."""
     return FIRST_ID if stream is None else EntryId(*state_of(stream)["last"])
 
 
@@ -68,14 +72,17 @@ def deleted_id(stream: StreamValue) -> EntryId:
 
 
 def shown(entry: Entry) -> Reply:
-    """The reply for one entry."""
+    """Return an entry as a reply: its id as text, and the list of its fields and values."""
     return [b"%d-%d" % entry[:2], entry[2]]
 
 
 def entries(
     stream: StreamValue | None, start: EntryId, end: EntryId, count: int, *, from_end: bool = False
 ) -> list[Entry]:
-    """The first or last `count` entries from `start` to `end`, both included; negative: all."""
+    """Return in ascending order the first `count` entries from `start` to `end`, both included.
+
+    With `from_end`, it takes the last `count` entries instead. A negative `count` means all.
+    """
     if stream is None or start > end:
         return []
     first, after = together(partial(_index_of, stream), (start, end.following))
@@ -154,7 +161,10 @@ class Trim(NamedTuple):
 
 
 def parse_trim(how: str, options: Options, earlier: Trim | None) -> Trim:
-    """Parse the words after MAXLEN or MINID. `~` makes the trim approximate."""
+    """Parse the words after `how`, which is MAXLEN or MINID. `~` makes the trim approximate.
+
+    Raises RedisError if the command already has an `earlier` trim.
+    """
     if earlier is not None:
         raise RedisError("ERR syntax error, MAXLEN and MINID options at the same time are not compatible")
     text = options.value()
@@ -286,7 +296,7 @@ class ReadOptions(NamedTuple):
 
 
 def parse_read(c: Context, name: str, options: Options) -> ReadOptions:
-    """Parse all words."""
+    """Parse the arguments of XREAD or XREADGROUP, as `name` says. Raises RedisError, also for too much work."""
     count, block_s, acknowledges, member = -1, None, True, None
     while (word := options.word()) != "STREAMS":
         if word == "COUNT":
@@ -313,13 +323,17 @@ def parse_read(c: Context, name: str, options: Options) -> ReadOptions:
 
 
 def _items(c: Context, key: bytes) -> int:
-    """The number of entries and of pending entries."""
+    """Return the number of a stream's entries plus its pending entries, or 0 if the key is no stream."""
     stream = c.find(key)
     return sum(map(len, stream.lists[:2])) if isinstance(stream, StreamValue) else 0
 
 
 def _read_after(c: Context, key: bytes, stream: StreamValue | None, text: bytes) -> EntryId:
-    """The id after which XREAD begins. `$` is the last one before the command has waited, `+` the one before it."""
+    """Return the id after which XREAD reads, for the argument `text`.
+
+    `$` is the stream's last id when the command first ran, which is kept in `c.memory` while it waits. `+` is the id
+    before the last entry, or like `$` if the stream was empty.
+    """
     if text == b">":
         raise RedisError(
             "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option."
@@ -332,7 +346,7 @@ def _read_after(c: Context, key: bytes, stream: StreamValue | None, text: bytes)
 
 
 def streams_reply(c: Context, found: Sequence[tuple[bytes, Reply]]) -> Reply:
-    """The reply of XREAD and XREADGROUP."""
+    """Return (key, entries) pairs as the reply of XREAD or XREADGROUP: a map in version 3, else an array."""
     return dict(found) if c.version == 3 else [[key, one] for key, one in found]
 
 

@@ -306,10 +306,10 @@ def _longest_common(one: bytes, other: bytes) -> tuple[bytes, list[tuple[int, in
 
 
 def _common_lengths(one: bytes, other: bytes) -> list[bytes]:
-    """The table of the usual algorithm, with a row for each byte of `one`. Bit j is clear if the length grows at j.
+    """Return the table of lengths of common subsequences, as one row of bits for each byte of `one`.
 
-    A whole row is one integer, as in Crochemore et al., "A fast and practical bit-vector algorithm for the longest
-    common subsequence problem" (2001).
+    Bit j is clear if the length grows at byte j of `other`. A whole row is computed as one integer, as in Crochemore et
+    al., "A fast and practical bit-vector algorithm for the longest common subsequence problem" (2001).
     """
     backwards, full = other[::-1], (1 << len(other)) - 1
     places = {byte: int(backwards.translate(b"0" * byte + b"1" + b"0" * (255 - byte)), 2) for byte in each({*one})}

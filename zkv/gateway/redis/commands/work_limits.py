@@ -7,7 +7,7 @@ from zkv.gateway.redis.protocol.replies import above_limit
 
 
 def check_string(length: int) -> None:
-    """Raise RedisError if a string of this length cannot be computed."""
+    """Raise RedisError if a string of this length exceeds COMPUTED_STRING_BYTES_MAX."""
     if length > limits.COMPUTED_STRING_BYTES_MAX:
         raise above_limit("the value", limits.COMPUTED_STRING_BYTES_MAX)
 

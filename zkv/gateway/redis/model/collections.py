@@ -87,7 +87,7 @@ class Collection:
         return [*items]
 
     def copy(self) -> "Collection":
-        """A value with the same items and pages of its own."""
+        """Read all items into a new collection that shares no page with this one. Can raise Missing."""
         result: Collection = new(type(self))
         for part, items in enumerate(together(lambda one: [*one], self.lists)):
             result.paged_list(part).extend(items)
@@ -151,7 +151,7 @@ class HashValue(Collection):
             raise UnrecordedExpiry(())
 
     def is_live(self, item: Field) -> bool:
-        """Whether an item of the first list has not expired."""
+        """Whether a field has not expired. Raises UnrecordedExpiry if it has, but the metadata row lacks that."""
         if len(item) == 2:
             return True
         if self.times.expired_ms < item[2] <= self.now_ms:

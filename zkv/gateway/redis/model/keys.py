@@ -84,7 +84,7 @@ class Keys:
         return value
 
     def open(self, key: bytes, kind: type[C]) -> C:
-        """The collection, to be changed. A missing one is created."""
+        """Return the collection of a key; a missing key gets an empty one. Raises RedisError for another type."""
         value = self.read(key, kind)
         if value is None:
             value = new(kind)

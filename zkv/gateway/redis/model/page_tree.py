@@ -131,7 +131,7 @@ class PageTree(Generic[T]):
         return first if text_of(first) is None else self._first_key(self.root, 0)
 
     def _search(self, key: Any) -> tuple[Path, Leaf, int, bool]:
-        """The leaf for a key, the offset of the key in it, and whether an item has it."""
+        """Return the path to the leaf for a key, that leaf, the key's offset in it, and whether it was found."""
         path: Path = []
         page: Leaf | Branch = self.root
         while isinstance(page, Branch):

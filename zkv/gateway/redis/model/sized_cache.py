@@ -25,7 +25,7 @@ class SizedCache(Generic[T]):
         return entry[0]
 
     def add(self, key: bytes, value: T, size: int) -> None:
-        """Keep a value of this size, unless the key has one."""
+        """Cache a value of `size` bytes unless the key has one, and drop the least recently used above the limit."""
         if key in self._entries:
             return
         size += len(key) + _ENTRY_BYTES

@@ -56,7 +56,7 @@ class StoredPages:
                 yield address
 
     def read(self, level: int, number: int) -> Sequence[Any] | None:
-        """See Source.read."""
+        """Return a leaf's items or a branch's columns, or None without a row. Raises Missing if not loaded."""
         address = self._address(level, number)
         if not self._rows.is_known(address):
             raise Missing([address])

@@ -298,7 +298,7 @@ class WorkingSet:
             raise RedisError(self._refusal)
 
     def flush(self, database: int) -> None:
-        """Delete all keys of a database."""
+        """Treat all keys of a database as absent from now on, and note that the commit must delete them."""
         if database not in self.flushed:
             self.flushed.append(database)
         for (number, _), entry in self._entries.items():

@@ -33,7 +33,7 @@ class RunningScripts:
         self._scripts: dict[Worker, Script] = {}
 
     def begin(self, worker: Worker, user: str, call: Sequence[bytes]) -> None:
-        """Record that a worker has begun a script."""
+        """Record that a worker has begun a script, and start the timer after which the script is overdue."""
         timer = None
         if self.threshold_ms:
             timer = asyncio.get_running_loop().call_later(self.threshold_ms / 1_000, self._exceed, worker)
@@ -50,7 +50,7 @@ class RunningScripts:
             self.overdue.pop(worker, None)
 
     def function_of(self, user: str) -> Script | None:
-        """The function of a user that has run longest."""
+        """Return the user's running FCALL that began first, or None if the user runs no function now."""
         return next((one for one in self._scripts.values() if one.user == user and one.call), None)
 
     def admit(self, command: str, user: str) -> None:

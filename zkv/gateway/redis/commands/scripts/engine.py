@@ -30,7 +30,11 @@ class Engine:
         self._states: dict[str, _State] = {}  # by user; the least recently used one is first
 
     def handle(self, request: m.Request) -> m.Outcome:
-        """Run a request. After it has exceeded its time or memory, the engine must not be used again."""
+        """Run a request in its user's Lua state, which is created if necessary, and return the outcome.
+
+        Afterwards it drops that state if it is too large, or the least recently used one if there are too many. After a
+        request has exceeded its time or memory, the engine must not be used again.
+        """
         state = self._states.pop(request.user, None) or _State(self._lupa, self._settings, self._ask, self._is_late)
         outcome = state.handle(request)
         self._states[request.user] = state
@@ -74,7 +78,7 @@ class _State:
         self._is_loaded, self._load, self._run = prelude(lua.table_from(host, recursive=True))
 
     def handle(self, request: m.Request) -> m.Outcome:
-        """See Engine.handle."""
+        """Load a script or library, or run it, and return the outcome. An unknown source is asked from the gateway."""
         is_library = request.is_library if isinstance(request, m.Load) else request.name is not None
         code = (b"library " if is_library else b"script ") + request.digest
         if isinstance(request, m.Load) or not self._is_loaded(code):
@@ -122,7 +126,7 @@ def _items(table: Any) -> list[Any]:
 
 
 def _no_attributes(value: object, name: object, is_setting: bool) -> object:
-    """Lua can call the functions of Python that it gets, and nothing else."""
+    """Raise AttributeError for each access of Lua to an attribute, so that Lua can only call Python's functions."""
     raise AttributeError("no attributes")
 
 

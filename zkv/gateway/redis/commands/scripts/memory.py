@@ -25,9 +25,9 @@ class WorkingSetMemory:
         return self.bytes + self._working_set.row_bytes
 
     def count(self, words: list[bytes], *, keeps_words: bool) -> None:
-        """Count a command that has run.
+        """Add to `bytes` the memory of the new keys and values of a command that has just run with these `words`.
 
-        With `keeps_words`, it can have kept its arguments in a collection or message.
+        `keeps_words` says that the command can have kept its arguments in a collection or a message.
         """
         working_set = self._working_set
         new_keys = working_set.key_count - self._keys

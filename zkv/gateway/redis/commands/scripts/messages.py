@@ -20,7 +20,7 @@ OUT_OF_MEMORY_STATUS: Final = 12  # the exit status of a worker whose script has
 
 
 class Settings(msgspec.Struct, array_like=True):
-    """The limits of a worker; see limits.py."""
+    """The limits that the gateway gives a worker: of Lua's memory, the address space, a message, and kept states."""
 
     memory_bytes: int
     address_bytes: int
@@ -67,17 +67,17 @@ class Statement(Command, tag=12):
 
 
 class NeedSource(_Message, tag=4):
-    """Question: the worker has not compiled the source of the request."""
+    """Question: send the source of the request's script or library, which the worker has not compiled yet."""
 
 
 class Permits(_Message, tag=10):
-    """Question: redis.acl_check_cmd."""
+    """Question: may the client run the command `words`? It serves redis.acl_check_cmd, and runs nothing."""
 
     words: list[bytes]
 
 
 class Log(_Message, tag=11):
-    """Question: redis.log."""
+    """Question: write `text` to the gateway's log, for redis.log."""
 
     text: bytes
 

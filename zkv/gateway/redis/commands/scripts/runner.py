@@ -50,7 +50,7 @@ class Library(NamedTuple):
 
 
 def code_of(source: bytes) -> Code:
-    """A source with its digest."""
+    """Return a source together with its SHA-1 in hexadecimal digits."""
     return Code(source, sha1(source).hexdigest().encode())
 
 
@@ -115,11 +115,14 @@ class Runner:
         self._runs = 0
 
     async def compile(self, c: ScriptContext, code: Code) -> None:
-        """Check the syntax of a script."""
+        """Compile a script on a worker without running it. Raises RedisError for a syntax error."""
         await self._load(c, code, is_library=False)
 
     async def library(self, c: ScriptContext, source: bytes) -> Library:
-        """The library with this source."""
+        """Return the library with this source from the gateway's cache, or else load it on a worker and cache it.
+
+        Raises RedisError if the source does not load.
+        """
         library = self.lua.libraries.get(source)
         if library is None:
             code = code_of(source)
@@ -230,7 +233,11 @@ class _Calls:
         self.failure: bytes | None = None
 
     def answer(self, question: m.Question) -> m.Answer:
-        """The source, or the reply of a command."""
+        """Answer a worker's question: run its command, send the source, check a right, or log a text.
+
+        The answer aborts the script if a command needs rows that are not loaded or exceeds a limit, or if a Statement
+        fails. Raises WorkerFailed for a question that no intact worker sends.
+        """
         if self.interruption is not None or self.failure is not None:
             return _ABORTED
         if isinstance(question, m.NeedSource):

@@ -15,7 +15,7 @@ _CONSTANT_BYTES: Final = {0: 0, 1: 1, 3: 8}  # of the other types: nil, boolean 
 
 
 def statement_lines(compiled: bytes) -> set[int]:
-    """The numbers of the lines that have calls, and none with a result."""
+    """Return the numbers of the lines of a compiled script that have calls, none of whose results is used."""
     calls = _Reader(compiled).calls()
     return {line for line, _ in calls} - {line for line, has_result in calls if has_result}
 

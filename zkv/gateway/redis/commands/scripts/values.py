@@ -20,7 +20,7 @@ class LuaValues:
         self._left = limits.SCRIPT_MESSAGE_BYTES_MAX
 
     def value(self, reply: Any) -> Any:
-        """The reply as Lua has it. Raises TooLargeForLua, since a reply can repeat a large value."""
+        """Convert a reply to the Python form of its Lua value. Raises TooLargeForLua above the limit of a message."""
         self._left -= ITEM_BYTES + (len(reply) if type(reply) is bytes else 0)
         if self._left < 0:
             raise TooLargeForLua
@@ -83,5 +83,5 @@ def _reply(items: Iterator[tuple[str, bytes | int | float]], depth: int) -> Repl
 
 
 def one_line(text: bytes) -> str:
-    """The text of a status or an error, in which a line end would begin another reply."""
+    """Decode the text of a status or an error. Line ends become spaces, because they would begin another reply."""
     return text.replace(b"\r", b" ").replace(b"\n", b" ").decode(errors="replace")

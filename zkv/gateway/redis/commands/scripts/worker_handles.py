@@ -40,7 +40,7 @@ class Worker(Protocol):
         """Run a request with at most `left_s` of CPU time. Raises WorkerFailed, and what `ask` raises."""
 
     def interrupt(self, error: Exception) -> None:
-        """Make `run` raise the error."""
+        """Make a pending `run` raise `error`. The worker cannot be used afterwards."""
 
     async def stop(self) -> None:
         """End the worker, and return when it has ended."""
@@ -60,7 +60,10 @@ def _settings() -> m.Settings:
 
 
 class WorkerProcess(asyncio.Protocol):
-    """A new interpreter, which has none of the memory, descriptors and environment of the gateway."""
+    """The gateway's handle of a worker process, which the first request starts, and which it reaches by a socket.
+
+    The process is a new interpreter, which has none of the memory, descriptors and environment of the gateway.
+    """
 
     def __init__(self) -> None:
         self.used_s = 0.0
@@ -74,11 +77,14 @@ class WorkerProcess(asyncio.Protocol):
 
     @property
     def is_usable(self) -> bool:
-        """See Worker."""
+        """Whether the worker can run another request: it was not killed, and its socket has not closed."""
         return self._is_usable
 
     async def run(self, request: m.Request, ask: m.Ask, left_s: float) -> m.Outcome:
-        """See Worker."""
+        """Send a request, answer the worker's questions with `ask`, and return the outcome. Raises WorkerFailed.
+
+        The first request starts the process. It may use `left_s` of CPU time, but at most SCRIPT_S_MAX.
+        """
         if not self._is_usable:
             raise WorkerFailed("it has ended")
         self.used_s, self._ask, self._left_s = 0.0, ask, left_s
@@ -127,7 +133,7 @@ class WorkerProcess(asyncio.Protocol):
         self._transport = cast(asyncio.Transport, transport)
 
     def connection_lost(self, error: Exception | None) -> None:
-        """The process has ended."""
+        """Mark the worker as unusable, and wake a pending `run`, which then finds out why the process has ended."""
         self._is_usable = False
         if self._outcome is not None and not self._outcome.done():
             self._outcome.set_result(None)
@@ -188,19 +194,19 @@ class WorkerProcess(asyncio.Protocol):
             self._transport.write(m.HEADER.pack(len(data), seconds) + data)
 
     def interrupt(self, error: Exception) -> None:
-        """See Worker."""
+        """Kill the process, and make a pending `run` raise `error`."""
         if self._outcome is not None and not self._outcome.done():
             self._outcome.set_exception(error)
         self._kill()
 
     async def stop(self) -> None:
-        """See Worker."""
+        """Kill the process, and wait until it has ended."""
         self._kill()
         while self._process is not None and self._process.poll() is None:
             await asyncio.sleep(_EXIT_POLL_S)
 
     def close(self) -> None:
-        """See Worker."""
+        """Kill the process, and block until it has ended. A pending `run` raises WorkerFailed."""
         self.interrupt(WorkerFailed("the gateway is stopping"))
         if self._process is not None:
             self._process.wait()
@@ -231,7 +237,7 @@ class LocalWorker:
         self._error: Exception | None = None
 
     async def run(self, request: m.Request, ask: m.Ask, left_s: float) -> m.Outcome:
-        """See Worker."""
+        """Run a request in this process, with `ask` for its questions and at most `left_s`, and return the outcome."""
         await asyncio.sleep(0)  # other commands run meanwhile, as with a process
         began_s = machine.monotonic_s()
         self._ask, self._deadline_s = ask, began_s + min(left_s, limits.SCRIPT_S_MAX)
@@ -251,13 +257,13 @@ class LocalWorker:
         return m.NO_ANSWER if type(question) is m.Statement else answer
 
     def interrupt(self, error: Exception) -> None:
-        """See Worker."""
+        """Make `run` raise `error` once its script has ended, and mark the worker as unusable."""
         self._error, self.is_usable = error, False
 
     async def stop(self) -> None:
-        """See Worker."""
+        """Mark the worker as unusable. It has no process to end."""
         self.close()
 
     def close(self) -> None:
-        """See Worker."""
+        """Mark the worker as unusable. It has no process to end."""
         self.is_usable = False

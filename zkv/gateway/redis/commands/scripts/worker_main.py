@@ -41,7 +41,7 @@ class _Timer:
             signal.setitimer(signal.ITIMER_PROF, max(self._end_s - now_s, 1e-6))
 
     def stop(self) -> float:
-        """Return all CPU time of the request."""
+        """Cancel the limit, and return the CPU time that the request has used, including that for questions."""
         signal.setitimer(signal.ITIMER_PROF, 0)
         return machine.thread_cpu_s() - self._began_s
 
@@ -56,7 +56,7 @@ class _Gateway:
         self.timer = _Timer(0)
 
     def receive(self) -> tuple[Any, float]:
-        """The next message, and the CPU time that it grants."""
+        """Wait for the next message, and return it with the CPU seconds that it grants. Exits if the socket closes."""
         header = self._input.read(m.HEADER.size)
         if len(header) < m.HEADER.size:
             os._exit(0)

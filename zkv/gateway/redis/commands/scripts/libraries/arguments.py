@@ -14,7 +14,7 @@ _EXPONENT_MIN: Final = -1074  # of the last bit of a double
 
 
 def command_word(word: bytes | float) -> bytes:
-    """The word for a string or a number of Lua."""
+    """Convert an argument of redis.call to bytes: a string is unchanged, and a number is written as Redis does."""
     if isinstance(word, bytes):
         return word
     if abs(word) <= _INTEGER_MAX and word == int(word):
@@ -24,7 +24,7 @@ def command_word(word: bytes | float) -> bytes:
 
 
 def _notation(digits: str, last: int) -> str:
-    """The text for digits of which the last counts 10 ** last."""
+    """Write the number `digits` * 10 ** `last` as Redis does: plainly, or with an exponent if far from 1."""
     first = last + len(digits) - 1
     if 0 <= last <= 7:
         return digits + "0" * last
@@ -34,7 +34,10 @@ def _notation(digits: str, last: int) -> str:
 
 
 def _digits(number: float) -> tuple[str, int]:
-    """Few digits that lie between the halfway points to the neighbouring doubles, and the exponent of the last."""
+    """Return the decimal digits of a positive double by Grisu2, and the power of ten of the last digit.
+
+    They are few digits that lie between the halfway points to the neighbouring doubles.
+    """
     fraction, exponent = frexp(number)
     middle, gap = int(fraction * 2**64), 1 << (max(exponent - 53, _EXPONENT_MIN) - exponent + 63)
     factor, tens, places = _scale(exponent - 64)

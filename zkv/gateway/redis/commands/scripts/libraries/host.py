@@ -70,20 +70,20 @@ def _without_escaped_quotes(text: bytes) -> bytes:
 
 
 def _integer_bytes(number: float, size: int, is_big_endian: bool) -> bytes:
-    """The last `size` bytes of a number as an integer of 64 bits without a sign."""
+    """Convert a Lua number to an unsigned 64-bit integer, and encode its lowest `size` bytes."""
     whole = 0 if number >= 2**64 else int(number) % 2**64 if number >= -(2**63) else 2**63
     return (whole % (1 << 8 * size)).to_bytes(size, "big" if is_big_endian else "little")
 
 
 def _integer_of(data: bytes, is_big_endian: bool, is_signed: bool) -> float:
-    """The number in the lowest 64 bits. In more than 8 bytes, the place of the sign wraps around."""
+    """Decode bytes as an integer, from their lowest 64 bits. Beyond 8 bytes, the place of the sign wraps around."""
     whole = int.from_bytes(data, "big" if is_big_endian else "little") % 2**64
     sign = 1 << (8 * len(data) - 1) % 64
     return float(whole | -sign if is_signed and whole >= sign else whole)
 
 
 def _float_bytes(number: float | bytes, size: int, is_big_endian: bool) -> bytes:
-    """A float of 4 or 8 bytes. Lua passes -0 as text, because lupa would make it the integer 0."""
+    """Encode a number as a float of 4 or 8 bytes. Lua passes -0 as text, because lupa would make it the integer 0."""
     data = array("f" if size == 4 else "d", [float(number)]).tobytes()
     return data if is_big_endian == _IS_BIG_ENDIAN else data[::-1]
 

@@ -81,7 +81,7 @@ def _divide(one: Any, other: Any) -> Any:
     if not is_number(one) or not is_number(other):
         message = f"$divide only supports numeric types, not {type_name(one)} and {type_name(other)}"
         raise DocumentError(message, Code.TypeMismatch)
-    if numbers.to_double(other) == 0:
+    if numbers.comparable(other) == 0:
         raise DocumentError("can't $divide by zero")
     return numbers.divide(one, other)
 
@@ -91,7 +91,7 @@ def _remainder(one: Any, other: Any) -> Any:
         return None
     if not is_number(one) or not is_number(other):
         raise DocumentError(f"$mod only supports numeric types, not {type_name(one)} and {type_name(other)}", 16611)
-    if numbers.to_double(other) == 0:
+    if numbers.comparable(other) == 0:
         raise DocumentError("can't $mod by zero", 16610)
     return numbers.remainder(one, other)
 

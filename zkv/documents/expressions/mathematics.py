@@ -137,7 +137,7 @@ def _power(base: Any, exponent: Any) -> Any:
     for value, which, code in ((base, "base", 28762), (exponent, "exponent", 28763)):
         if not is_number(value):
             raise DocumentError(f"$pow's {which} must be numeric, not {type_name(value)}", code)
-    if numbers.to_double(base) == 0 and numbers.to_double(exponent) < 0:
+    if numbers.comparable(base) == 0 and numbers.comparable(exponent) < 0:
         raise DocumentError("$pow cannot take a base of 0 and a negative exponent", 28764)
     width = max(numbers.width(base), numbers.width(exponent))
     if width == Width.DECIMAL and not numbers.to_decimal(exponent):
@@ -158,9 +158,9 @@ def _logarithm(value: Any, base: Any) -> Any:
     for number, which, code in ((value, "argument", 28756), (base, "base", 28757)):
         if not is_number(number):
             raise DocumentError(f"$log's {which} must be numeric, not {type_name(number)}", code)
-    if numbers.to_double(value) <= 0:
+    if numbers.comparable(value) <= 0:
         raise DocumentError(f"$log's argument must be a positive number, but is {shown(value)}", 28758)
-    if numbers.to_double(base) <= 0 or numbers.to_double(base) == 1:
+    if numbers.comparable(base) <= 0 or numbers.comparable(base) == 1:
         raise DocumentError(f"$log's base must be a positive number not equal to 1, but is {shown(base)}", 28759)
     if Width.DECIMAL in (numbers.width(value), numbers.width(base)):
         first, second = (DECIMAL_CONTEXT.ln(numbers.to_decimal(number)) for number in (value, base))

@@ -82,6 +82,13 @@ def to_double(value: Number) -> float:
     return float(decimal_of(value)) if isinstance(value, Decimal128) else float(value)
 
 
+def comparable(value: Number) -> Decimal | float:
+    """Return the number in a form that compares exactly with 0 and 1. A double cannot hold each decimal."""
+    if isinstance(value, Decimal128) and (exact := decimal_of(value)).is_finite():
+        return exact
+    return to_double(value)
+
+
 def _combine(
     one: Number,
     other: Number,

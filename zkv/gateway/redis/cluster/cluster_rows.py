@@ -103,24 +103,28 @@ class ClusterRows:
             await asyncio.sleep(0 if self.is_upgraded else limits.UPGRADE_POLL_S)
 
     async def read_is_upgraded(self) -> None:
-        """See Rows.read_is_upgraded."""
+        """Ask the cluster once whether its upgrade is finished, and if so set `is_upgraded`."""
         if (await self._client.ask(admin.spreading(), timeout_s=limits.REQUEST_S)).is_on:
             self.is_upgraded = True
 
     # Reads -----------------------------------------------------------------------------------------------------------
 
     async def load_cached(self, addresses: Sequence[RowAddress]) -> Loaded:
-        """See Rows.load_cached."""
+        """Read rows as `load` does, for commands that write nothing. The client's read cache can answer."""
         return await self.load(addresses, is_cached=True)
 
     async def load_keys(self, addresses: Sequence[RowAddress]) -> Loaded:
-        """See Rows.load_keys."""
+        """Read rows for their version, type and expiry time. The result can lack the content of strings."""
         return await self.load(addresses, level=ONLY_KEYS)
 
     async def load(
         self, addresses: Sequence[RowAddress], *, is_cached: bool = False, level: int = LINEARIZABLE
     ) -> Loaded:
-        """See Rows.load."""
+        """Read rows, with None for each absent one. The result is of one moment only if one reply had all rows.
+
+        With `is_cached`, the read cache can answer a load that is one request. Raises RedisError if the rows exceed the
+        limit of an execution or the memory budget.
+        """
         parts = await on_rows(len(addresses), partial(_parts, keys_max=limits.LOAD_ROWS_MAX), addresses)
         reader = LimitedReader(level)
         rows: dict[RowAddress, StoredRow | None] = {}
@@ -156,7 +160,7 @@ class ClusterRows:
         return {RowAddress(database, key): None if raw is None else _stored_row(raw) for key, raw in found.items()}
 
     async def hold(self, versions: Versions) -> bool:
-        """See Rows.hold.
+        """Whether rows that were loaded before all had these versions at one moment of this call.
 
         A row that still has its version has had it ever since it was loaded, so a second read suffices. But an absent
         row can have existed in between. So the absent rows are checked first, all at one moment, and the other rows are
@@ -179,7 +183,10 @@ class ClusterRows:
         return await on_rows(len(present), partial(_have_versions, versions), (await self.load_keys(present)).rows)
 
     async def snapshot(self, addresses: Sequence[RowAddress]) -> RowsByAddress | None:
-        """See Rows.snapshot. It reads the shards with these keys, each up to its last key."""
+        """Read metadata rows and all their pages from one snapshot. Returns None if the caller must try again.
+
+        It reads the shards with these keys, each up to its last key.
+        """
         rows: dict[RowAddress, StoredRow | None] = dict.fromkeys(addresses)
         parts = dict(_parts(addresses, len(addresses)))
         by_database = {one: keys for one, keys in parts.items() if await has_table(self._client, table_name(one))}
@@ -231,7 +238,10 @@ class ClusterRows:
             yield page.entries
 
     async def wait(self, address: RowAddress, version: int, timeout_s: float) -> bool:
-        """See Rows.wait."""
+        """Return True when the row has another version, or False after the timeout.
+
+        If the row's table is missing, it creates the table and returns False.
+        """
         request = wait_for_row(table_name(address.database), address.key, version)
         try:
             return await self._client.ask(request, timeout_s=timeout_s)
@@ -242,13 +252,16 @@ class ClusterRows:
     async def metadata_rows(
         self, database: int, start: bytes, end: bytes, limit: int, *, reverse: bool = False, enough: int = 0
     ) -> tuple[list[tuple[bytes, bytes]], bytes | None]:
-        """See Rows.metadata_rows."""
+        """Read at most `limit` metadata rows of a range with one request; see Rows.metadata_rows.
+
+        Returns (row key, first bytes) pairs, and the row key at which the range continues, or None at its end.
+        """
         return await scan_metadata(
             self._client, table_name(database), start, end, limit, reverse=reverse, enough=enough
         )
 
     async def names(self, database: int, names: Names) -> list[tuple[bytes, str]]:
-        """See Rows.names."""
+        """Return (name, type) of the keys of `names` that exist at one moment; none if there is no table."""
         charge, now_ms = Charge(), r.now_ms()
         try:
             found = (r.name_of(key, row, now_ms) async for key, row in self._metadata_at_once(database, names))
@@ -283,12 +296,15 @@ class ClusterRows:
                     yield key, row.value
 
     async def databases(self) -> Sequence[int]:
-        """See Rows.databases."""
+        """Return the numbers of the databases that have a table in the gateway's shard map."""
         names = {table.name for table in (await self._client.shard_map(timeout_s=limits.INFO_S)).tables}
         return [database for database in range(DATABASES) if table_name(database) in names]
 
     async def key_counts(self, database: int) -> KeyCounts:
-        """See Rows.key_counts. While nodes of release 0.2.0 can exist, it reads the keys."""
+        """Add up the counts of a database's keys that the leaders of its shards keep; all 0 without a table.
+
+        While nodes of release 0.2.0 can exist, it scans all rows instead.
+        """
         table, total = table_name(database), KeyCounts()
         if not self.is_upgraded:
             async for page in scan_pages(self._client, table):
@@ -303,7 +319,7 @@ class ClusterRows:
             return total
 
     async def count(self, database: int) -> int:
-        """See Rows.count."""
+        """Count the keys of a database: of a small one by a read at one moment, of a large one by `key_counts`."""
         if (count := await self.large_count(database)) is not None:
             return count
         count, now_ms = 0, r.now_ms()
@@ -314,7 +330,10 @@ class ClusterRows:
         return 0
 
     async def large_count(self, database: int) -> int | None:
-        """See Rows.large_count."""
+        """Return the leaders' count of keys if the database has more than COUNTED_ROWS_MAX rows, or else None.
+
+        It is always None before the cluster's upgrade is finished.
+        """
         if self.is_upgraded and (counts := await self.key_counts(database)).rows > limits.COUNTED_ROWS_MAX:
             return counts.keys
         return None
@@ -324,7 +343,7 @@ class ClusterRows:
     async def reserve(
         self, reservation: Reservation, rows: Sequence[RowAddress], written: Container[RowAddress]
     ) -> None:
-        """See Rows.reserve."""
+        """Delay other writes of these rows until the commit or `release`. The `written` rows are held exclusively."""
         items = _named(
             [(row.database, Delete(row.key) if row in written else CheckVersion(row.key, 0)) for row in rows]
         )
@@ -332,7 +351,7 @@ class ClusterRows:
         reservation.rows.clear()
 
     def release(self, reservation: Reservation) -> None:
-        """See Rows.release."""
+        """Start a request in the background that ends the reservation, and return at once."""
         runners.start(run_async(self._client.ask, reservation.release(), limits.REQUEST_S))
 
     async def commit(
@@ -344,7 +363,11 @@ class ClusterRows:
         reservation: Reservation | None = None,
         flushed_bytes_max: float = inf,
     ) -> Sequence[int] | None:
-        """See Rows.commit. Raises TooLarge if a flushed database has more than `flushed_bytes_max`."""
+        """Empty the `flushed` databases and apply `writes` atomically, if the rows have the `required` versions.
+
+        Returns the new version of each write, or None after a conflict; see Rows.commit. If a table is missing, it
+        creates the table and returns None too. Raises TooLarge if a flushed database has more than `flushed_bytes_max`.
+        """
         if self.events.flags:
             await self._first_changes.keep(database for database, _ in writes)
         before = await on_rows(len(required), _checks, required)
@@ -421,7 +444,7 @@ class ClusterRows:
             await create_table(self._client, table_name(database))
 
     async def delete(self, versions: Versions) -> None:
-        """See Rows.delete."""
+        """Delete each of these rows that still has its version, and skip the others. This is not atomic."""
         for database, keys in _parts(versions, limits.SWEEP_ROWS_MAX):
             deletes = tuple([Delete(key, versions[RowAddress(database, key)]) for key in keys])
             size = sum(map(len, keys)) + OPERATION_BYTES * len(keys)
@@ -430,7 +453,10 @@ class ClusterRows:
                 await self._client.ask(request, timeout_s=limits.REQUEST_S)
 
     def sweep_at(self, pages: Mapping[PagesOfKey, int]) -> None:
-        """See Rows.sweep_at."""
+        """Note in `to_sweep` when (in ms) the sweeper must visit each value. A visit that is due is not postponed.
+
+        Beyond SWEEP_KEYS_MAX values, new ones are left to the sweeper's next full pass.
+        """
         for value, at_ms in pages.items():
             if self.to_sweep.get(value, at_ms) <= min(at_ms - 1, r.now_ms()):  # it is due
                 continue
@@ -450,16 +476,19 @@ class ClusterRows:
         await TableDrops(self._client).drop(databases)
 
     async def quotas(self, timeout_s: float) -> Sequence[tuple[Quota, int]]:
-        """See Rows.quotas."""
+        """Ask the coordinator for the quotas of all tables, each with the bytes that its table uses."""
         return (await self._client.ask(admin.quotas(), timeout_s=timeout_s)).tables
 
     async def set_quotas(self, max_bytes: int | None, when_full: WhenFull | None, label: str) -> None:
-        """See Rows.set_quotas."""
+        """Change the quota of the tables of all 16 databases. An argument that is None leaves its part unchanged."""
         change = admin.set_quota(map(table_name, range(DATABASES)), max_bytes, when_full, label)
         await self._client.ask(change, timeout_s=limits.REQUEST_S)
 
     async def _emptying(self, databases: Sequence[int], bytes_max: float) -> list[Placed]:
-        """The operations that delete all keys. Raises TooLarge."""
+        """Scan these databases, and return the operations by which one commit deletes all their keys.
+
+        Raises TooLarge above FLUSH_ROWS_MAX rows in all, or above `bytes_max` in one database.
+        """
         by_database = await asyncio.gather(*[self._emptying_one(database, bytes_max) for database in databases])
         operations = [one for some in by_database for one in some]
         _require_few_rows(sum([isinstance(operation, Delete) for _, operation in operations]))
@@ -487,7 +516,7 @@ class ClusterRows:
 
 
 def _pages_elsewhere(metadata: RowAddress, row: StoredRow | None) -> RowAddress | None:
-    """The prefix of the pages of a key, if they are in another slot."""
+    """Return the prefix of a key's pages if a rename has left them in another hash slot, and otherwise None."""
     prefix = b"" if row is None else r.pages_prefix_of(metadata.key, row.value)
     return (
         RowAddress(metadata.database, prefix)

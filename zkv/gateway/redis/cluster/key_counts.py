@@ -39,7 +39,7 @@ class Keyspace:
         return {one: self._known[one] for one in tasks if self._known.get(one, KeyCounts()).keys}
 
     def close(self) -> None:
-        """End the counts."""
+        """Cancel the counts that are in progress or waiting."""
         for task in (*self._running.values(), *self._next.values()):
             task.cancel()
 

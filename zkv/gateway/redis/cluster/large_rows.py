@@ -26,18 +26,21 @@ class LargeRows:
         self._client = client
 
     async def read(self, span: Span) -> bytes:
-        """See LargeContent.read."""
+        """Read a span of a large row from the cluster. Raises ValueReplaced if the row has another value now."""
         database, key = span.address
         steps = read_range(key, span.row, span.start, span.end, table=table_name(database))
         return await run_async(self._client.ask, steps, limits.REQUEST_S)
 
     async def content(self, string: LargeString) -> AsyncIterator[bytes]:
-        """See LargeContent.content."""
+        """Yield the bytes of a string piece by piece, and read the stored pieces from the cluster."""
         for piece in string.pieces():
             yield await self.read(piece) if isinstance(piece, Span) else piece
 
     async def upload(self, address: RowAddress, header: bytes, parts: AsyncIterator[bytes]) -> StoredValue:
-        """See LargeContent.upload."""
+        """Upload `header` and `parts` as the value for a row, and create a missing table first.
+
+        The upload stays invisible until a commit writes the returned value.
+        """
         table = table_name(address.database)
         await self._first_changes.keep([address.database])
         if not await has_table(self._client, table):
@@ -46,24 +49,27 @@ class LargeRows:
         return await upload_parts(self._client.ask, upload, _after(header, parts), limits.REQUEST_S)
 
     async def discard(self, address: RowAddress, row: LargeValue) -> None:
-        """See LargeContent.discard."""
+        """Let the cluster delete the pieces of an upload, unless a commit has named it."""
         steps = end_upload(address.key, row.upload, table_name(address.database))
         await run_async(self._client.ask, steps, limits.REQUEST_S)
 
     async def discard_parts(self, parts: Iterable[Part]) -> None:
-        """See LargeContent.discard_parts."""
+        """Let the cluster delete the upload behind each span among `parts`, unless a commit has named it."""
         for span in [one for one in parts if isinstance(one, Span)]:
             await self.discard(span.address, span.row)
 
     async def digest(self, string: LargeString) -> bytes:
-        """See LargeContent.digest."""
+        """Read a string piece by piece, and return the BLAKE2b hash of its content."""
         digest = blake2b()
         async for piece in self.content(string):
             digest.update(piece)
         return digest.digest()
 
     async def row(self, address: RowAddress, header: bytes, string: LargeString) -> StoredValue:
-        """See LargeContent.row."""
+        """Return the value to write so that the row at `address` has this header and string.
+
+        If the string is exactly that row's present content, only the header is replaced. Otherwise a copy is uploaded.
+        """
         own = string.own_row(address)
         if own is None:
             return await self.upload(address, header, self.content(string))

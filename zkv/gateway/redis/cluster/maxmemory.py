@@ -42,19 +42,21 @@ class MaxMemory:
         self._known: dict[str, Memory] = {}
 
     async def read(self, database: int, timeout_s: float = limits.REQUEST_S) -> Memory:
-        """The present settings."""
+        """Ask the coordinator for a database's memory settings and used bytes, and remember those of all databases."""
         found = await self._rows.quotas(timeout_s)
         self._known = {quota.name: Memory(quota.max_bytes, _policy(quota), size) for quota, size in found}
         return self._known.get(table_name(database), Memory())
 
     async def last_known(self, database: int) -> Memory:
-        """The present settings, or without a coordinator those that were read last."""
+        """Read a database's settings as `read` does, but return the last known ones after an error or 0.5 s."""
         with suppress(ZkvError):
             await self.read(database, _INFO_S)
         return self._known.get(table_name(database), Memory())
 
     async def change(self, settings: Mapping[bytes, bytes]) -> None:
-        """Change all databases at once. Raises RedisError for an invalid value."""
+        """Set `maxmemory` or its policy, as far as `settings` has them, for all databases. Raises RedisError if
+        invalid.
+        """
         max_bytes = _parse_bytes(settings[BYTES]) if BYTES in settings else None
         policy = settings[POLICY].decode("latin-1").lower() if POLICY in settings else ""
         if POLICY in settings and policy not in _POLICIES:

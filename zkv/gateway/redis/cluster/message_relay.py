@@ -82,7 +82,11 @@ class Peers:
         self._reports = SubscriberReports(self._name, channels, self._send_report, self._has_others)
 
     async def publish(self, messages: Sequence[Message]) -> None:
-        """See Relay.publish."""
+        """Send messages to the subscribers of all gateways, and return when they are written or delivered.
+
+        A gateway that is alone delivers them directly. Otherwise it writes them to the shared row, and also waits, for
+        at most REQUEST_S, until its own subscribers have them.
+        """
         is_alone = self._is_ready() and self._is_known() and not self._others.rows
         # Several messages can need a pause for other tasks.
         if is_alone and self._sending is None and len(messages) == 1:
@@ -98,7 +102,7 @@ class Peers:
                 await self._until(lambda: self._delivered >= version)
 
     async def catch_up(self) -> None:
-        """See Relay.catch_up."""
+        """Wait until this gateway has joined the others and has delivered all earlier messages. Raises ZkvError."""
         await self._until(self._is_ready)
         if not self._is_known() or self._others.rows:
             await self._read_to_end()
@@ -106,7 +110,7 @@ class Peers:
             raise Unavailable("the gateway has lost messages of other gateways")
 
     async def report(self) -> None:
-        """See Relay.report."""
+        """Wait until all changes of this gateway's subscriptions so far are reported to the others. Raises Timeout."""
         changes = self._channels.changes
         if self._reports.reported < changes:
             await self._until(lambda: self._reports.reported >= changes)
@@ -118,7 +122,7 @@ class Peers:
                 await self.report()
 
     async def all_know_markers(self) -> bool:
-        """See Relay.all_know_markers."""
+        """Whether all other gateways can read the markers of watched keys. Those of release 0.2.0 cannot."""
         return all(row == _KNOWS_MARKERS for row in await self._other_gateways())
 
     # Sending ---------------------------------------------------------------------------------------------------------
@@ -190,7 +194,10 @@ class Peers:
     # Receiving -------------------------------------------------------------------------------------------------------
 
     async def run(self) -> None:
-        """Receive messages until the task is cancelled."""
+        """Join the other gateways and deliver their messages, until the task is cancelled.
+
+        After an error, a message may be lost. So it disconnects all subscribers, and joins again.
+        """
         is_reported = False
         while True:
             try:

@@ -61,7 +61,7 @@ class OtherSubscribers:
         self._gateways = {name: one for name, one in self._gateways.items() if one.heard_s > oldest_s}
 
     def size(self, now_s: float) -> int:
-        """The memory of the subscriptions that are counted."""
+        """Return the estimated bytes of the subscriptions of the other gateways that have reported recently."""
         return sum([one.charge.size for one in self._running(now_s)])
 
     def _running(self, now_s: float) -> Iterator[_Gateway]:
@@ -70,15 +70,15 @@ class OtherSubscribers:
         return (one for one in self._gateways.values() if now_s - one.heard_s < limits.SUBSCRIBERS_KNOWN_S)
 
     def subscribers(self, kind: str, name: bytes, now_s: float) -> int:
-        """The number of subscribers of one name."""
+        """Return how many subscribers of this kind a channel or pattern has at the other gateways."""
         return sum([one.counts.get((kind, name), 0) for one in self._running(now_s)])
 
     def names(self, kind: str, now_s: float) -> list[bytes]:
-        """The names with subscribers, once for each gateway."""
+        """Return the channels or patterns of this kind with subscribers at other gateways, once for each gateway."""
         return [name for one in self._running(now_s) for its_kind, name in one.counts if its_kind == kind]
 
     def count(self, message: Message, now_s: float) -> int:
-        """The number of subscribers that a message reaches."""
+        """Return how many subscribers at the other gateways get a message, including those of matching patterns."""
         if message.is_sharded:
             return self.subscribers("ssubscribe", message.channel, now_s)
         by_patterns = [

@@ -157,7 +157,7 @@ class Channels:
         return self._patterns[pattern].cost
 
     def unsubscribe(self, kind: str, name: bytes, receive: Receive) -> None:
-        """Remove a subscriber."""
+        """Remove a subscriber, and mark the name for the next report. A name without subscribers is forgotten."""
         receivers = self._subscribers[kind].get(name, {})
         receivers.pop(receive, None)
         self.report_again([(kind, name)])
@@ -172,7 +172,7 @@ class Channels:
         return here + self.others.count(message, machine.monotonic_s())
 
     def publish(self, message: Message) -> None:
-        """Send a message to all subscribers."""
+        """Send a message to this gateway's subscribers of its channel and of matching patterns."""
         for start, receivers in self._receivers(message):
             push = Push([*start, message.channel, message.text])
             for receive in [*receivers]:
@@ -197,7 +197,7 @@ class Channels:
         return [*dict.fromkeys([*self._subscribers[kind], *others])]
 
     def subscribers(self, kind: str, name: bytes, *, everywhere: bool) -> int:
-        """The number of subscribers of one name; see `names`."""
+        """Return the number of subscribers of one name at this gateway, or with `everywhere` at all gateways."""
         others = self.others.subscribers(kind, name, machine.monotonic_s()) if everywhere else 0
         return len(self._subscribers[kind].get(name, ())) + others
 
@@ -206,7 +206,7 @@ class Relay(Protocol):
     """Brings messages to the subscribers of all gateways. The methods raise ZkvError."""
 
     async def publish(self, messages: Sequence[Message]) -> None:
-        """Return when it is certain that each subscriber gets the messages or is disconnected."""
+        """Send messages to all gateways. Returns when each subscriber is certain to get them or be disconnected."""
 
     async def catch_up(self) -> None:
         """Return when this gateway has delivered all earlier messages, and gets all later ones."""

@@ -20,7 +20,7 @@ class RowReader:
         self.replies = 0
 
     def request(self, database: int, keys: tuple[bytes, ...]) -> KeyRequest[dict[bytes, bytes | None]]:
-        """The request for these rows."""
+        """Build a request, not yet sent, that reads these rows of a database. Its replies count in `replies`."""
         size = sum(map(len, keys)) + OPERATION_BYTES * len(keys)
         return with_headers(KeyRequest(READ, table_name(database), self._level, keys, self._count, size, single=False))
 
@@ -43,7 +43,7 @@ class LimitedReader(RowReader):
         self._requests: list[KeyRequest[dict[bytes, bytes | None]]] = []
 
     def request(self, database: int, keys: tuple[bytes, ...]) -> KeyRequest[dict[bytes, bytes | None]]:
-        """The request for these rows."""
+        """Build a request for these rows, and remember it, so that it can be ended when the rows exceed the limit."""
         self._requests.append(super().request(database, keys))
         return self._requests[-1]
 

@@ -16,7 +16,10 @@ log = logging.getLogger("zkv")
 
 
 async def keep_cutting(client: AsyncClient) -> None:
-    """Look for such slots at intervals, until the task is cancelled. Any number of gateways can do it at once."""
+    """At intervals, ask for a cut within each hash slot that has outgrown its shard, until the task is cancelled.
+
+    Any number of gateways can do it at once.
+    """
     while True:
         await asyncio.sleep(limits.CUT_INTERVAL_S)
         try:

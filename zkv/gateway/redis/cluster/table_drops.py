@@ -120,7 +120,10 @@ class TableDrops:
                 raise
 
     async def _is_dropped_later(self, table: _Table) -> bool:
-        """Wait while the shard map shows that the table is being dropped."""
+        """Wait for a drop that the shard map shows in progress, and return whether the table is gone.
+
+        Returns False at once if the map shows no such drop, and after 30 s of waiting.
+        """
         if not (await self._states()).get(table):
             return False
         began_s = machine.monotonic_s()

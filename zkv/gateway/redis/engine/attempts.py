@@ -214,7 +214,7 @@ class Attempts(Generic[T]):
             self._reserved.release()
 
     def _load_rows(self, addresses: Sequence[RowAddress]) -> Coroutine[Any, Any, Loaded]:
-        """Choose the kind of load. Commands that need no content of strings load the rows without it.
+        """Start the cheapest load that suffices: without the content of strings, from the read cache, or in full.
 
         A read of a single key loads the content anyway, because the read cache can then answer the next read.
         """
@@ -304,7 +304,7 @@ class Attempts(Generic[T]):
     # Commit ---------------------------------------------------------------------------------------------------------
 
     async def _commit(self, run: _Run[T]) -> bool:
-        """Let a run take effect.
+        """Commit the writes of a run, or without writes check that its rows were current. Returns True on success.
 
         Returns False if the commands must run again. Raises RedisError if the commit is too large.
         """
@@ -353,7 +353,7 @@ class Attempts(Generic[T]):
         return False
 
     async def _confirm_refusal(self, working_set: WorkingSet) -> bool:
-        """Check that a run which has ended with an error saw current rows. Only then may the error be the reply."""
+        """Whether a run that has ended with an error saw current rows. If not, the commands must run again."""
         working_set.copied.clear()
         return await self._confirm(working_set, None)
 

@@ -153,7 +153,10 @@ class Executor:
         return replies
 
     async def _wait_for_keys(self, queues: KeyQueues, keys: Sequence[Hashable], batch: CommandBatch) -> list[Reply]:
-        """Commit the batch when no other command of the queues changes its keys."""
+        """Execute the batch when no other command of `queues` changes its keys, and return its replies.
+
+        A batch that only reads does not wait. One that waits for a single key can share the commit of others.
+        """
         if not batch.writes:
             return (await queues.commit([batch]))[0]
         may_share = not batch.is_transaction or queues is self._key_set_queues
@@ -296,9 +299,9 @@ class Executor:
                     outcome.replies[place] = reply
 
     async def _used_rows(self, batches: Sequence[CommandBatch]) -> UsedRows:
-        """Prepare the rows of an execution.
+        """Return a new UsedRows for an execution, which wants the keys that the batches name or watch.
 
-        The keys that the commands name are wanted, unless a blind write needs none.
+        A single command that only replaces its keys wants none. Only batches that write may use the cache of rows.
         """
         calls = batches[0].calls if len(batches) == 1 else [call for batch in batches for call in batch.calls]
         if not batches[0].writes:  # only batches that write share a commit
@@ -463,7 +466,7 @@ def _refuse_all(batches: Sequence[CommandBatch], error: ZkvError) -> list[list[R
 
 
 def is_outage(error: ZkvError) -> bool:
-    """Whether the cluster did not reply."""
+    """Whether the error is Unavailable or Timeout, so that the cluster did not reply."""
     return isinstance(error, Unavailable | Timeout)
 
 

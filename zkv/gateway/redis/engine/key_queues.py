@@ -52,14 +52,14 @@ class KeyQueues:
         return result
 
     def try_lock(self, key: Hashable) -> bool:
-        """Take the key, unless another command has it."""
+        """Take the key without waiting, and return True. Returns False if another command has it."""
         if key in self.waiting:
             return False
         self.waiting[key] = deque()
         return True
 
     async def lock(self, key: Hashable) -> None:
-        """Wait until no other command has the key. Raises Unavailable."""
+        """Wait until no other command has the key, and take it until `release`. Raises Unavailable."""
         if self.try_lock(key):
             return
         waiter = self.join(key, None)
@@ -139,13 +139,13 @@ class ScriptLocks:
         self.hold_s = limits.SCRIPT_HOLD_S
 
     async def lock(self) -> None:
-        """Wait for the keys. Raises Unavailable."""
+        """Take, in order, each key that is not held yet, and wait for other holders. Raises Unavailable."""
         for key in self._keys[len(self._locked) :]:
             await self._queues.lock(key)
             self._locked.append(key)
 
     def release(self, outage: ZkvError | None = None) -> None:
-        """See KeyQueues.release."""
+        """Pass all held keys on to their next waiters. For `outage`, see KeyQueues.release."""
         locked, self._locked = self._locked, []
         for key in locked:
             self._queues.release(key, outage)
@@ -160,7 +160,7 @@ class ScriptLocks:
             self._timer.cancel()
 
     async def ended(self) -> None:
-        """Take the keys again for the commit, if they were released while the scripts ran."""
+        """If the keys were released while the scripts ran, take them again for the commit, and raise `hold_s`."""
         if len(self._locked) < len(self._keys):
             took_s = max(machine.monotonic_s() - self._began_s, self.hold_s)
             self.hold_s = min(2 * took_s, limits.SCRIPT_S_MAX + limits.SCRIPT_COMMANDS_S_MAX)

@@ -35,7 +35,10 @@ class Redelivery:
         self._tasks: set[asyncio.Task[None]] = set()  # one for each of these hashes
 
     def use_for(self, patterns: Sequence[bytes]) -> None:
-        """Name the job lists, before the first connection. Raises StartError."""
+        """Treat the lists that match these glob patterns as job lists. Raises StartError for an invalid pattern.
+
+        Call it before the first connection.
+        """
         try:
             globs = [compile_glob(pattern) for pattern in patterns]
         except RedisError as error:
@@ -44,7 +47,7 @@ class Redelivery:
             self.pops = holding_pops(lambda key: any(one.fullmatch(key) for one in globs))
 
     def acknowledge(self, delivered: Held) -> None:
-        """Delete these copies soon. Those of one list share a commit."""
+        """Schedule the deletion of the copies of acknowledged elements. Those of one list share a commit."""
         database, key, fields = delivered
         if (database, key) not in self._acknowledged:
             self._acknowledged[database, key] = []

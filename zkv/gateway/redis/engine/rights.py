@@ -40,7 +40,7 @@ class Rights:
 
     @property
     def user(self) -> str:
-        """The name that Redis clients see."""
+        """The name of the logged-in user, or "default" without a login, as Redis clients see it."""
         return self.login.user if self.login is not None else "default"
 
     @property
@@ -107,7 +107,7 @@ class Rights:
         return self.access.permits(self.login, Right.WRITE, TABLES[database])
 
     def may_administer(self) -> bool:
-        """Whether `require_admin` succeeds."""
+        """Whether the client has the right admin on the tables of all 16 databases."""
         return all(self.access.permits(self.login, Right.ADMIN, table) for table in TABLES[:DATABASES])
 
     def may_listen(self) -> bool:
@@ -121,7 +121,7 @@ class Rights:
         return self.access.permits(self.login, INSPECT.right, CLUSTER)
 
     def may_manage(self) -> bool:
-        """Whether the client is an administrator."""
+        """Whether the client has the right admin on the whole cluster (`*`)."""
         return self.access.permits(self.login, MANAGE.right, CLUSTER)
 
     def _require_rules(self) -> None:

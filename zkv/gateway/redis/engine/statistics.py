@@ -66,7 +66,7 @@ class Statistics:
         self.slower_than_us, self.slow_s = microseconds, microseconds / 1e6 if microseconds >= 0 else float("inf")
 
     def add(self, name: str, reply: bytes, count: int, seconds: float) -> str:
-        """Count a Tally whose commands have taken `seconds` together. Returns "ok" or "error" for the metrics."""
+        """Count `count` calls of a command that got `reply` and took `seconds` together. Returns "ok" or "error"."""
         counts = self.commands[name]
         counts.calls += count
         counts.seconds += seconds
@@ -93,7 +93,7 @@ class Statistics:
             self.errors[code] += count
 
     def add_slow(self, name: str, words: Sequence[bytes], seconds: float, address: str, client_name: bytes) -> None:
-        """Log a known command, without arguments that can be passwords."""
+        """Add a command to the front of the slow log. Long arguments are shortened, and possible passwords hidden."""
         kept = words if len(words) <= _WORDS_MAX else words[: _WORDS_MAX - 1]
         shown = [_shortened(word) for word in kept]
         if COMMANDS[name].flags & SECRET:

@@ -114,7 +114,10 @@ class Sweeper:
                 return
 
     async def sweep(self) -> int:
-        """Make one pass over all databases that are available. Returns how many pages were deleted."""
+        """Scan all available databases, and delete expired keys, fields and markers, and abandoned pages.
+
+        Returns how many pages were deleted.
+        """
         found: list[RowAddress] = []
         for database in range(DATABASES):
             with suppress(ZkvError):

@@ -48,7 +48,10 @@ class Permissions:
         return cls(True, None, bool(categories - {"pubsub"}), _CHANNELS in roles, categories, others)
 
     def apply(self, word: bytes) -> None:
-        """Apply one rule. Raises RedisError, whose text never shows a password."""
+        """Change these permissions by one rule of ACL SETUSER, such as `on` or `+@read`.
+
+        Raises RedisError for a rule that zkv cannot honour. Its text never shows a password.
+        """
         rule = word[:64].decode("latin-1").lower()
         rule = _OTHER_SPELLINGS.get(rule, rule)
         if rule.startswith((">", "<")):
@@ -89,7 +92,7 @@ class Permissions:
             raise _refused(rule if rule.startswith(("+", "-", "~", "%", "&")) or rule == "nopass" else "", _SUPPORTED)
 
     def roles(self) -> set[str]:
-        """The roles of the user. Raises RedisError if zkv cannot have such a user."""
+        """Return the roles of zkv that give these permissions. Raises RedisError if zkv cannot have such a user."""
         categories = self.categories
         if not self.is_on or self.password == b"":
             raise _refused("", "a user of zkv is on and has a password; ACL DELUSER removes it")

@@ -166,7 +166,7 @@ class CommandQueue:
     # Replies --------------------------------------------------------------------------------------------------------
 
     def _tallies(self, replies: list[bytes]) -> list[Tally]:
-        """A tally for each executed command."""
+        """Return (name, reply, 1) for each pending command that these replies answer, for the statistics."""
         tallies: list[Tally] = []
         for words, reply in zip(self.pending, replies, strict=False):
             if not isinstance(words, RedisError):

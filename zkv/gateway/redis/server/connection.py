@@ -143,7 +143,11 @@ class RedisConnection(Connection):
     # Input ----------------------------------------------------------------------------------------------------------
 
     def data_received(self, data: bytes) -> None:
-        """Take input. A single small command of an idle connection begins at once, without the memory budget."""
+        """Parse received bytes, and start their commands.
+
+        A single small command of an idle connection begins at once, without the memory budget. New input of an idle
+        connection also acknowledges the elements that it has popped from job lists.
+        """
         is_idle = self._has_input and self.can_write and not (self._pending or self._unread or self._task)
         if self._deliveries is not None and self._deliveries.sent and is_idle and not self._parser.unfinished_bytes:
             self._deliveries.acknowledge(self.received_bytes())

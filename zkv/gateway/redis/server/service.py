@@ -106,7 +106,7 @@ class RedisServer:
                 session.wire.close()
 
     def new_session(self, wire: Wire, mode: Mode = STANDALONE) -> Session:
-        """Return the state of a new connection."""
+        """Create and register the session of a new connection. At a Sentinel, it gets that Sentinel's own channels."""
         rights = Rights(self._access, wire.address.rpartition(":")[0], is_at_sentinel=isinstance(mode, SentinelMode))
         session = Session(self._executor, self._channels, self._relay, self.info, self._sessions, wire, rights)
         session.mode = mode
@@ -150,19 +150,23 @@ class RedisService:
         self._cut = partial(keep_cutting, client)
 
     async def start(self) -> None:
-        """Begin to delete abandoned rows and to finish flushes. Tables are created with the first write."""
+        """Start the background tasks, and announce the Sentinel and cluster addresses to the other gateways.
+
+        The tasks delete abandoned rows, finish flushes, cut large slots and await the upgrade. The table of a database
+        is created only with its first write.
+        """
         self._tasks = [keep_running("redis", work) for work in (self._sweeper.run, self._drops.run, self._cut)]
         self._tasks.append(asyncio.create_task(self._rows.await_upgraded()))
         self._has_peers = False
         await self._listeners.start()
 
     def connection(self, listener: Listener) -> asyncio.Protocol:
-        """Return the protocol object of a new connection."""
+        """Return the protocol object of a new connection, in the listener's mode. The first one starts the relay."""
         self._join_peers()
         return self._server.connection(self._listeners.mode_of(listener))
 
     def session(self, wire: Wire) -> Session:
-        """Return the state of a client within this process. The caller ends it."""
+        """Return a session without a socket, for a client within this process. The caller must `end` it."""
         self._join_peers()
         return self._server.new_session(wire)
 
@@ -175,7 +179,7 @@ class RedisService:
         self._events.client_connected()
 
     async def stop(self) -> None:
-        """Finish the commands in progress, and close all connections."""
+        """Finish the commands in progress, close all connections, and end the background tasks and Lua workers."""
         await self._listeners.stop()
         await self._server.connections.stop()
         await asyncio.gather(self._peers.leave(), self._server.redelivery.stop())

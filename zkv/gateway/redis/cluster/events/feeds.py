@@ -105,20 +105,23 @@ class EventFeeds:
         self._setting.resume()
 
     async def are_possible(self) -> bool:
-        """See Events.are_possible."""
+        """Ask the cluster whether its upgrade is finished, which keyspace events require."""
         return (await self._client.ask(admin.spreading(), timeout_s=limits.REQUEST_S)).is_on
 
     async def flags(self) -> str:
-        """See Events.flags."""
+        """Read `notify-keyspace-events` from the cluster, and return its letters."""
         await self._setting.read()
         return self._known.flags
 
     async def change(self, flags: str) -> None:
-        """See Events.change."""
+        """Store the setting, and return when each later write through any gateway has these events."""
         await self._setting.change(flags)
 
     async def follow(self, databases: Collection[int], named: Collection[int]) -> None:
-        """See Events.follow."""
+        """Read the setting, and wait until the changefeeds of these databases have begun. Raises Timeout.
+
+        While events are off, there is no feed to wait for. The tables of the `named` databases may be created.
+        """
         self._in_use.update(named)
         await self._setting.read()
         try:

@@ -66,7 +66,11 @@ class FirstChanges:
         self._left = set(range(DATABASES))
 
     async def keep(self, databases: Iterable[int]) -> None:
-        """Call this before a write to these databases. After a ZkvError, the write has had no effect."""
+        """Before a write, make the shards of these databases keep their changes, if keyspace events are on.
+
+        It begins a changefeed once for each database, and creates a missing table. After a ZkvError, the write has had
+        no effect.
+        """
         for database in sorted(self._left.intersection(databases)) if sent_flags(self._events.flags) else ():
             try:
                 await begin_feed(self._client, database, creates=True)

@@ -87,7 +87,7 @@ class StoredSetting:
                 await asyncio.wait_for(self._is_read.wait(), self._patient_until_s - now_s)
 
     async def change(self, flags: str) -> None:
-        """Return when each later write through any gateway has the events of these flags."""
+        """Store these flags, and return when each later write through any gateway has their events."""
         client, old = self._client, await self.read()
         if old == flags:
             return

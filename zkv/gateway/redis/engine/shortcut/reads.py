@@ -59,7 +59,7 @@ class _BoundedReader(RowReader):
         self._request = None
 
     def request(self, database: int, keys: tuple[bytes, ...]) -> KeyRequest[dict[bytes, bytes | None]]:
-        """The request for these rows."""
+        """Build the request that reads these rows, and remember it, so that it can be ended early."""
         self._request = super().request(database, keys)
         return self._request
 
@@ -96,15 +96,18 @@ class Reads:
         self._large_replies = LargeReplies()
 
     def start_single(self, session: Caller, words: Words, done: Done) -> int:
-        """Start the only pending command, whose name is GET."""
+        """Start the only pending command, a GET, and return 1. `done` gets its reply later.
+
+        Returns ANSWERED if the read cache had the reply, and 0 if the arguments are wrong and need an execution.
+        """
         if len(words) != 2 or len(words[1]) > r.KEY_BYTES_MAX:
             return 0
         return self._start_one(session, r.metadata_key(words[1]), done)
 
     def start_pipeline(self, session: Caller, front: Iterable[Words | RedisError], done: Done) -> int:
-        """Start the GETs at the front of a pipeline.
+        """Start the GETs at the front of a pipeline as one request, and return their number, or ANSWERED.
 
-        Few GETs before a SET are left to an execution, which is faster.
+        It returns 0 for few GETs before a SET, because an execution is faster for them.
         """
         keys: list[bytes] = []
         room = REQUEST_BYTES_MAX

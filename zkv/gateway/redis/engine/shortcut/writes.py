@@ -165,7 +165,11 @@ class Writes:
         self._groups: dict[tuple[str, int], WriteGroups] = {}
 
     def start_single(self, session: Caller, command: Command, words: Words, done: Done) -> int:
-        """Start the only pending command, which is one of WRITES."""
+        """Run the handler of the only pending command, send its one write, and return 1. `done` is called later.
+
+        Returns 0 if the command needs an execution, as when it fails, writes nothing, or reads a key that is not
+        cached.
+        """
         executor, arguments = self._executor, words[1:]
         if (session.has_uploaded or session.has_refused_value) and Received in map(type, arguments):
             return 0
@@ -186,7 +190,10 @@ class Writes:
         return 1
 
     def start_pipeline(self, session: Caller, front: Iterable[Words | RedisError], done: Done) -> int:
-        """Start the SETs at the front. Of several SETs of a key, only the last is sent."""
+        """Start the SETs at the front of a pipeline, and return the number of commands, or 0 for an execution.
+
+        GETs of keys that these SETs have written are included. Of several SETs of a key, only the last is sent.
+        """
         pipeline = _Pipeline(front)
         count = len(pipeline.replies)
         if not count or (pipeline.is_slow and count < limits.SHORTCUT_COMMANDS_MIN):

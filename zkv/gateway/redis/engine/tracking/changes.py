@@ -15,10 +15,10 @@ _POLL_S: Final = 10.0
 
 
 async def changed_keys(client: AsyncClient, database: int) -> AsyncIterator[list[tuple[bytes, int]]]:
-    """Yield the changed keys of a database, as `tracked_keys.Changes` describes.
+    """Yield an empty list once the changefeed has begun, and then lists of changed (row key, version) pairs.
 
-    Each change of a key writes its metadata row, so other rows are skipped. This creates no table, because a restore
-    may need the table's name.
+    It ends, or raises ZkvError, if it may miss a change. Each change of a key writes its metadata row, so other rows
+    are skipped. This creates no table, because a restore may need the table's name.
     """
     while True:
         try:
@@ -39,6 +39,6 @@ async def changed_keys(client: AsyncClient, database: int) -> AsyncIterator[list
 
 
 async def no_changes(database: int) -> AsyncIterator[list[tuple[bytes, int]]]:
-    """Yield no changed key, for a server without a cluster: all writes are then its own."""
+    """Yield one empty list and then wait for ever, for a server without a cluster: all writes are its own."""
     yield []
     await asyncio.Event().wait()

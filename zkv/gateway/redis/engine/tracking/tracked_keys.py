@@ -69,7 +69,7 @@ class TrackedKeys:
         self._older = _Change(0, inf)  # stands for the changes of all other keys
 
     def follow(self, database: int, reader: Reader) -> _Feed:
-        """Follow the changes of a database until the reader leaves."""
+        """Add a reader to the changefeed of a database, which is started if necessary, and return that feed."""
         if database not in self.feeds:
             task = keep_running("redis", partial(self._receive, database))
             self.feeds[database] = _Feed(task, task.get_loop().time() + _BEGIN_S)

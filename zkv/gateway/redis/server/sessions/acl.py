@@ -146,7 +146,10 @@ def _password_changes(user: User, wanted: acl_rules.Permissions) -> list[AdminRe
 
 
 def _missing_grants(policy: AccessPolicy, roles: Collection[str]) -> list[AdminRequest[None]]:
-    """The requests that create the roles which are used for the first time."""
+    """Return the requests that give these ACL roles the grants that they still lack, as on their first use.
+
+    Raises RedisError if `zkv role` has given one of the roles other grants.
+    """
     missing: list[AdminRequest[None]] = []
     for role in sorted(roles):
         wanted, present = acl_rules.ROLES[role], set(grants_of(policy, role))

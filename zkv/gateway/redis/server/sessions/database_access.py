@@ -31,19 +31,19 @@ class Databases:
         self._rights = rights
 
     async def names(self, database: int, wanted: Names) -> list[tuple[bytes, str]]:
-        """See Rows.names."""
+        """Return (name, type) of the `wanted` keys of a database at one moment, and perhaps of others."""
         return await self._read(database, lambda rows: rows.names(database, wanted))
 
     async def scan(self, database: int, cursor: int, wanted: Names, count: int) -> KeyPage:
-        """See `next_keys`."""
+        """Return about `count` keys from a cursor of SCAN on, with the next cursor."""
         return await self._read(database, lambda rows: next_keys(rows, database, cursor, wanted, count))
 
     async def sample(self, database: int) -> list[bytes]:
-        """See `sample_keys`."""
+        """Return some keys from a random hash slot on, from which RANDOMKEY picks one."""
         return await self._read(database, lambda rows: sample_keys(rows, database))
 
     async def count(self, database: int) -> int:
-        """See Rows.count."""
+        """Count the keys of a database: of a small one at one moment, of a large one by the leaders' counts."""
         return await self._read(database, lambda rows: rows.count(database))
 
     async def _read(self, database: int, read: Callable[[Rows], Awaitable[T]]) -> T:
@@ -62,7 +62,11 @@ class Databases:
         await self._executor.flush(databases)
 
     async def watch(self, database: int, addresses: Sequence[RowAddress]) -> dict[RowAddress, int]:
-        """Return a version for each key to watch. Any later write of a key changes its version."""
+        """Return a version for each key of WATCH. Any later write of a key changes its version.
+
+        For a key that does not exist, it writes a marker and returns that row's version. If the client may not write,
+        or a gateway cannot read markers, the version is 0 instead.
+        """
         versions: dict[RowAddress, int] = {}
         self._rights.require_read(database)
         try:

@@ -53,7 +53,10 @@ class Tracking:
             self._began = self._all.serial
 
     def after(self, replies: list[bytes]) -> list[bytes]:
-        """Return the replies with the due invalidations appended. The caller must write them at once."""
+        """Return the replies of a finished command with the due invalidations appended, to be written at once.
+
+        It also tracks the keys that the command has read, and counts down CLIENT CACHING.
+        """
         is_kept = self.caching == 1 and self.option == "optin" and self._session.command.startswith("client|")
         if self.caching and not self._session.transaction.is_open and not is_kept:
             self.caching -= 1
@@ -78,7 +81,10 @@ class Tracking:
         self._all.leave(self)
 
     def invalidate(self, address: RowAddress, version: float = inf) -> None:
-        """See Reader."""
+        """Stop tracking a key and send its invalidation, unless the client has read this version or a later one.
+
+        During a command, the message waits for the reply.
+        """
         if address in self._keys and version > self._keys[address][0].version and self._due is not None:
             self._remove(address)
             self._due.append(address)

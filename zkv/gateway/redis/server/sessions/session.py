@@ -65,7 +65,7 @@ class Sessions:
         self._last = 0
 
     def add(self, session: "Session") -> int:
-        """Return the number of a new session."""
+        """Register a new session under the next number, and return that number."""
         self._last += 1
         self.by_number[self._last] = session
         return self._last
@@ -76,7 +76,7 @@ class Sessions:
         self.monitors.pop(number, None)
 
     def show(self, session: "Session", command: Command, words: Words) -> None:
-        """Send a command to the sessions that monitor."""
+        """Send a line with a session's command to all clients of MONITOR. Possible passwords are hidden."""
         if command.flags & SECRET:
             named = 1 + command.name.count("|")
             words = [*words[:named], *[b"(redacted)"] * (len(words) - named)]
@@ -158,16 +158,18 @@ class Session:
 
     @property
     def next_database(self) -> int:
-        """The database of the next command."""
+        """The database of the next command: that of the last SELECT queued after MULTI, or else the selected one."""
         queued = self.transaction.database
         return self.database if queued is None else queued
 
     def selectable(self, word: bytes) -> int:
-        """The database that SELECT names. Raises RedisError."""
+        """Parse the argument of SELECT, without selecting it. Raises RedisError unless it is 0 to 15, or 0 in cluster
+        mode.
+        """
         return reachable("SELECT", database_number(word), is_cluster=self.mode.name == "cluster")
 
     def reset(self) -> None:
-        """Return to the state of a new connection."""
+        """Do what RESET does: end subscriptions, MONITOR, tracking, MULTI and the login, and restore the defaults."""
         self._stop_listening()
         self.stop_tracking()
         self.transaction.end()
@@ -222,7 +224,10 @@ class Session:
             self.wire.close()
 
     def receive(self, message: Push) -> None:
-        """Send a message of a subscription."""
+        """Send a message of a subscription, or keep it until after the reply of the command that publishes it.
+
+        A keyspace event is dropped if the client may not read its database, or if another cluster node owns its key.
+        """
         if type(message) is EventPush and not (self.rights.may_read(message.database) and self.mode.owns(message.key)):
             return
         data = message.encoded(self.version)
@@ -305,7 +310,7 @@ class Session:
         return await (self._streamed(replies) if self._is_streamed else computed(self._encoded, replies))
 
     async def execute(self, batch: CommandBatch) -> list[Reply]:
-        """Execute a batch with this connection's settings; see Executor.execute.
+        """Execute a batch with this connection's settings, and return its replies; see Executor.execute.
 
         Large replies count in the memory budget of the process until they are encoded.
         """
@@ -361,7 +366,7 @@ class Session:
         return await self._execute_until_ready(Call(command, arguments, self.database))
 
     async def run(self, command: Command, arguments: Words) -> Reply:
-        """Execute one command on a working set. An error is its reply."""
+        """Execute one command through the executor, without admitting it, and return its reply or error."""
         return await self._execute_until_ready(Call(command, arguments, self.database))
 
     def _admit(self, words: Words) -> tuple[Command, Words]:
@@ -433,7 +438,10 @@ class Session:
         return reply
 
     async def _wait(self, versions: Versions, left_s: float, woken: asyncio.Event) -> None:
-        """Wait until one of the rows has another version, or for the event."""
+        """Wait until one of the rows has another version, `woken` is set, or the client closes its input.
+
+        It also returns after `left_s`, and after 20 s at the latest. Due invalidations are sent before the wait.
+        """
         limit_s = max(min(left_s, _WAIT_S), 0.001)
         waits = [self.executor.rows.wait(address, version, limit_s) for address, version in versions.items()]
         tasks = [asyncio.ensure_future(one) for one in (*waits, self.input_ended.wait(), woken.wait())]

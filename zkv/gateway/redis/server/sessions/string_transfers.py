@@ -36,7 +36,11 @@ def takes_value(words: Sequence[bytes], length: int) -> bool:
 
 
 async def receive(session: "Session", words: Sequence[bytes], length: int, incoming: Incoming) -> Received:
-    """Upload the value that follows these words, if the client may write it. Raises InvalidRequest if it breaks off."""
+    """Upload the large argument that follows `words`, and return the placeholder that stands for it.
+
+    If the client may not write it or the upload fails, the rest is discarded and the placeholder has a `refusal`.
+    Raises InvalidRequest if the input breaks off.
+    """
     word = Received(b"(%d bytes)" % length)
     try:
         word.string = await _upload(session, words, incoming)
@@ -72,7 +76,11 @@ async def end_uploads(session: "Session", calls: Sequence[Call]) -> None:
 
 
 async def stream(session: "Session", replies: Sequence[Reply], charge: Charge) -> list[bytes]:
-    """Write replies with large strings, and release their `charge`. Returns what is left to write of each."""
+    """Send replies with large strings to the client, and release their `charge` and their copies.
+
+    Returns what is left to write of each: normally nothing. If streaming cannot begin, it returns the encoded replies,
+    with an error in place of each that has a large string.
+    """
     try:
         await _send(session, replies)
     except RedisError as error:
@@ -129,7 +137,7 @@ async def _read(session: "Session", span: Span) -> bytes:
 
 
 async def _write(session: "Session", data: bytearray) -> bool:
-    """Send the bytes and empty them. Returns whether the client can get further ones."""
+    """Send and clear `data`, wait until the client can take more, and return whether the connection is open."""
     session.wire.write(bytes(data))
     data.clear()
     await asyncio.sleep(0)

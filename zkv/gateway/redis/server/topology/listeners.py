@@ -64,12 +64,12 @@ class Listeners:
         return self._modes.get(listener, STANDALONE)
 
     async def start(self) -> None:
-        """Join the other gateways."""
+        """Announce each Sentinel and cluster address of this gateway, and follow those of the other gateways."""
         for members in self._members:
             await members.start()
 
     async def stop(self) -> None:
-        """Leave the other gateways, so that clients go elsewhere."""
+        """Tell the clients of each Sentinel of another master, and withdraw this gateway's announced addresses."""
         for mode in self._modes.values():
             if isinstance(mode, SentinelMode):
                 mode.hand_over()

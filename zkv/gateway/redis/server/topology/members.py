@@ -46,14 +46,17 @@ class Members:
         return self._is_listed and self._presence.is_current()
 
     async def start(self) -> None:
-        """Join the others. If the cluster does not answer, this gateway joins later."""
+        """Write this gateway's rows, read the members, and start the tasks that renew the rows and follow changes.
+
+        If the cluster does not answer, those tasks join later.
+        """
         with suppress(ZkvError):
             await self._presence.announce()
             await self._read()
         self._tasks = [keep_running("redis", lambda: self._presence.keep("redis")), keep_running("redis", self._follow)]
 
     async def stop(self) -> None:
-        """Leave at once."""
+        """End the tasks, and delete this gateway's rows, so that the others need not wait for their TTL."""
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)

@@ -32,7 +32,7 @@ class Address(NamedTuple):
 
     @property
     def node_id(self) -> str:
-        """The name of a node in Redis's form."""
+        """The id of this node for Redis clients: the SHA-1 of `host:port` in 40 hexadecimal digits."""
         return sha1(str(self).encode(), usedforsecurity=False).hexdigest()
 
 
@@ -97,14 +97,14 @@ class ClusterMode(Mode):
         self._changed_s = now_s()
 
     def set_membership(self, membership: Membership) -> None:
-        """Share the slots among these members."""
+        """If the list of members has changed, divide the slots equally among the new members and raise `epoch`."""
         if [*membership] != self.members:
             self.members, self._changed_s = [*membership], self._now_s()
             self.epoch += 1
             self.slots = self.slots_of(self.address)
 
     def slots_of(self, member: Address) -> range:
-        """The slots of a member."""
+        """Return the hash slots of a member: an equal share of all, by its place in the list of members."""
         place, count = self.members.index(member), len(self.members)
         return range(-(-place * SLOTS // count), -(-(place + 1) * SLOTS // count))
 
@@ -116,11 +116,11 @@ class ClusterMode(Mode):
             raise RedisError(f"MOVED {slot} {self.members[slot * len(self.members) // SLOTS]}")
 
     def serves(self, key: bytes) -> bool:
-        """See Mode.serves."""
+        """Whether the key is executed here: this node owns it, the slots have just changed, or the list may be old."""
         return self.owns(key) or self._now_s() - self._changed_s < limits.SLOTS_SETTLE_S or not self._is_current()
 
     def share(self, count: int) -> int:
-        """Give each member an equal part, because keys are not counted by slot."""
+        """Return this member's equal part of `count` keys for DBSIZE, because keys are not counted by slot."""
         part, rest = divmod(count, len(self.members))
         return part + (self.members.index(self.address) < rest)
 
@@ -166,10 +166,10 @@ class SentinelMode(Mode):
             self.channels.publish(Message(b"+switch-master", text.encode()))
 
     def admit(self, command: Command, arguments: Sequence[bytes]) -> None:
-        """See Mode.admit."""
+        """Raise RedisError, with the address of the master, unless a Sentinel has this command."""
         if (name := command.name.partition("|")[0]) not in _OF_SENTINELS:
             raise RedisError(f"ERR unknown command '{name}': this is a Sentinel; its master is at {self.master}")
 
     def serves(self, key: bytes) -> bool:
-        """See Mode.serves."""
+        """Return False: a Sentinel executes no command on a key."""
         return False

@@ -17,7 +17,7 @@ class HeldBytes:
         self._size = 0
 
     def add(self, size: int) -> None:
-        """Count further bytes, or release them if `size` is negative. If they do not fit, it only raises RedisError."""
+        """Count further bytes, or release them if `size` is negative. Raises RedisError if they do not fit."""
         if not self._hold(size):
             raise RedisError(f"ERR zkv: the connection or the gateway has no memory left for its {self._kind}")
         self._size += size

@@ -34,7 +34,7 @@ class Subscriptions:
         self._bytes.add(-_size_of(names))
 
     def add(self, kind: str, name: bytes) -> None:
-        """Subscribe, or keep the subscription."""
+        """Subscribe to a channel or pattern; a repetition changes nothing. A new name needs `reserve` first."""
         self.total += name not in self.names[kind]
         self.names[kind][name] = None
         self.channels.subscribe(kind, name, self._receive)

@@ -38,7 +38,7 @@ class Transaction:
         self._watch_bytes = HeldBytes("watch", hold)
 
     def add(self, call: Call) -> None:
-        """Queue a command. Raises RedisError above a limit."""
+        """Queue a command for EXEC, unless an earlier one has failed. Raises RedisError above a limit."""
         if len(self.calls) >= limits.TRANSACTION_COMMANDS_MAX:
             raise RedisError(f"ERR a transaction has at most {limits.TRANSACTION_COMMANDS_MAX} commands")
         self._key_count += len(call.command.keys(call.arguments))

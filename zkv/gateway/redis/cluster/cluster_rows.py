@@ -96,7 +96,7 @@ class ClusterRows:
         self.to_sweep: dict[PagesOfKey, int] = {}
 
     async def await_upgraded(self) -> None:
-        """Set `is_upgraded` as soon as the cluster has no gateways of release 0.2.0."""
+        """Poll the cluster until its upgrade from release 0.2.0 is finished, and then set `is_upgraded`."""
         while not self.is_upgraded:
             with suppress(ZkvError):
                 await self.read_is_upgraded()
@@ -464,7 +464,7 @@ class ClusterRows:
                 self.to_sweep[value] = at_ms
 
     async def flush(self, databases: Sequence[int]) -> None:
-        """See Rows.flush. Few and small rows are deleted by one transaction. Otherwise the tables are dropped."""
+        """Delete all keys of these databases: few and small rows by one transaction, else by dropping tables."""
         try:
             for _ in range(limits.FLUSH_CONFLICTS_MAX):
                 if await self.commit({}, [], databases, flushed_bytes_max=limits.FLUSH_BYTES_MAX) is not None:

@@ -125,7 +125,7 @@ class Channels:
         return changed
 
     def announce(self, changed: Iterable[Subscription]) -> list[tuple[str, bytes, int]]:
-        """Return the counts of these names for a report that is about to be sent."""
+        """Return (kind, name, count) for a report of these names, and remember those with subscribers."""
         counts = [(kind, name, self._reported_count(kind, name)) for kind, name in changed]
         self._announced.update([(kind, name) for kind, name, count in counts if count])
         return counts

@@ -95,6 +95,6 @@ class CommandBatch:
         return halves
 
     def refuse(self, error: RedisError) -> list[Reply]:
-        """Mark the batch as refused. Returns the error once for a transaction, and otherwise once for each command."""
+        """Mark the batch as refused, and return its replies: the error once for a transaction, else per command."""
         self.is_refused = True
         return [error] if self.is_transaction else [error] * len(self.calls)

@@ -106,7 +106,7 @@ class Executor:
         self._key_set_queues = KeyQueues(self._commit_with_keys)
 
     async def flush(self, databases: Sequence[int]) -> None:
-        """Delete all keys of some databases. Raises RedisError."""
+        """Delete all keys of these databases, clear the row cache, and invalidate tracked keys. Raises RedisError."""
         self.recent.clear()
         try:
             await self.rows.flush(databases)

@@ -129,7 +129,7 @@ class Reads:
         return len(keys)
 
     def _start_one(self, session: Caller, key: bytes, done: Done) -> int:
-        """Start the GET of one key. It needs no task, and no request if the read cache has the row."""
+        """Start the GET of one row without a task, and return 1, or ANSWERED if the read cache had the row."""
         session.command = "get"
         table = TABLES[session.database]
         row = self._cache.stored(table, key)

@@ -213,7 +213,7 @@ class Writes:
         return count
 
     def _commit(self, table: str, place: int, part: Part, ended: Callable[[object], None]) -> None:
-        """Write the rows at one moment. `ended` gets None or a ZkvError."""
+        """Write the rows atomically in the group commit of shard `place`. `ended` gets None or a ZkvError."""
         groups = self._groups.get((table, place))
         if groups is None:
             groups = self._groups[table, place] = WriteGroups(self._client, table)

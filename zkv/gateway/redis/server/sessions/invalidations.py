@@ -91,7 +91,7 @@ class Tracking:
             self._send()
 
     def invalidate_all(self) -> None:
-        """See Reader."""
+        """Forget all tracked keys, and tell the client to drop its whole cache, after any pending reply."""
         self._forget()
         self._due = None
         self._send()

@@ -163,9 +163,7 @@ class Session:
         return self.database if queued is None else queued
 
     def selectable(self, word: bytes) -> int:
-        """Parse the argument of SELECT, without selecting it. Raises RedisError unless it is 0 to 15, or 0 in cluster
-        mode.
-        """
+        """Parse the argument of SELECT, without selecting that database. Raises RedisError if there is no such one."""
         return reachable("SELECT", database_number(word), is_cluster=self.mode.name == "cluster")
 
     def reset(self) -> None:

@@ -104,5 +104,5 @@ class DocumentSnapshot:
 
 
 def too_old(reason: str) -> DocumentError:
-    """The error for a read whose moment can no longer be shown."""
+    """Build the error SnapshotTooOld, for a read whose snapshot is no longer available."""
     return DocumentError(f"the snapshot is no longer available: {reason}; begin a new snapshot", Code.SnapshotTooOld)

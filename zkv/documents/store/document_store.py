@@ -96,7 +96,7 @@ class DocumentStore:
         )
 
     def restore_of(self, saved: SavedCollection, target: Namespace) -> CollectionRestore:
-        """The steps that restore a collection of a backup under this name."""
+        """Return the object whose steps restore a backup's collection as `target`. Nothing is written yet."""
         return CollectionRestore(self._state, saved, target)
 
     def acting_for(self, authority: Authority) -> "DocumentStore":
@@ -104,7 +104,11 @@ class DocumentStore:
         return self._with(self._state._replace(catalogue=self._state.catalogue.acting_for(authority)))
 
     def begin_transaction(self, retry: RetryId | None = None, repeats: Repetition | None = None) -> DocumentTransaction:
-        """Begin a transaction of several operations. Raises DocumentError if the session has a higher number."""
+        """Begin a transaction of several operations, with its own buffer of writes and its own caches.
+
+        `retry` is its session and number; DocumentError is raised if the session has already used a higher number.
+        `repeats` is given if the transaction repeats an attempt that has failed.
+        """
         if retry is not None:
             self._state.sessions.begin(retry)
         store = DocumentStore(self._state.environment)
@@ -144,7 +148,7 @@ class DocumentStore:
         return self._with(self._state._replace(collation=given_collation(collation)))
 
     def new_id(self) -> ObjectId:
-        """An `_id` for a document without one."""
+        """Generate a new ObjectId, for a document without an `_id`."""
         return self._state.environment().new_object_id()
 
     def insert(
@@ -267,7 +271,10 @@ class DocumentStore:
         *,
         hint: str | Mapping[str, Any] | None = None,
     ) -> Steps[int]:
-        """The number of documents that match. Without a filter, this is quick and exact."""
+        """Count the documents that match, after `skip` and up to `limit`, where 0 means no limit.
+
+        Without a filter, counting a collection is quick and exact.
+        """
         query = Query(filter, {}, skip, limit, hint, self._variables(), self._state.collation)
         of_view = partial(view_reads.count, self._state, query)
         return (yield from or_view(namespace, counts.count(self._state, namespace, query), of_view))
@@ -280,7 +287,7 @@ class DocumentStore:
         let: Mapping[str, Any] | None = None,
         hint: Hint = None,
     ) -> Steps[Cursor]:
-        """Run a pipeline. `let` defines variables for its expressions, and `hint` names an index for its query."""
+        """Return a cursor of a pipeline's results. `let` defines its variables, and `hint` names an index to use."""
         return Aggregation(self._state, pipeline, let, hint).on(namespace)
 
     def watch(self, database: str, collection: str, pipeline: Sequence[Mapping[str, Any]]) -> Steps[ChangeStream]:
@@ -300,7 +307,7 @@ class DocumentStore:
     def distinct(
         self, namespace: Namespace, key: str, filter: Mapping[str, Any] = _EMPTY, *, hint: Any = None
     ) -> Steps[list[Any]]:
-        """The different values of a field in the documents that match."""
+        """Return the different values of the field `key` in the matching documents. Array elements count singly."""
         collation = self._state.collation
         query = Query(filter, hint=hint, variables=self._variables(), collation=collation)
         found = distinct(Matches(self._state, namespace, query._replace(distinct=key)), key)
@@ -338,7 +345,7 @@ class DocumentStore:
         )
 
     def modify_collection(self, namespace: Namespace, command: Mapping[str, Any]) -> Steps[Document]:
-        """Change the validation or an index, as `collMod` does."""
+        """Run `collMod`, which changes the options of a collection, an index or a view. Returns the reply's fields."""
         return (yield from collection_commands.modify_collection(self._writing(namespace), namespace, command))
 
     def shard_collection(
@@ -364,11 +371,14 @@ class DocumentStore:
         yield from cut_requests.cut_oversized(self._state)
 
     def drop_collection(self, namespace: Namespace) -> Steps[Document]:
-        """Drop a collection. Returns `ns` and `nIndexesWas`, or nothing if there was none."""
+        """Drop a collection or a view. Returns the fields of MongoDB's reply, which are empty if neither existed."""
         return (yield from collection_commands.drop_collection(self._writing(namespace), namespace))
 
     def rename_collection(self, source: Namespace, target: Namespace, *, drop_target: bool = False) -> Steps[None]:
-        """Give a collection another name, also in another database."""
+        """Give a collection another name, also in another database.
+
+        An existing target is dropped if `drop_target` is set, and is otherwise an error.
+        """
         yield from collection_commands.rename_collection(self._state, source, target, replaces=drop_target)
 
     def list_collections(self, database: str, prefix: str = "") -> Steps[list[Document]]:
@@ -376,7 +386,7 @@ class DocumentStore:
         return (yield from collection_commands.list_collections(self._state, database, prefix))
 
     def collections(self, database: str | None = None) -> Steps[list[Collection]]:
-        """The readable collections, or those of a database, without their indexes."""
+        """List the collections that the user may read, in `database` or in all, without reading their indexes."""
         return (yield from self._state.catalogue.all_names(database))
 
     def list_databases(self) -> Steps[list[str]]:
@@ -389,7 +399,7 @@ class DocumentStore:
         return (yield from database_drops.drop_database(self._state, database))
 
     def collection_stats(self, namespace: Namespace) -> Steps[Document]:
-        """The number of documents and indexes, and estimates of the sizes."""
+        """Return the fields of `collStats`: the numbers of documents and indexes, and estimates of the sizes."""
         return (yield from counts.collection_stats(self._state, namespace))
 
     def validate(self, namespace: Namespace) -> Steps[Document]:
@@ -397,11 +407,14 @@ class DocumentStore:
         return (yield from validate_command.validate(self._state, namespace))
 
     def create_indexes(self, namespace: Namespace, specs: Sequence[Mapping[str, Any]]) -> Steps[Document]:
-        """Create indexes while other clients write. Returns the fields of MongoDB's reply."""
+        """Create the missing indexes, and wait until they are ready. Returns the fields of MongoDB's reply.
+
+        Other clients can write meanwhile. A collection that does not exist is created.
+        """
         return (yield from builds.create_indexes(self._writing(namespace), namespace, specs))
 
     def drop_indexes(self, namespace: Namespace, wanted: object) -> Steps[int]:
-        """Drop indexes by a name, a list of names, a key pattern, or `*`. Returns how many indexes there were."""
+        """Drop indexes by a name, a list of names, a key pattern, or `*`. Returns the number of indexes before."""
         return (yield from builds.drop_indexes(self._writing(namespace), namespace, wanted))
 
     def list_indexes(self, namespace: Namespace) -> Steps[list[Document]]:

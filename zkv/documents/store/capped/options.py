@@ -1,4 +1,4 @@
-"""The limits of a capped collection, as `create` and `collMod` give them."""
+"""Checks the limits that `create` and `collMod` give a capped collection, and says when it must evict."""
 
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple

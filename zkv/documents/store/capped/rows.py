@@ -75,7 +75,7 @@ def totals_of(row: Row | None) -> Totals:
 
 
 def read_totals(collection: Collection) -> Steps[Totals]:
-    """The present totals."""
+    """Read the totals of a capped collection from their row. Before the first insert, all of them are 0."""
     key = totals_key(collection)
     return totals_of((yield requests.read_rows([key]))[key])
 

@@ -16,7 +16,7 @@ class Authority:
     __slots__ = ()
 
     def may(self, right: Right, namespace: Namespace) -> bool:
-        """Whether the operation has the right."""
+        """Whether the operation has this right on this name. Unlike `require`, it raises no error."""
         return False
 
     def may_some(self, right: Right, database: str = ALL) -> bool:

@@ -96,7 +96,7 @@ class Catalogue:
         return catalogue
 
     def copy(self) -> "Catalogue":
-        """A catalogue for a transaction or a snapshot, whose collections can differ from those that others see."""
+        """Return a catalogue with its own cache, for a transaction or snapshot, which can see other collections."""
         copy = Catalogue(self._environment, self.authority, self.clock)
         copy._collections = dict(self._collections) if len(self._collections) <= _COPIED_MAX else {}
         return copy
@@ -111,7 +111,7 @@ class Catalogue:
         return catalogue
 
     def find(self, namespace: Namespace) -> Steps[Collection | None]:
-        """Return the cached collection, whose versions the caller must check, or else read it. None is always fresh."""
+        """Return the cached collection, whose versions the caller must check, or else the result of `current`."""
         known = self.known(namespace)
         return known if known is not None else (yield from self.current(namespace))
 
@@ -121,7 +121,7 @@ class Catalogue:
         return self._collections.get(namespace)
 
     def name_of(self, key: bytes) -> Namespace | None:
-        """The name of the cached collection that has this key, for a message."""
+        """Return the name of the cached collection to which the row with this key belongs, or else None."""
         return next((name for name, cached in self._collections.items() if key.startswith(cached.id)), None)
 
     def find_to_write(self, namespace: Namespace) -> Steps[Collection | None]:
@@ -131,7 +131,7 @@ class Catalogue:
         return known if known is not None else (yield from self.current(namespace))
 
     def current(self, namespace: Namespace) -> Steps[Collection | None]:
-        """Read the collection as it is at one moment during this call, or None. Raises IsView for a view."""
+        """Read and cache the collection as it is now, or return None if there is none. Raises IsView for a view."""
         self.authority.require(Right.READ, namespace)
         known = self._collections.get(namespace)
         if known is not None:
@@ -177,11 +177,11 @@ class Catalogue:
             yield from self.create(namespace)
 
     def stamp(self) -> int:
-        """The time of a write that begins now."""
+        """Take a new stamp from the clock, later than all its earlier ones, for a write that begins now."""
         return self.clock.stamp(self._environment().now_ms)
 
     def forget(self, namespace: Namespace) -> None:
-        """Read the collection again at its next use: its index rows have changed."""
+        """Remove the collection from the cache, so that its next use reads it again."""
         self._collections.pop(namespace, None)
 
     def create(
@@ -192,13 +192,16 @@ class Catalogue:
         is_sharded: bool = False,
         is_approximate: bool = False,
     ) -> Steps[bool]:
-        """Create a collection, or return False if the name is taken. `is_approximate` concerns its index of `_id`."""
+        """Create a collection, or return False if the name is taken. For `is_approximate`, see `id_index`."""
         check_new_name(namespace)
         indexes = id_index(options or {}, 1, is_approximate=is_approximate)
         return (yield from self._create(self._new(namespace, options or {}, indexes, is_sharded=is_sharded)))
 
     def create_temporary(self, namespace: Namespace, like: Collection | None) -> Steps[None]:
-        """Create a temporary collection with the options, the ready indexes and the shard key of another one."""
+        """Create an empty collection with the options, ready indexes and shard key of `like`, if that is given.
+
+        Unlike `create`, this accepts the temporary names that are reserved for `$out`.
+        """
         check_name(namespace)
         new = self._new(namespace, {}, (), is_sharded=False) if like is None else self._new_like(namespace, like)
         yield from self._create(new)
@@ -267,7 +270,11 @@ class Catalogue:
         return (yield from self._change(collection, operations, losers=[collection]))
 
     def rename(self, source: Namespace, target: Namespace, *, replaces: bool) -> Steps[Collection | None]:
-        """Rename a collection. With `replaces`, a collection that has the target name is dropped and returned."""
+        """Rename a collection, and return the collection that it has replaced, or None if `target` was free.
+
+        A collection named `target` is dropped if `replaces` is set. Otherwise it causes a DocumentError, as a missing
+        source does.
+        """
         for namespace in (source, target):
             self.authority.require(Right.WRITE, namespace)
         check_new_name(target)
@@ -310,7 +317,10 @@ class Catalogue:
         *,
         also: Sequence[AtomicOperation] = (),
     ) -> Steps[bool]:
-        """Replace the indexes of the collection, and commit `also` with that. Returns False if it changed meanwhile."""
+        """Replace the indexes of the collection, and commit `also` with that. Returns False if it changed meanwhile.
+
+        `next_index` becomes the number of the collection's next new index, unless it is 0.
+        """
         changed = collection._replace(indexes=tuple(indexes), next_index=next_index or collection.next_index)
         note = self._noted(collection, collection_event_notes.index_notes(collection, indexes))
         return (yield from self._change(collection, [*note, *index_rows(changed), *also]))
@@ -322,9 +332,9 @@ class Catalogue:
         indexes: Sequence[Index],
         note: collection_event_notes.Note,
     ) -> Steps[bool]:
-        """Change options and indexes in one commit. An option with the value None is removed.
+        """Apply `changes` to the options, replace the indexes, and write `note` for change streams, in one commit.
 
-        Returns False if the collection has changed meanwhile.
+        An option with the value None is removed. Returns False if the collection has changed meanwhile.
         """
         options = {name: value for name, value in {**collection.options, **changes}.items() if value is not None}
         changed = collection._replace(options=options, validation=validation_of(options))
@@ -455,7 +465,7 @@ def random_bytes(environment: Environment, count: int) -> bytes:
 
 
 def rows_with_prefix(prefix: bytes, page_rows: int = 0) -> Steps[list[ScanRow]]:
-    """All rows of the catalogue whose keys begin with the prefix."""
+    """Read all rows with this key prefix, in pages of `page_rows` if given. Without a table, there are none."""
     found: list[ScanRow] = []
     position: bytes | None = None
     while True:
@@ -472,7 +482,7 @@ def rows_with_prefix(prefix: bytes, page_rows: int = 0) -> Steps[list[ScanRow]]:
 
 
 def index_rows(collection: Collection) -> list[AtomicOperation]:
-    """Write the index row of each bucket, on condition that it has the version in `collection`."""
+    """Build the operations that write each bucket's index row if it still has the version in `collection`."""
     value = encode_indexes(collection.indexes, collection.next_index, collection.validation)
     keys = index_row_keys(collection.roots)
     return [PutIf(key, value, version) for key, version in zip(keys, collection.versions, strict=True)]
@@ -492,14 +502,20 @@ def _removal(collection: Collection, stamp: int, successor: Collection | None = 
 
 
 def _loss_of_name(collection: Collection) -> list[AtomicOperation]:
-    """Add the collection to the former ones of its name, where repeated writes look for their outcomes."""
+    """Build the operation that adds the collection to the former collections of its name.
+
+    Repeated writes look for their outcomes there. A temporary collection needs no such operation.
+    """
     if is_temporary(collection.namespace):
         return []
     return [PutWithTtl(former_key(*collection.namespace), encode_former(collection), SESSION_TTL_MS)]
 
 
 def name_rows(collection: Collection, *, renames: bool = False) -> list[AtomicOperation]:
-    """Build the rows that record the name since the last version of each index row: see `rights_after_rename`."""
+    """Build the rows that record the name since the last version of each index row: see `rights_after_rename`.
+
+    Unless `renames` is set, the list is empty for a temporary or an unsharded collection.
+    """
     if not renames and (is_temporary(collection.namespace) or not collection.is_sharded):
         return []
     name = "\0".join(collection.namespace).encode()

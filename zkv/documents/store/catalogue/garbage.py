@@ -51,7 +51,10 @@ def delete_some(state: StoreState, prefixes: Sequence[bytes]) -> Steps[None]:
 
 
 def _delete_rows(prefix: bytes, requests_max: int) -> Steps[int]:
-    """Delete rows with a dropped prefix, and after the last one its mark. Returns the number of requests."""
+    """Delete the rows with a dropped prefix in up to `requests_max` requests, and return how many it used.
+
+    After the last row, the garbage mark of the prefix is deleted. Without that mark, nothing is deleted.
+    """
     key = CATALOGUE_GARBAGE + prefix
     mark = (yield from read_rows([key]))[key]
     if mark is None:

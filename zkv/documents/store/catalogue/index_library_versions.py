@@ -46,7 +46,8 @@ def for_legacy_gateways(index: Index) -> Index:
 def id_index(options: Mapping[str, Any], number: int, *, is_approximate: bool) -> list[Index]:
     """Define the unique index of `_id` that a new collection needs if it has a default collation.
 
-    Returns an empty list for any other collection. Raises DocumentError.
+    Returns an empty list for any other collection. With `is_approximate`, the index is in a form that gateways of
+    release 0.3.0 can maintain: see `for_legacy_gateways`. Raises DocumentError.
     """
     if parse_collation(options.get("collation")) is None:
         return []
@@ -57,7 +58,7 @@ def id_index(options: Mapping[str, Any], number: int, *, is_approximate: bool) -
 
 
 def is_readable(index: Index) -> bool:
-    """Whether this process computes the same entries as those that the index has."""
+    """Whether this process has the library version that computed the index's entries, or they need none."""
     return not index.library or index.library == _installed(index)
 
 
@@ -68,7 +69,7 @@ def is_outdated(index: Index) -> bool:
 
 
 def require_readable(index: Index) -> None:
-    """Raise OtherLibrary unless this process can change the entries."""
+    """Raise OtherLibrary if the index's entries need a library version that this process does not have."""
     if not is_readable(index):
         what = f"the index {index.name} needs {index.library}, and this gateway has {_installed(index) or 'none'}"
         raise OtherLibrary(f"{what}; {_remedy(index)}", Code.IllegalOperation)

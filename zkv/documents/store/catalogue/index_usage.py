@@ -19,7 +19,7 @@ class IndexUses:
         self._counts: dict[IndexKey, int] = {}
 
     def add(self, key: IndexKey) -> None:
-        """Count a query."""
+        """Count one use of this index. If too many indexes have counts, all counts and `since_s` begin again."""
         if len(self._counts) >= _COUNTED_MAX and key not in self._counts:
             self.since_s, self._counts = self._wall_s(), {}
         self._counts[key] = self._counts.get(key, 0) + 1
@@ -55,7 +55,7 @@ class Reads:
             self.plan, self.indexes = "IXSCAN" if indexes else "COLLSCAN", indexes
 
     def add_id(self, namespace: Namespace) -> None:
-        """Count a query by `_id`."""
+        """Count one use of the collection's index of `_id`, and make that the `plan` if there is none yet."""
         self.uses.add(namespace)
         self.plan = self.plan or "IXSCAN { _id: 1 }"
 

@@ -35,7 +35,10 @@ class Lease:
         return (yield from read_rows([self._key]))[self._key] is not None
 
     def renew(self) -> Steps[None]:
-        """Take or renew the lease, unless that was done a short time ago."""
+        """Write the lease with a new TTL, even if another client holds it.
+
+        This does nothing in a transaction, or if this object has renewed the lease a short time ago.
+        """
         if self.is_due and not self._state.is_in_transaction:
             with suppress(NoSuchTable):
                 yield requests.write([PutWithTtl(self._key, b"", limits.LEASE_MS)])

@@ -13,7 +13,7 @@ _DATABASE_FORBIDDEN: Final = frozenset('/\\. "$*<>:|?\0')
 
 
 def is_temporary(namespace: Namespace) -> bool:
-    """Whether this is the name of a collection that `$out` fills."""
+    """Whether this name is reserved for the temporary collection in which `$out` collects its results."""
     return _TEMPORARY_NAME.fullmatch(namespace.collection) is not None
 
 

@@ -18,14 +18,17 @@ class RecentDocuments:
         self._bytes = 0
 
     def take(self, key: bytes) -> Row | None:
-        """Remove the cached row and return it. The write that uses it either caches a newer row or proves it old."""
+        """Remove the cached row with this key and return it, or return None if it is not cached.
+
+        The write that uses the row either caches a newer one or proves it old.
+        """
         row = self._rows.pop(key, None)
         if row is not None:
             self._bytes -= len(row.value) + len(key)
         return row
 
     def add(self, key: bytes, row: Row) -> None:
-        """Cache a row that was just written or read."""
+        """Cache a row that was just written or read, and drop the oldest rows if the cache is then too large."""
         self.take(key)
         self._rows[key] = row
         self._bytes += len(row.value) + len(key)
@@ -48,7 +51,7 @@ class RecentEntries:
         return self._found.get(lookup, ())
 
     def learn(self, lookup: tuple[bytes, bytes], ids: Sequence[bytes]) -> None:
-        """Remember the encoded `_id`s that a lookup has found, unless there are none or more than a few."""
+        """Remember the encoded `_id`s that a lookup has found. With none or more than a few, forget the lookup."""
         self._found.pop(lookup, None)
         if 0 < len(ids) <= limits.CACHED_LOOKUP_IDS:
             self._found[lookup] = tuple(ids)

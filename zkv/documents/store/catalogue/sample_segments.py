@@ -42,7 +42,10 @@ class Segments:
         return self.starts[bisect_left(self.starts, end) - 1]
 
     def split(self, start: bytes, end: bytes, inner: Sequence[bytes], documents: int) -> None:
-        """Split the overfull segment from `start` to `end`, which has `documents` documents, at the keys `inner`."""
+        """Split the overfull segment from `start` to `end` into segments that begin at `start` and the keys `inner`.
+
+        `documents` is the number of documents found in it. Its excess over `rows` is added to `known`.
+        """
         self.starts[bisect_right(self.starts, start) : bisect_left(self.starts, end)] = inner
         self.known += documents - self.rows
         self.bytes += sum(map(len, inner)) + _KEY_BYTES * len(inner)
@@ -55,7 +58,7 @@ class RecentSegments:
         self._maps: dict[bytes, Segments] = {}
 
     def find(self, collection_id: bytes) -> Segments | None:
-        """The map of a collection."""
+        """Return the cached map of segments for the collection with this id, or None if none is cached."""
         return self._maps.get(collection_id)
 
     def keep(self, collection_id: bytes, segments: Segments) -> None:

@@ -72,6 +72,6 @@ class StoreState(NamedTuple):
 
 
 def attempts() -> Iterator[int]:
-    """Count the attempts of an operation that other writes interfere with. Raises WriteConflict after too many."""
+    """Yield the number of each attempt for a retry loop, and raise WriteConflict after ATTEMPTS_MAX attempts."""
     yield from range(limits.ATTEMPTS_MAX)
     raise WriteConflict("other writes of the same documents interfered too often")

@@ -32,7 +32,10 @@ class _Rules(NamedTuple):
 
 
 def check_options(command: str, options: Mapping[str, Any]) -> None:
-    """Raise DocumentError unless a collection can have these options."""
+    """Raise DocumentError if the validator, its level or action, or the option for images is invalid.
+
+    `command` is the name of the command, for the error message.
+    """
     for name, allowed in _CHOICES.items():
         if options.get(name, allowed[0]) not in allowed:
             what = f"Enumeration value '{options[name]}' for field '{command}.{name}' is not a valid value."
@@ -55,7 +58,7 @@ def validation_of(options: Mapping[str, Any]) -> bytes:
 
 
 def keeps_before(validation: bytes) -> bool:
-    """Whether change streams get documents as they were before a change."""
+    """Whether these options from `validation_of` ask writes to keep the earlier document for change streams."""
     return validation.endswith(_KEEPS_BEFORE)  # a write without a check must not need the compiled validator
 
 
@@ -104,7 +107,7 @@ def _reasons(spec: Document) -> Callable[[Document], Document]:
 
 
 def _operator(spec: Document) -> str:
-    """The operator that MongoDB names for the filter."""
+    """Return the `operatorName` that MongoDB reports when a document fails this validator filter."""
     name, value = next(iter(spec.items()))
     if len(spec) > 1:
         return "$and"

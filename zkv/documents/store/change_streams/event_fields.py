@@ -36,7 +36,7 @@ _LOOKUP: Final = "updateLookup"
 
 
 def transaction_fields(event: Event) -> Document:
-    """The fields `txnNumber` and `lsid` of an event, if it is part of a transaction. `uid` is a hash of the user."""
+    """Return the event's `txnNumber` and `lsid`, or no fields outside a transaction. `uid` hashes the user."""
     record = event.record
     if "lsid" not in record:
         return {}
@@ -56,7 +56,7 @@ def collection_fields(event: Event, namespace: Namespace, options: StreamOptions
 
 
 def name_fields(namespace: Namespace) -> Document:
-    """A namespace as events have it."""
+    """Return the namespace as the document `{db, coll}` that change events show."""
     return {"db": namespace.database, "coll": namespace.collection}
 
 

@@ -68,7 +68,7 @@ def history_lost(reason: str) -> DocumentError:
 
 
 def is_change_stream(pipeline: Sequence[Any]) -> bool:
-    """Whether the pipeline is a change stream."""
+    """Whether the first stage of the pipeline is `$changeStream`."""
     return bool(pipeline) and isinstance(pipeline[0], Mapping) and "$changeStream" in pipeline[0]
 
 

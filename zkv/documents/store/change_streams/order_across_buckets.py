@@ -85,7 +85,8 @@ class Detour(ChangeQueue):
     def takes(self, change: Change, gate: Gate | None) -> bool:
         """Whether the detour takes `change`, the first in its queue. If not, the change is removed from the queue.
 
-        `gate` is the gate in that change, if it has one.
+        After a refused change or a drop, the detour takes no more from that bucket. `gate` is the gate in the change,
+        if it has one.
         """
         bucket = bucket_prefix_of(change.key)
         is_taken = bucket in self._open and (gate is None or gate.stamp < self.stamp)
@@ -100,7 +101,7 @@ class Detour(ChangeQueue):
         return is_taken
 
     def end(self) -> None:
-        """Take no further change."""
+        """End the detour in all of its buckets, so that it takes no further change."""
         self._open.clear()
 
     def end_bucket(self) -> None:

@@ -59,7 +59,10 @@ class Progress:
         return self._token(_text(self._restart), _text(self._last))._replace(key=change.key, part=part)
 
     def after(self, change: Change, *, is_settled: bool) -> ResumeToken:
-        """The token after the last event of the change."""
+        """Return the resume token after the last event of the change, without moving the position.
+
+        Unless `is_settled` says that no event is half read, a resumed stream reads again from the last settled change.
+        """
         cursor = change.cursor
         return self._token(cursor if is_settled else _text(self._restart), cursor)
 
@@ -115,7 +118,7 @@ def _text(place: str | Change) -> str:
 
 
 def position_at(ranges: Sequence[RangePosition], key: bytes) -> bytes:
-    """The position of the range with this key."""
+    """Return the changefeed position of the range that contains this key. `ranges` must be sorted."""
     return ranges[bisect_right(ranges, key, key=itemgetter(0)) - 1].position
 
 

@@ -40,7 +40,7 @@ class ResumeToken(NamedTuple):
     commits: tuple[tuple[int, bytes], ...] = ()
 
     def encode(self) -> dict[str, Any]:
-        """The token as drivers get it."""
+        """Return the token as drivers get it: hexadecimal BSON in `_data`, and any `commits` in `_commits`."""
         fields = {name: value for name, value in self._asdict().items() if value and name != "commits"}
         commits = {"_commits": [f"{number:x}-{key.hex()}" for number, key in self.commits]} if self.commits else {}
         return {"_data": encode(fields).hex().upper(), **commits}
@@ -54,7 +54,7 @@ class ResumeToken(NamedTuple):
 
 
 def other_collection() -> DocumentError:
-    """The error for a token whose changes are not those of the stream."""
+    """Build the error InvalidResumeToken for a token of another collection, or of one that is now unreadable."""
     what = "the resume token is of another collection, or of one that was renamed to a name that the user may not read"
     return DocumentError(what, Code.InvalidResumeToken)
 
@@ -84,7 +84,7 @@ def _commit(text: object, prefix: bytes) -> tuple[int, bytes]:
 
 
 def parse_token(given: Mapping[str, Any]) -> ResumeToken:
-    """Parse what `encode` has returned. Raises DocumentError."""
+    """Parse a resume token that a driver has sent back. Raises DocumentError if it is malformed."""
     data = given.get("_data")
     if not isinstance(data, str):
         what = "Bad resume token: _data of missing or of wrong type. Expected string"

@@ -90,7 +90,7 @@ def _earlier_names(bucket: bytes) -> Steps[list[NameSpan]]:
 
 
 def _dropped_name(collection_id: bytes) -> Steps[Namespace | None]:
-    """The last name of a collection that was dropped lately."""
+    """Read the last name of a recently dropped collection, or return None if the catalogue has no such record."""
     row = (yield from read_rows([CATALOGUE_DROPPED + collection_id]))[CATALOGUE_DROPPED + collection_id]
     return name_in(row.value) if row is not None else None
 
@@ -100,7 +100,10 @@ def _span_at(spans: list[NameSpan], version: int) -> NameSpan | None:
 
 
 def _search(change: Change, bucket: bytes, spans: list[NameSpan]) -> Steps[NameSpan | None]:
-    """Read the later changes of the bucket until they show the name at this one."""
+    """Read the later changes of the bucket until they prove the collection's name at `change`.
+
+    Returns the span of versions with that name, or None if there is no proof. `spans` are already proven.
+    """
     collection, cursor = bucket[:COLLECTION_ID_BYTES], change.cursor
     records_renames = bucket_prefix_of(bucket) in (collection + SLASH, collection + b"0" + SLASH)
     feed = RowFeed(bucket, cursor)

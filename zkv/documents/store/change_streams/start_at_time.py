@@ -140,7 +140,10 @@ class _Search:
         return bool(self._untimed)
 
     def add(self, change: Change) -> Steps[None]:
-        """Take the next change. Raises DocumentError if a write without a stamp makes the start ambiguous."""
+        """Process the next changed row: move the start of its bucket past each event before the wanted time.
+
+        Raises DocumentError if a write without a stamp makes the start ambiguous.
+        """
         key_group = key_group_of(change.key) + SLASH
         self._read[key_group] = position_of(change.version + 1)
         for event in self._rows.add(change.key, None if change.stored is None else as_bytes(change.stored)):
@@ -154,10 +157,11 @@ class _Search:
                 raise _untimed()
 
     def _is_left_out(self, stamp: int, key_group: bytes) -> bool:
-        """Return whether the stream begins after the next event of this bucket.
+        """Return whether the stream skips this bucket's next event, which has this stamp.
 
         Programs resume one increment after the time of their last event. The events that follow its commit then belong
-        to the stream, although a concurrent write can have an earlier stamp.
+        to the stream, although a concurrent write can have an earlier stamp. So the bucket of that event is noted in
+        `_resumed`.
         """
         if stamp and stamp + 1 == self._stamp:
             self._resumed.add(key_group)

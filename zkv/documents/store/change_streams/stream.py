@@ -93,11 +93,14 @@ class ChangeStream:
 
     @property
     def is_exhausted(self) -> bool:
-        """Whether the cursor has returned all of its results."""
+        """Whether the stream has ended with `invalidate`, and all of its events were returned."""
         return self._is_ended and not self._ready
 
     def next_batch(self, count: int, byte_limit: int = BATCH_BYTES_MAX, *, wait_ms: int = 0) -> Steps[list[bytes]]:
-        """Return the next events as BSON. If there are none, wait up to `wait_ms` for one."""
+        """Return up to `count` events as BSON, and advance `resume_token`. With none ready, wait up to `wait_ms`.
+
+        The batch is empty if no event arrives in time. Only a single event can exceed `byte_limit`.
+        """
         if not self._is_ended:
             yield from store_checkpoint(self._state, self._options.scope, self._prefix)
         until_ms = self._state.environment().now_ms + wait_ms
@@ -154,7 +157,7 @@ class ChangeStream:
         return self._detours[-1] if self._detours else self._main
 
     def _begin_change(self, queue: ChangeQueue) -> bool:
-        """Compute the events of the queue's first change.
+        """Compute the events of the queue's first change, put them into `queue.events`, and return True.
 
         Returns False instead if a detour must come first, or if the queue is a detour that does not take this change.
         """
@@ -246,7 +249,10 @@ class ChangeStream:
         return self._state.catalogue.authority.may(Right.READ, namespace)
 
     def _concerns(self, event: Event, namespace: Namespace) -> bool:
-        """Whether the stream shows the event."""
+        """Whether the stream's scope and options include this event of the collection `namespace`.
+
+        Raises DocumentError if the only watched collection was replaced by a sharded one.
+        """
         scope = self._options.scope
         if event.is_note:
             return self._options.is_expanded and scope.has(namespace) and self._may_read(namespace)
@@ -414,7 +420,10 @@ def _present(state: StoreState, collection: bytes, likely: Namespace) -> Steps[t
 
 
 def _prefix(state: StoreState, scope: Scope) -> Steps[bytes]:
-    """The beginning of all keys whose changes the stream needs: the id of the collection, if there is one."""
+    """Return the key prefix that the stream reads: the id of the watched collection.
+
+    The prefix is empty, for the whole table, if the scope is wider or the collection does not exist.
+    """
     if not scope.collection:
         return b""
     collection = yield from state.catalogue.current(Namespace(*scope))

@@ -126,7 +126,7 @@ class CommitDetour(ChangeQueue):
         return bool(self._awaited)
 
     def end(self) -> None:
-        """Take no further change."""
+        """End the detour, so that it follows no further step of its transaction."""
         self._begin(b"")
 
     def advance(self, change: Change) -> None:

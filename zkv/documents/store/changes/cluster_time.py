@@ -79,7 +79,7 @@ class Clock:
         return self.last
 
     def follow(self, seen: int, now_ms: int) -> None:
-        """Make further stamps later than a time of another process, unless that is too far ahead of this one's."""
+        """Make further stamps later than `seen`, a time of another process, but at most AHEAD_MS_MAX ahead of now."""
         ahead = min(max(seen, _start_of(wall_ms(seen))), _start_of(now_ms + AHEAD_MS_MAX))
         self.last = max(self.last, ahead)
 
@@ -109,12 +109,12 @@ def _start_of(now_ms: int) -> int:
 
 
 def timestamp_of(stamp: int) -> Timestamp:
-    """Return the stamp as clients see it."""
+    """Convert a stamp to the BSON timestamp that clients see."""
     return Timestamp(*divmod(stamp, 2**32))
 
 
 def stamp_of(time: Timestamp) -> int:
-    """Return the stamp that a client has sent as a timestamp."""
+    """Convert a BSON timestamp from a client to a stamp, which is one integer."""
     return time.time << 32 | time.inc
 
 

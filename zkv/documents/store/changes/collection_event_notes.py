@@ -52,7 +52,7 @@ class Gate(NamedTuple):
 
     @property
     def collection(self) -> bytes:
-        """The id of the collection."""
+        """The id of the collection that gets the name."""
         return self.roots[0][:COLLECTION_ID_BYTES]
 
 
@@ -74,12 +74,12 @@ def index_notes(before: Collection, after: Sequence[Index]) -> list[Note]:
 
 
 def creation_note(collection: Collection) -> Note:
-    """The note of a new collection."""
+    """Build the note for the event `create`, with the options and the `_id` index of the new collection."""
     return described(CREATE, {**collection.options, "idIndex": collection.listed_id_index}, nsType="collection")
 
 
 def sharding_note(collection: Collection) -> Note:
-    """The note of a collection that has got its shard key."""
+    """Build the note for the event `shardCollection`, with the shard key and whether it is unique."""
     return described(SHARD_COLLECTION, {"shardKey": collection.shard_key, "unique": collection.is_shard_key_unique})
 
 

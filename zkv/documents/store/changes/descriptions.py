@@ -40,7 +40,7 @@ _FEW: Final = 64  # paths; more need ticks
 
 
 def describe(kind: str, identity: Any) -> bytes:
-    """Describe an insert, a replacement or a deletion."""
+    """Encode the description of an insert, a replacement or a deletion of the document whose `_id` is `identity`."""
     return encode({"type": kind, "_id": identity})
 
 
@@ -82,7 +82,7 @@ def commit_fields(stamp: int, transaction: RetryId | None = None) -> bytes:
 
 
 def describe_rename(source: Mapping[str, str], target: Mapping[str, str]) -> bytes:
-    """Describe that the collection has another name."""
+    """Encode the description that tells change streams of a collection's rename from `source` to `target`."""
     return encode({"type": RENAME, "ns": source, "to": target})
 
 

@@ -104,9 +104,10 @@ class RowFeed:
         return batch
 
     def _buckets_with_roots(self, changes: Sequence[Change], ranges: Sequence[FeedRange]) -> Steps[list[bytes]]:
-        """Return those buckets of these changes that have a root, and read their marks where that is in doubt.
+        """Return the buckets that these changes belong to and that have a root, and update `_roots_from`.
 
-        A bucket that is not cut needs no repeated read, because the feed itself shows when it gets a root.
+        The rows that mark a root are read only in doubt. A bucket that is not cut needs no repeated read, because the
+        feed itself shows when it gets a root.
         """
         doubts: dict[bytes, bool] = {}
         for key in [one.key for one in changes if one.key.find(SLASH) >= COLLECTION_ID_BYTES]:
@@ -202,7 +203,7 @@ def _ranges(cursor: str, bucket: bytes) -> list[FeedRange]:
 
 
 def _cut(ranges: list[FeedRange], border: bytes) -> int:
-    """Make a range begin at this key, and return its place."""
+    """Split one of `ranges` in place, if needed, so that a range begins at `border`. Returns that range's index."""
     place = bisect_right(ranges, border, key=lambda one: one.start)
     if ranges[place - 1].start == border:
         return place - 1

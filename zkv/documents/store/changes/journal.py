@@ -159,7 +159,10 @@ class Journal:
             row.value[:size] = with_fields(bytes(row.value[:size]), step)
 
     def _extend(self, run: _Run, description: bytes, state: bytes | None) -> bool:
-        """Add the operation to the run, and return True, if a reader can still compute the earlier states cheaply."""
+        """Add the operation to the run and return True, or return False if it must begin a new run.
+
+        That is so around a deletion, and if a reader could not compute the earlier states cheaply.
+        """
         if run.state is None or state is None or run.states_bytes + len(run.state) > limits.RUN_BYTES:
             return False
         undo = _undo(run.state, state)
@@ -202,7 +205,7 @@ class _Bucket:
         self._keys.add(run.key)
 
     def copy(self, run: _Run) -> None:
-        """Add the state as a copy."""
+        """Append the last state of the run's document to the present row of copies, or to a new row."""
         copy = copy_of(run.key, run.state or b"")
         if self.copies is None or len(self.copies.value) + len(copy) > _ROW_BYTES_MAX:
             self.copies = self._new_row(COPIES, is_further=True)

@@ -137,7 +137,7 @@ def _fields(value: Any) -> Mapping[str, Any]:
 
 
 def _is_same(one: Any, other: Any) -> bool:
-    """Whether the values have the same type and bytes."""
+    """Whether the two values have the same BSON type and encoding, so that 1 and 1.0 differ."""
     return one is other or encode({"": one}) == encode({"": other})
 
 

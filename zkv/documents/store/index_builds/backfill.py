@@ -73,9 +73,9 @@ class Backfill:
         self._marker: CheckVersion | None = None  # the row of descriptions before the last page
 
     def run(self, lease: Lease) -> Steps[None]:
-        """Continue from where any client has stopped, up to the last document.
+        """Add the index entries of the bucket's documents, from the stored progress on, and keep `lease` renewed.
 
-        Raises ChangedCollection and CannotBuild.
+        Raises ChangedCollection if the collection must be read again, and CannotBuild if a document cannot be indexed.
         """
         yield from self._read_progress()
         if self._index.has_progress_rows and not self._version:  # the build has ended, or a restore has not
@@ -127,7 +127,10 @@ class Backfill:
         return self._state.is_in_transaction or (yield requests.read_rows([key]))[key] is not None
 
     def _end(self) -> Steps[bytes]:
-        """The encoded `_id` just after the last document. Later inserts get their entries from their writers."""
+        """Return the encoded `_id` just after the bucket's last document, or empty bytes if it has none.
+
+        The backfill ends there, because later inserts get their entries from their writers.
+        """
         start = self.collection.prefixes[self._bucket] + DOCUMENT
         page = yield from requests.first_page(start, after_prefix(start), limit=1, reverse=True)
         return page.rows[0][0].removeprefix(start) + b"\0" if page.rows else b""
@@ -150,7 +153,11 @@ class Backfill:
             yield from self._add(page, None)
 
     def _add(self, page: Sequence[Stored], marker: CheckVersion | None) -> Steps[bool]:
-        """Commit the entries of as many documents of the page as fit into one log entry. Returns whether it did."""
+        """Commit the entries of as many documents of the page as fit into one log entry. Returns whether it did.
+
+        The commit also stores the progress. It requires `marker`, or without one the version of each document. The
+        outcome sets the size of the next page.
+        """
         parts = yield from self._parts(page, checks_each=marker is None)
         if not parts:
             return False

@@ -47,7 +47,10 @@ _RENEWAL_ERROR_CHARACTERS: Final = 300
 
 
 def create_indexes(state: StoreState, namespace: Namespace, specs: Sequence[Mapping[str, Any]]) -> Steps[Document]:
-    """Create the indexes that do not exist yet, and wait until they are ready. If one fails, none of them stays."""
+    """Create the missing indexes, wait until they are ready, and return the fields of MongoDB's reply.
+
+    A collection that does not exist is created. If one of the new indexes fails, none of them stays.
+    """
     is_new = False
     for _ in attempts():
         collection = yield from state.catalogue.current(namespace)
@@ -178,7 +181,11 @@ class _Build:
         return error
 
     def _attempt(self, *, is_own: bool) -> Steps[DocumentError | None]:
-        """Try to end the build with the collection as it was read last."""
+        """Fill the build's indexes and try to make them ready, with the collection as it was read last.
+
+        If a document cannot be indexed, the indexes are dropped, and its error is returned. After None, the caller must
+        read the collection to see whether the build has ended.
+        """
         unready = self._unready(self._collection)
         try:
             for bucket, index in product(range(len(self._collection.prefixes)), unready):
@@ -244,7 +251,10 @@ def _with_failed_renewal(collection: Collection, failed: Index, error: DocumentE
 
 
 def _chosen(collection: Collection, wanted: object) -> list[Index]:
-    """The indexes to drop. Raises DocumentError if one does not exist."""
+    """Return the indexes that `wanted` names, with the other indexes of their unfinished builds.
+
+    Raises DocumentError if a named index does not exist or is that of `_id`.
+    """
     if wanted == "*":
         return [index for index in collection.indexes if index.name != ID_INDEX]
     chosen: dict[int, Index] = {}
@@ -261,7 +271,10 @@ def _chosen(collection: Collection, wanted: object) -> list[Index]:
 
 
 def _remove(state: StoreState, collection: Collection, dropped: Sequence[Index]) -> Steps[bool]:
-    """Drop the indexes. Their entries become garbage in the same commit."""
+    """Drop the indexes, mark their entries as garbage in the same commit, and delete some of these at once.
+
+    Returns False if the collection has changed meanwhile.
+    """
     kept = [index for index in collection.indexes if index not in dropped]
     prefixes = [prefix + index.prefix for index in dropped for prefix in collection.prefixes]
     builds = list(dict.fromkeys(index.build for index in dropped if not index.is_ready))

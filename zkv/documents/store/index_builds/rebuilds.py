@@ -24,7 +24,7 @@ def outdated(collection: Collection) -> list[Index]:
 
 
 def renew(state: StoreState, collection: Collection) -> Steps[None]:
-    """Renew the outdated indexes, each in a build of its own. Raises DocumentError if a unique one has duplicates.
+    """Rebuild the outdated indexes, one at a time. Raises DocumentError if one fails, as for duplicate keys.
 
     An approximate index stays while a gateway runs that could not maintain the new one.
     """

@@ -105,7 +105,10 @@ class _Check:
         self._complete = 0  # documents whose content was seen
 
     def add_row(self, key: bytes, value: bytes) -> Steps[None]:
-        """Take the next row. The pieces of a large document follow its row."""
+        """Check or count the next row in key order: a document, a piece of one, an index entry or a stored count.
+
+        The pieces of a large document follow its row.
+        """
         tick()
         kind = kind_of(key)
         if kind == DOCUMENT:

@@ -106,10 +106,11 @@ def _written_entries(index: Index, document: Document, replaced: Document) -> Se
 
 
 def _sphere_cells(grid: Grid, value: Any, kept: list[Any] | None = None) -> list[Cell]:
-    """The cells that cover a location in a `2dsphere` index.
+    """Return the cells that cover a location in a `2dsphere` index, or none for a null or empty value.
 
-    A line or a polygon gets at least two cells, so an index that is not multikey has only points. Only the values in
-    `kept` may exceed the limits for shapes. If `kept` is None, any value may.
+    A line or a polygon gets at least two cells, so an index that is not multikey has only points. Raises DocumentError
+    for an invalid geometry, and for a shape above the limits that is not in `kept`. If `kept` is None, these limits do
+    not apply.
     """
     if value is None or value == [] or value == {}:
         return []

@@ -50,7 +50,10 @@ def check_path(path: str) -> None:
 
 
 def ordered_field(path: str, direction: object) -> Field:
-    """An ascending or descending field of a key. Raises DocumentError."""
+    """Check one field of a key pattern, and return its path and whether it is descending. Raises DocumentError.
+
+    A `hashed` field counts as ascending.
+    """
     check_path(path)
     if direction == "hashed":
         return path, False  # an ordered index finds equal values, too

@@ -14,7 +14,10 @@ _NAMES: Final = ("name", "keyPattern")
 
 
 def modified_indexes(collection: Collection, given: Any) -> tuple[list[Index], Document]:
-    """The indexes after a change of `expireAfterSeconds` or `hidden`, and the old and new values for the reply."""
+    """Apply `given`, the field `index` of `collMod`, which sets `expireAfterSeconds` or `hidden` of one index.
+
+    Returns all indexes of the collection, and the old and new values for the reply. Nothing is stored.
+    """
     if not isinstance(given, Mapping) or not any(name in given for name in _NAMES):
         raise DocumentError("the field 'collMod.index' needs a name or a keyPattern", Code.InvalidOptions)
     refused = [name for name in given if name not in (*_CHANGEABLE, *_NAMES)]

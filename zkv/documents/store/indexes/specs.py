@@ -98,7 +98,7 @@ def is_related(index: Index, others: Sequence[Index]) -> bool:
 
 
 def default_name(key: Mapping[str, Any]) -> str:
-    """The name of an index without one, as drivers make it."""
+    """Return the name that drivers give an index with this key pattern, such as `a_1_b_-1`."""
     return "_".join(f"{path}_{direction}" for path, direction in key.items())
 
 
@@ -148,7 +148,7 @@ def check_options(options: Mapping[str, Any], fields: Sequence[tuple[str, bool]]
 
 
 def _check_partial_filter(spec: Any) -> None:
-    """Refuse a filter that an index cannot have."""
+    """Raise DocumentError unless `spec` is a valid filter with only the operators that partial indexes allow."""
     if not isinstance(spec, Mapping):
         raise DocumentError("The field 'partialFilterExpression' must be an object", Code.TypeMismatch)
     compile_filter(spec)
@@ -208,7 +208,10 @@ def _conditions(spec: Mapping[str, Any]) -> frozenset[tuple[str, str, object]]:
 
 
 def _exists(index: Index, others: Sequence[Index]) -> bool:
-    """Whether there is an equal index. Raises DocumentError if there is one with the same name or fields."""
+    """Whether `others` has an index with the same name and meaning.
+
+    Raises DocumentError if another index has the same name but differs, or the same identity under another name.
+    """
     for other in sorted(others, key=lambda other: other.name != index.name):
         if index.name == other.name:
             if _meaning(index) == _meaning(other):

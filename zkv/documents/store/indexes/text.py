@@ -42,7 +42,7 @@ def _define(spec: Mapping[str, Any]) -> Definition:
 
 
 def _key(given: Mapping[str, Any]) -> dict[str, Any]:
-    """The key pattern as MongoDB lists it."""
+    """Check a key pattern, and return it as MongoDB lists it, with `_fts` and `_ftsx` for all text fields."""
     key: dict[str, Any] = {}
     for path, value in each(given.items()):
         if value == "text" and path != _SCORE:

@@ -22,7 +22,7 @@ _ARRAY_IN_FIELD: Final = 7246301
 
 
 def has_path(index: Index, path: str) -> bool:
-    """Whether the index has the values at this path."""
+    """Whether the wildcard of the index covers this path, by its prefix or its `wildcardProjection`."""
     root = _root(index)
     if root:
         return _is_within(path, root)

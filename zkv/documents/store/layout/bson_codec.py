@@ -32,7 +32,7 @@ class Repeated(str):
     occurrence: int
 
     def __new__(cls, name: str, occurrence: int) -> "Repeated":
-        """Number the name among those with the same text."""
+        """Create the name with `occurrence`, a number that distinguishes it from other fields with the same name."""
         made = super().__new__(cls, name)
         made.occurrence = occurrence
         return made
@@ -48,7 +48,7 @@ class Repeated(str):
 
 
 def decode(content: bytes) -> Document:
-    """Decode a document; on an event loop, a large one with ticks. Raises DocumentError."""
+    """Decode BSON to a dict. Raises DocumentError. On an event loop, a large document lets others run meanwhile."""
     try:
         if len(content) > bson_pieces.WHOLE_BYTES_MAX and can_pause():
             return bson_pieces.decode_in_pieces(content, _OPTIONS)
@@ -95,7 +95,10 @@ def encode_exactly(document: Mapping[str, Any]) -> bytes:
 
 
 def element(name: str, value: Any, *, keeps_all: bool = True) -> bytes:
-    """Encode one field. Raises DocumentError."""
+    """Encode one BSON field: its type byte, name and value. Raises DocumentError.
+
+    Without `keeps_all`, nested fields with `Repeated` names are left out as in `encode`.
+    """
     try:
         if isinstance(value, Verbatim):
             kind, content = value.kind, value.content

@@ -44,7 +44,7 @@ class _Piece(NamedTuple):
 
 
 def decode_in_pieces(content: bytes, options: Options) -> dict[str, Any]:
-    """Return what `bson.decode` returns. Raises InvalidBSON."""
+    """Decode a document as `bson.decode` does, but let other operations run between pieces. Raises InvalidBSON."""
     try:
         return _fields(content, 0, len(content), options)
     except (error, LookupError, ValueError, RecursionError) as cause:
@@ -58,7 +58,7 @@ def survives_decoding(content: bytes, options: Options) -> bool:
 
 
 def enclosed(elements: bytes) -> bytes:
-    """Return the document with these encoded fields."""
+    """Turn encoded fields into a BSON document, by adding the length before them and the null byte after them."""
     return (len(elements) + _EMPTY_BYTES).to_bytes(4, "little") + elements + b"\0"
 
 

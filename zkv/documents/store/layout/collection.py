@@ -74,7 +74,7 @@ class Index(NamedTuple):
 
     @property
     def is_unique(self) -> bool:
-        """Whether no two documents can have the same values."""
+        """Whether the index forbids two documents to have the same values in its fields."""
         return bool(self.options.get("unique"))
 
     @property
@@ -98,7 +98,7 @@ class Index(NamedTuple):
 
     @property
     def declared_collation(self) -> Collation | None:
-        """The collation that the index was created with."""
+        """The collation that the index was created with, or None if it has none."""
         given = self.options.get("collation")
         return stored_collation(given) if given else None
 
@@ -218,7 +218,7 @@ class Collection(NamedTuple):
         return "collation" in self.options and encoded_id[0] in (STRING, OBJECT) and self.collation is not None
 
     def index_numbered(self, number: int) -> Index | None:
-        """The index with this number, ready or not."""
+        """Return the index with this number, ready or not, or None if the collection has no such index."""
         return next((index for index in self.indexes if index.number == number), None)
 
     def continues(self, earlier: "Collection") -> bool:
@@ -227,7 +227,7 @@ class Collection(NamedTuple):
 
     @property
     def uuid_value(self) -> Binary:
-        """The `uuid` as BSON has it."""
+        """The collection's `uuid` as a BSON binary value of the UUID subtype, as replies show it."""
         return Binary(self.uuid, UUID_SUBTYPE)
 
     @property
@@ -241,7 +241,7 @@ class Collection(NamedTuple):
 
 
 def encode_name_row(collection: Collection) -> bytes:
-    """The value of a collection's row in the catalogue."""
+    """Encode a collection's row in the catalogue: its id, UUID, sharding and options, but not its indexes."""
     row: Document = {"id": collection.id, "uuid": collection.uuid, "sharded": collection.is_sharded}
     if collection.has_roots:
         row["heads"] = True

@@ -51,7 +51,7 @@ def with_bytes(decoded: Document, content: bytes) -> Document:
 
 
 def exact_form(decoded: Document, content: bytes) -> Document:
-    """Return a document that encodes to `content`: mostly `decoded` itself."""
+    """Return `decoded` if it encodes to `content` again, as is usual. Otherwise decode `content` without loss."""
     return decoded if encodes_to(decoded, content) else decode_exactly(content)
 
 
@@ -94,7 +94,10 @@ def exact_result(content: bytes, compute: Callable[[], Mapping[str, Any]]) -> by
 
 
 def decode_exactly(content: bytes) -> Document:
-    """Decode valid BSON, so that `encode_exactly` gives the same bytes."""
+    """Decode valid BSON without loss, so that `encode_exactly` gives the same bytes.
+
+    A value that `bson` would change becomes a `Verbatim`, and a field whose name occurs again gets a `Repeated` name.
+    """
     elements = list(_elements(content))
     last = {name: place for place, (_, name, _) in enumerate(elements)}
     document: Document = {}
@@ -144,7 +147,7 @@ def with_id_first(content: bytes, decoded: Document) -> bytes:
 
 
 def only_id(content: bytes) -> bytes:
-    """Return a BSON document that has only the `_id` field of `content`."""
+    """Return a BSON document that has only the `_id` field of `content`. Raises DocumentError if there is none."""
     for kind, name, value in _elements(content):
         if name == "_id":
             return enclosed(b"%c_id\0%b" % (kind, value))

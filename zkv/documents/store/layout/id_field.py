@@ -14,7 +14,10 @@ from zkv.documents.values import encode_key, is_exact
 
 
 def new_document(place: int, given: bytes | Mapping[str, Any], new_id: Callable[[], object]) -> NewDocument:
-    """Check a document and put its `_id` first. Without one, it gets a new one. Raises DocumentError."""
+    """Check a document for an insert, and return it with `_id` first. Raises DocumentError if it is invalid.
+
+    A document without an `_id` gets one from `new_id`. `place` is its position in the command.
+    """
     document = decode(given) if isinstance(given, bytes) else dict(given)
     if not isinstance(given, bytes) or len(given) > LEVEL_BYTES * limits.DOCUMENT_LEVELS_MAX:
         check_depth(document)

@@ -123,7 +123,7 @@ def transaction_key(session: bytes) -> bytes:
 
 
 def bucket_prefixes(collection_id: bytes, *, is_sharded: bool) -> tuple[bytes, ...]:
-    """The prefix of each bucket."""
+    """Return the key prefix of each bucket of a collection: 16 if it is sharded, and otherwise one."""
     if not is_sharded:
         return (collection_id + SLASH,)
     return tuple(b"%b%x/" % (collection_id, bucket) for bucket in range(BUCKETS))

@@ -37,7 +37,10 @@ def is_of_session(key: bytes) -> bool:
 
 
 def write_pieces(key: bytes, content: bytes, random: Callable[[], float]) -> Steps[bytes]:
-    """Write the pieces of the document or the session's row with this key, and return the header."""
+    """Write `content` as pieces with a TTL, and return the header that the caller must store under `key`.
+
+    `key` is that of a document or of a session's row. The row itself is not written.
+    """
     first, ttl_ms = (_OF_SESSION, SESSION_TTL_MS) if is_of_session(key) else (b"\0", WRITE_MS)
     header = header_of(first + bytes(int(random() * 256) for _ in range(NAME_BYTES - len(first))), len(content))
     operations = [

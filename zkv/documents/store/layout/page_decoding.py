@@ -94,7 +94,7 @@ def _can_change(contents: bytes, path: str) -> bool:
 def _cut(contents: Sequence[bytes], paths: Paths) -> list[bytes] | None:
     """Return the documents without the top-level fields that no path needs.
 
-    Returns None if that saves no work for the first document, which stands for all.
+    Returns None if all paths are needed, or if cutting saves no work for the first document, which stands for all.
     """
     if paths is None or len(contents[0]) < _CUT_BYTES_MIN or len(paths) > _CUT_FIELDS_MAX:
         return None

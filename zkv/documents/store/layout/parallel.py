@@ -27,7 +27,7 @@ class RunAll(Protocol):
 
 
 def one_by_one(operations: Sequence[Steps[T]]) -> Steps[list[T]]:
-    """Run operations one after the other."""
+    """Run operations one after the other, and return their results in order. The first error ends the run."""
     results: list[T] = []
     for operation in operations:
         results.append((yield from operation))
@@ -35,7 +35,7 @@ def one_by_one(operations: Sequence[Steps[T]]) -> Steps[list[T]]:
 
 
 def together(operations: Sequence[Steps[T]]) -> Steps[list[T]]:
-    """Run operations at once: in each round, the next requests of all of them are sent together."""
+    """Run operations at once, and return their results in order. Each round sends their next requests together."""
     if len(operations) == 1:
         return [(yield from operations[0])]
     results: dict[int, T] = {}
@@ -71,7 +71,7 @@ def _send(wanted: Sequence[Request[Any]]) -> Steps[list[Any]]:
 
 
 def each(operations: Sequence[Steps[T]]) -> Steps[list[T]]:
-    """Run all operations one after the other, even if some fail. Then raise the first ZkvError, if there was one."""
+    """Run all operations in sequence, even if some fail. Then raise the first ZkvError, or return the results."""
     results: list[T] = []
     errors: list[ZkvError] = []
     for operation in operations:

@@ -52,7 +52,7 @@ class Outcome(NamedTuple):
 
 
 def read_rows(keys: Sequence[bytes]) -> KeyRequest[dict[bytes, Row | None]]:
-    """Read rows with their versions. One request has at most BATCH_OPERATIONS_MAX keys."""
+    """Build a request for up to BATCH_OPERATIONS_MAX rows. Its result maps each key to its `Row`, or to None."""
     wanted = tuple(dict.fromkeys(keys))
     size = sum(map(len, wanted)) + OPERATION_BYTES * len(wanted)
     return with_headers(KeyRequest(READ, TABLE, LINEARIZABLE, wanted, _rows, size, single=False))
@@ -61,7 +61,7 @@ def read_rows(keys: Sequence[bytes]) -> KeyRequest[dict[bytes, Row | None]]:
 def scan_page(
     start: bytes, end: bytes, *, limit: int, reverse: bool = False, position: bytes | None = None
 ) -> KeyRequest[ScanPage]:
-    """Read one page of the rows with start <= key < end. To continue, pass the `position` of the previous page."""
+    """Build a request for a page of rows with start <= key < end. To continue, pass the last page's `position`."""
     limit = max(1, min(limit, limits.SCAN_PAGE_ROWS_MAX))
     window = ScanWindow(start, end, b"", limit, reverse, position)
     return with_headers(
@@ -139,7 +139,7 @@ def written(operations: Sequence[AtomicOperation], *, in_parts: bool = False) ->
 
 
 def read_many_rows(keys: Sequence[bytes], most: int) -> Steps[dict[bytes, Row | None]]:
-    """Read any number of rows, with one request for each `most` keys."""
+    """Read any number of rows, `most` in each request. Returns each key's `Row`, or None if it is absent."""
     rows: dict[bytes, Row | None] = {}
     for start in range(0, len(keys), most):
         rows |= yield read_rows(keys[start : start + most])
@@ -174,7 +174,7 @@ def unfinished(steps: Steps[T], advice: str) -> Steps[T]:
 
 
 def create_table(random: Callable[[], float]) -> Request[None]:
-    """Create the table `documents`. Raises TableExists if another client was first."""
+    """Build the request that creates the table `documents`. It fails with TableExists if the table exists."""
     nonce = int(random() * 2**31) << 31 | int(random() * 2**31)
     return admin.create_table(TABLE, nonce, partitioner="range", splits=SPLITS, delimiter=DELIMITER)
 

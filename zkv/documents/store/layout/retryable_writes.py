@@ -90,7 +90,10 @@ class SessionRow(NamedTuple):
     is_second: bool = False
 
     def outcome(self, number: int, statement: int) -> Outcome | None:
-        """The outcome of a statement, if an attempt has stored one. Raises OutdatedNumber."""
+        """Return the stored answer or error of a statement of the write `number`, or None if none is stored.
+
+        If the stored answer has expired, an error says so. Raises OutdatedNumber if the row is of a later write.
+        """
         if self.number > number:
             raise OutdatedNumber(number, self.number)
         if self.number < number:
@@ -164,12 +167,12 @@ class Sessions:
         self.former_numbers: dict[bytes, int] = {}  # the highest in the former collections, by `_former_id`
 
     def begin(self, retry: RetryId) -> None:
-        """Note that the session has come to this number. Raises OutdatedNumber."""
+        """Record `retry.number` as the session's highest. Raises OutdatedNumber if a higher one was seen before."""
         self.require_newest(retry)
         _keep(self._numbers, retry.owned_session, retry.number)
 
     def newest(self, retry: RetryId) -> int:
-        """The highest number of the session that this client has seen, in any collection."""
+        """Return the highest `txnNumber` of the session that this client has seen, including that of `retry`."""
         return max(self._numbers.get(retry.owned_session, 0), retry.number)
 
     def require_newest(self, retry: RetryId) -> None:

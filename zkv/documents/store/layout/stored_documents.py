@@ -88,7 +88,7 @@ class Stored:
 
 
 def changed_document(content: bytes, encoded_id: bytes) -> NewDocument:
-    """Check a document after an update, which keeps its `_id`. Raises DocumentError."""
+    """Check the size and depth of an updated document, and wrap it as a `NewDocument`. Raises DocumentError."""
     document = decode(content)
     if len(content) > LEVEL_BYTES * limits.DOCUMENT_LEVELS_MAX:
         check_depth(document)
@@ -97,7 +97,7 @@ def changed_document(content: bytes, encoded_id: bytes) -> NewDocument:
 
 
 def shown(value: object) -> str:
-    """Format a value for an error message."""
+    """Format a value for an error message: a string in double quotes, None as `null`, and others by `str`."""
     return f'"{value}"' if isinstance(value, str) else "null" if value is None else str(value)
 
 
@@ -109,5 +109,5 @@ def document_name(namespace: Namespace, value: bytes) -> str:
 
 
 def document_key(collection: Collection, bucket: int, encoded: bytes) -> bytes:
-    """The key of a document."""
+    """Return the key of the row that holds the document with the encoded `_id` `encoded`, in this bucket."""
     return collection.prefixes[bucket] + DOCUMENT + encoded

@@ -26,7 +26,10 @@ _UNSUPPORTED: Final = ("timeseries", "clusteredIndex", "encryptedFields")
 def create_collection(
     state: StoreState, namespace: Namespace, options: Mapping[str, Any], *, is_sharded: bool
 ) -> Steps[None]:
-    """Create a collection. Raises DocumentError if there is one."""
+    """Create a collection, or a view if the options define one.
+
+    Raises DocumentError if the name is taken, or if an option is invalid or not supported.
+    """
     if any(name in options for name in views.DEFINITION):
         return (yield from views.create_view(state, namespace, options))
     refused = [name for name in _UNSUPPORTED if options.get(name)]
@@ -50,7 +53,10 @@ def create_collection(
 
 
 def modify_collection(state: StoreState, namespace: Namespace, command: Mapping[str, Any]) -> Steps[Document]:
-    """Change the validation or an index, as `collMod` does. Returns the fields of MongoDB's reply."""
+    """Run `collMod`: change a collection's validation, images or cap, an index, or the definition of a view.
+
+    Returns the fields of MongoDB's reply. It also clears the record of failed index rebuilds, so they are tried again.
+    """
     check_options("collMod", command)
     if (yield from views.modify_view(state, namespace, command)):
         return {}
@@ -75,7 +81,7 @@ def modify_collection(state: StoreState, namespace: Namespace, command: Mapping[
 
 
 def drop_collection(state: StoreState, namespace: Namespace) -> Steps[Document]:
-    """Drop a collection. Returns `ns` and `nIndexesWas`, or nothing if there was none."""
+    """Drop a collection or a view. Returns `ns`, with `nIndexesWas` for a collection, or {} if neither existed."""
     dropped = yield from views.drop_name(state.catalogue, namespace)
     if not isinstance(dropped, Collection):
         return {} if dropped is None else {"ns": str(namespace)}
@@ -90,7 +96,7 @@ def rename_collection(state: StoreState, source: Namespace, target: Namespace, *
 
 
 def list_collections(state: StoreState, database: str, prefix: str) -> Steps[list[Document]]:
-    """The collections of a database that begin with `prefix`, as `listCollections` returns them. Views come last."""
+    """List a database's readable collections, then views, whose names begin with `prefix`, for `listCollections`."""
     collections = [
         {
             "name": one.namespace.collection,
@@ -105,7 +111,7 @@ def list_collections(state: StoreState, database: str, prefix: str) -> Steps[lis
 
 
 def list_databases(state: StoreState) -> Steps[list[str]]:
-    """The names of all databases that have a collection."""
+    """Return the sorted names of the databases that have a collection or a view that the user may read."""
     found: list[Collection | View] = [
         *(yield from state.catalogue.all_names()),
         *(yield from state.catalogue.all_views()),
@@ -114,7 +120,7 @@ def list_databases(state: StoreState) -> Steps[list[str]]:
 
 
 def list_indexes(state: StoreState, namespace: Namespace) -> Steps[list[Document]]:
-    """The ready indexes of a collection, as `listIndexes` returns them."""
+    """List the index of `_id` and the ready indexes for `listIndexes`. Raises DocumentError without a collection."""
     collection = yield from state.catalogue.current(namespace)
     if collection is None:
         raise DocumentError(f"ns does not exist: {namespace}", Code.NamespaceNotFound)

@@ -105,7 +105,7 @@ class CollectionRestore:
         return (yield from self._state.catalogue.current(self._target)) is not None
 
     def begin(self) -> Steps[None]:
-        """Create the temporary collection."""
+        """Create the empty temporary collection, without indexes, together with its lease."""
         new = self._new._replace(versions=(0,) * len(self._new.roots))
         marks = [Put(prefix + k.HAS_ROOT, b"") for prefix in new.prefixes if new.has_roots]
         name = PutIf(k.name_key(*new.namespace), encode_name_row(new), 0)
@@ -120,7 +120,11 @@ class CollectionRestore:
         return None if is_of_session(key) or key.startswith(self._saved.garbage) else self._new.id + key[len(old) :]
 
     def finish(self, *, replaces: bool) -> Steps[None]:
-        """Give the collection its indexes and its name. Raises DocumentError."""
+        """Give the temporary collection its indexes and validator, rename it to the target, and release the lease.
+
+        With `replaces`, a collection that has the target name is dropped. Otherwise it causes a DocumentError, as does
+        the loss of the temporary collection.
+        """
         catalogue, saved = self._state.catalogue, self._saved.collection
         while (found := (yield from catalogue.current(self._new.namespace))) is not None:
             whole = found._replace(validation=saved.validation)

@@ -41,12 +41,12 @@ def count(state: StoreState, namespace: Namespace, query: Query, matches: Matche
 
 
 def is_total(query: Query) -> bool:
-    """Whether the query finds all documents. Their number is known without reading any of them."""
+    """Whether the query has no filter and no hint other than `_id`, so that the stored counts give its number."""
     return not query.filter and (not query.hint or is_id_hint(query.hint))
 
 
 def collection_stats(state: StoreState, namespace: Namespace) -> Steps[Document]:
-    """The statistics of a collection. The sizes are estimates from a sample of the documents."""
+    """Build the reply of `collStats`. Sizes are estimated from a sample. An absent collection counts as empty."""
     documents = yield from _total(state, namespace)
     collection = yield from state.catalogue.current(namespace)
     average = (yield from _average_size(collection)) if collection is not None and documents else 0

@@ -31,7 +31,7 @@ _NONCE_BYTES: Final = 8
 
 
 def drop_database(state: StoreState, database: str) -> Steps[Document]:
-    """Drop all collections of a database."""
+    """Drop all collections and views of a database. Returns `{"dropped": database}`, or {} if it had none."""
     prefixes = [collection.roots[0] for collection in (yield from state.catalogue.all_names(database))]
     has_views = yield from drop_views(state.catalogue, database)
     if not prefixes:
@@ -44,7 +44,7 @@ def drop_database(state: StoreState, database: str) -> Steps[Document]:
 
 
 def finish_database_drops(state: StoreState) -> Steps[None]:
-    """Finish all drops that have begun."""
+    """Finish each drop of a database that any client has begun, as its row in the catalogue shows."""
     yield from each([_finish(state, key) for key, _, _ in (yield from rows_with_prefix(CATALOGUE_DATABASE_DROPS))])
 
 
@@ -67,7 +67,8 @@ def _finish(state: StoreState, key: bytes) -> Steps[None]:
 def _marks(database: str, prefixes: Sequence[bytes], stamp: int) -> Steps[list[AtomicOperation]]:
     """Build the rows that tell change streams which collections were dropped with their database.
 
-    A collection that was renamed into another database meanwhile is left out.
+    These rows are marked as garbage in the same write. A collection that was renamed into another database meanwhile is
+    left out.
     """
     ids = {prefix[:COLLECTION_ID_BYTES]: prefix for prefix in prefixes}
     rows = yield from read_rows([CATALOGUE_DROPPED + one for one in ids])

@@ -1,4 +1,4 @@
-"""Explains how a command reads its documents."""
+"""Builds the replies of `explain` for queries, counts and pipelines: their plans, and what a run has read."""
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from enum import Enum

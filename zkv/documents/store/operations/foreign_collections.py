@@ -46,6 +46,7 @@ class Foreign:
         """Whether a query with this filter can look up values at `path` without reading all documents.
 
         It plans the query for two sets of values. If the plans read different rows, an index or `_id` narrows the read.
+        For an absent collection, the answer is True.
         """
         queries = [Find({"$and": [filter, {path: {"$in": values}}]}) for values in (["a", "b"], ["c", "d"])]
         return self._has_different_plans(name, queries)

@@ -1,4 +1,4 @@
-"""The sizes of indexes, and how often they are used."""
+"""Estimates the sizes of indexes for `collStats`, and reports their use for `$indexStats`."""
 
 from datetime import UTC, datetime
 

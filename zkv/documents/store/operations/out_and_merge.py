@@ -50,7 +50,11 @@ _UNLEASED_S: Final = 86_400
 
 
 def replace_collection(state: StoreState, target: Namespace, results: Iterator[Document]) -> Steps[None]:
-    """Replace the target by a collection with the results, and with the same options and indexes."""
+    """Run `$out`: atomically replace the target by a collection with the results and the same options and indexes.
+
+    An absent target is created. Raises DocumentError if the target is capped, or if a result cannot be inserted. The
+    target then stays as it was.
+    """
     state.catalogue.authority.require(Right.WRITE, target)
     before = yield from state.catalogue.current(target)
     if before is not None and cap_of(before) is not None:
@@ -89,7 +93,11 @@ def drop_abandoned_outputs(state: StoreState) -> Steps[None]:
 
 
 def merge(state: StoreState, target: Namespace, output: Output, results: Iterator[Document]) -> Steps[None]:
-    """Run `$merge`: write each result into the target's document that has the same values in the fields `on`."""
+    """Run `$merge`: write each result into the target's document that has the same values in the fields `on`.
+
+    `whenMatched` and `whenNotMatched` decide what is stored. Each result is a write of its own, so an error leaves the
+    earlier ones in place.
+    """
     pattern: Mapping[str, Any] = {"_id": 1}
     if output.on != ("_id",):
         unique = partial(_unique_pattern, output.on, effective(state.collation, None))
@@ -212,7 +220,7 @@ class _MergedResult(NamedTuple):
         return merged
 
     def targets(self, document: Document, position: int | None) -> Targets | None:
-        """The written paths for the change event. Only the mode `merge` has any: it is a `$set` of each field."""
+        """Return the paths written, for the change event: the result's fields in the mode `merge`, or else None."""
         if self.output.when_matched != "merge":
             return None
         return Targets(dict.fromkeys(ordered(self.result, order_of_fields), Modifier(lambda value, *_: value)))

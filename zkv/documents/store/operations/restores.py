@@ -38,7 +38,7 @@ _OF_STREAMS: Final = (CATALOGUE_NOTES, CATALOGUE_CHECKPOINTS, CATALOGUE_SUCCESSI
 
 
 class SavedRow(NamedTuple):
-    """A row of a backup. `ttl_ms` 0: it does not expire."""
+    """A row of a backup. A `ttl_ms` of 0 means that the row does not expire."""
 
     key: bytes
     value: bytes
@@ -61,7 +61,8 @@ def follows_pieces(table: str, key: bytes, value: bytes) -> bool:
 def restore_catalogue(rows: Iterable[SavedRow], environment: Callable[[], Environment]) -> Steps[None]:
     """Write the rows that a restore has held back, with the names of the collections last.
 
-    Rows that concern only the changefeed of the old cluster are left out.
+    A collection or view that already has such a name is dropped. Rows that concern only the changefeed of the old
+    cluster are left out.
     """
     catalogue = Catalogue(environment, ALL_RIGHTS)
     for key, value, ttl_ms in sorted(rows, key=lambda row: row.key.startswith(CATALOGUE_NAMES)):

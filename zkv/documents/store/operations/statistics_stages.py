@@ -1,4 +1,4 @@
-"""The options of `$collStats`, and the unit of the sizes in statistics."""
+"""Checks the options of `$collStats`, and converts the sizes in statistics to the unit that `scale` asks for."""
 
 from collections.abc import Mapping
 from typing import Any, Final
@@ -13,7 +13,7 @@ _UNKNOWN_FIELD: Final = 40415
 
 
 def stage_scale(options: Any) -> int:
-    """The `scale` in the options of `$collStats`. Raises DocumentError for an option that cannot be honoured."""
+    """Check the options of `$collStats`, and return `storageStats.scale`, or 1 without it. Raises DocumentError."""
     check_names(
         "$collStats", options, dict.fromkeys(("count", "storageStats", *_UNSUPPORTED), 0), 5447000, _UNKNOWN_FIELD
     )
@@ -30,7 +30,7 @@ def stage_scale(options: Any) -> int:
 
 
 def scaled(stats: Mapping[str, Any], scale: int) -> dict[str, Any]:
-    """The statistics with their sizes in units of `scale` bytes."""
+    """Return a copy of the statistics with each size divided by `scale`, and with the field `scaleFactor`."""
     result = {name: value // scale if name in _SIZES else value for name, value in stats.items()}
     if "indexSizes" in stats:
         result["indexSizes"] = {name: size // scale for name, size in stats["indexSizes"].items()}

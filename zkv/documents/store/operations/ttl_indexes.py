@@ -21,7 +21,7 @@ class _IndexChanged(Exception):
 
 
 def has_ttl(collection: Collection) -> bool:
-    """Whether documents of the collection can expire."""
+    """Whether the collection has a ready ordinary index with `expireAfterSeconds`, so that documents can expire."""
     return any(map(_has_ttl, collection.ready_indexes))
 
 
@@ -48,7 +48,7 @@ def _require_index(before: Collection, index: Index, collection: Collection | No
 
 
 def _expired(index: Index, now_ms: int) -> Query:
-    """The documents with a date that is older than the index allows."""
+    """Build the query for the documents in this TTL index whose date is at least `expireAfterSeconds` old."""
     ((path, _),) = index.fields
     limit_ms = now_ms - round(index.options["expireAfterSeconds"] * 1_000)
     given: dict[str, Any] = dict(index.partial_filter or {})

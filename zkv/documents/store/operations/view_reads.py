@@ -126,7 +126,7 @@ def only_result(found: Steps[Cursor]) -> Steps[Document]:
 
 
 def _distinct_stages(path: str) -> list[Any]:
-    """The stages that give each value at the path as an `_id`, in order."""
+    """Build the stages that return each different value at the path as the `_id` of a result, in sorted order."""
     stages: list[Any] = [{"$replaceWith": {"value": "$$ROOT"}}]
     is_array = {"$isArray": "$value"}
     for part in split(path):

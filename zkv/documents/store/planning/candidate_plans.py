@@ -53,7 +53,7 @@ class _Choice(NamedTuple):
 
     @property
     def is_narrow(self) -> bool:
-        """Whether the filter names the values or the range that the plan reads."""
+        """Whether the filter limits what the plan reads to single values or to a range."""
         return bool(self.value.points) or self.value.is_limited
 
 
@@ -235,7 +235,7 @@ def _branches(given: Sequence[Spec]) -> Iterator[Spec]:
 
 
 def _union(choices: Sequence[_Choice]) -> Plan | None:
-    """Combine plans into one that reads the documents of all, or return None if that needs too many ranges."""
+    """Combine the plans into one that reads all their documents, or return None if that needs too many ranges."""
     choices = [choice for choice in choices if choice.plan.ids != ()]
     plans = [choice.plan for choice in choices]
     if sum(len(scan.ranges) for plan in plans for scan in plan.scans) > limits.RANGES_MAX:
@@ -314,7 +314,7 @@ def _by_each_element(index: Index, spec: Spec) -> list[Spec]:
 
 
 def _within_bounds(collection: Collection, spec: Spec, sort: Spec, bounds: Bounds, collation: Collation | None) -> Plan:
-    """Read a part of an index. Raises DocumentError if it has other fields."""
+    """Plan a read of the hinted index from `min` to `max`. Raises DocumentError if the bounds do not fit it."""
     index = next(iter(_hinted(collection, bounds.hint)), None) if bounds.hint else None
     index = index or next((one for one in collection.indexes if one.name == ID_INDEX), None)  # in the default collation
     if index is not None and index.kind:

@@ -1,4 +1,4 @@
-"""How the indexes `2dsphere` and `2d` serve a query."""
+"""Plans queries on `2dsphere` and `2d` indexes: the cells to read for a region, and the index for `$near`."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import product
@@ -48,7 +48,10 @@ def offer_region(index: Index, spec: Spec, collation: Collation | None) -> Index
 
 
 def near_plan(collection: Collection, spec: Spec, sort: Spec, hint: Hint, collation: Collation | None) -> Plan | None:
-    """Plan a query with `$near`, which returns documents by their distance. Returns None for any other query."""
+    """Plan a query with `$near`, which returns documents by their distance. Returns None for any other query.
+
+    Raises DocumentError if no geospatial index can serve it, or if it also has `$natural`, `min` or `max`.
+    """
     _, found = with_near(spec)
     if found is None:
         return None
@@ -69,7 +72,10 @@ def near_plan(collection: Collection, spec: Spec, sort: Spec, hint: Hint, collat
 
 
 def location_key(collection: Collection) -> str:
-    """The field that `$geoNear` without `key` uses. Raises DocumentError."""
+    """Return the field that `$geoNear` uses without `key`: that of the `2d` index, or else the `2dsphere` one.
+
+    Raises DocumentError if the collection has no such index, or several of that kind.
+    """
     for kind in (FLAT.name, SPHERE.name):
         found = [one for one in collection.ready_indexes if one.kind == kind and not one.options.get("hidden")]
         if len(found) > 1:
@@ -106,7 +112,7 @@ def _comparable(index: Index, spec: Spec, collation: Collation | None) -> Spec:
 
 
 def _regions(spec: Spec, paths: Sequence[str]) -> Iterator[tuple[str, Region]]:
-    """The regions on these paths that each result must satisfy."""
+    """Yield the path and the region of each `$geoWithin` or `$geoIntersects` on `paths` that all results satisfy."""
     for name, value in spec.items():
         if name == "$and":
             for inner in each(value):

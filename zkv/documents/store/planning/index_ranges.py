@@ -148,7 +148,7 @@ def order_of(index: Index, sort: Mapping[str, Any], single: set[str]) -> int:
 
 
 def _ranges_in(index: Index, spec: Mapping[str, Any], without_arrays: Ranges) -> Ranges:
-    """The intervals for the fields of the index. Several conditions narrow a field only if it has no arrays."""
+    """Return the intervals that the filter allows, by path. Conditions are combined only on fields without arrays."""
     ranges, first = without_arrays, index.fields[0][0]
     if index.is_multikey:
         single = [
@@ -325,7 +325,10 @@ def _is_comparison(condition: Any) -> bool:
 
 
 def _is_stored_whole(value: Any) -> bool:
-    """Whether an entry holds this value completely, so that equal entries mean equal values."""
+    """Whether an entry holds this value completely, so that equal entries mean equal values.
+
+    That is so for an int, a float, an ObjectId, a date, and a short string or binary value.
+    """
     if is_string(value) or isinstance(value, bytes):
         return len(value) < _WHOLE_LENGTH_MAX
     return isinstance(value, int | float | ObjectId | datetime)

@@ -30,14 +30,17 @@ Hint = str | Mapping[str, Any] | Bounds | Index | None  # the name or the fields
 
 
 def hint_of(command: Mapping[str, Any]) -> Hint:
-    """The hint of a `find`, with its `min` and `max`."""
+    """Return the `hint` of a `find` command, or None. If the command has `min` or `max`, return `Bounds` instead."""
     hint: str | Mapping[str, Any] | None = command.get("hint")
     low, high = (command.get(name) or {} for name in ("min", "max"))
     return Bounds(hint, low, high) if low or high else hint
 
 
 def key_range(fields: Sequence[tuple[str, bool]], bounds: Bounds) -> KeyRange:
-    """The keys within the bounds in an index on `fields`: (path, descending). Raises DocumentError."""
+    """Convert `min` and `max` to a range of keys in an index on `fields`, which are pairs (path, descending).
+
+    Raises DocumentError without a hint, if the bounds name other fields, or if `min` is not below `max`.
+    """
     hint, low, high = bounds
     if not hint:
         raise DocumentError("When using min()/max() a hint of which index to use must be provided", _NO_HINT)

@@ -82,7 +82,7 @@ class Plan(NamedTuple):
 
     @property
     def is_covered(self) -> bool:
-        """Whether the entries alone tell which documents match."""
+        """Whether the plan reads an index whose entries alone tell which documents match, so a count needs no more."""
         return bool(self.scans) and self.is_exact
 
     @property
@@ -92,7 +92,7 @@ class Plan(NamedTuple):
 
     @property
     def is_by_id(self) -> bool:
-        """Whether the plan reads only the documents with some values of `_id`."""
+        """Whether the plan is limited to a list or a range of `_id` values."""
         return bool(self.ids) or self.of_ids != KeyRange()
 
     def source(

@@ -74,7 +74,7 @@ class Contest:
 
     @property
     def is_due(self) -> bool:
-        """Whether the leader has read so much in vain that it needs a `review`."""
+        """Whether the leader has read so much without getting results that it needs a `review`."""
         return self._waste >= self._next_waste and 3 * self._waste >= self._spent
 
     @property
@@ -98,7 +98,11 @@ class Contest:
         self._read = self._entries = self._found = 0
 
     def add_page(self, documents: int, entries: int, found: int) -> None:
-        """Record that the leader has read these numbers of documents and entries, and `found` that many matches."""
+        """Record that the leader has read these numbers of documents and entries, and `found` that many matches.
+
+        If the plans were probed, the leader is cached as the winner for this shape of query. Otherwise a cached winner
+        is forgotten once it has wasted far more than when it won.
+        """
         self._read, self._entries, self._found = self._read + documents, self._entries + entries, self._found + found
         if self._probes:
             self._state.plans.learn(self._shape, Winner(self._leader, self._waste))
@@ -106,7 +110,7 @@ class Contest:
             self._state.plans.learn(self._shape, None)
 
     def review(self) -> Steps[bool]:
-        """Measure the plans. Returns whether another one leads now."""
+        """Probe all plans again, make a cheaper one the leader, and return whether the leader has changed."""
         before, depth = self._leader, limits.PROBE_FACTOR * self._waste
         self._next_waste = 3 * self._waste // 2 + 1 if self._waste < limits.CONTEST_ROWS_MAX else inf
         yield from self._decide(depth, self._spent)

@@ -73,7 +73,7 @@ class Probe:
         return len(self._ids)
 
     def excludes(self, encoded_id: bytes) -> bool:
-        """Whether the plan surely does not read the document. Then it does not match."""
+        """Whether the probe has read the whole plan without meeting this document, which therefore cannot match."""
         return self.is_complete and encoded_id not in self._ids
 
     def replaces(self, other: "Probe", *, has_limit: bool, wins_tie: bool) -> bool:
@@ -118,7 +118,7 @@ class Probe:
         return not self.is_by_entries and not self.plan.parts and self.plan.of_ids == KeyRange() and self._size == inf
 
     def read_size(self) -> Steps[None]:
-        """Read the number of documents in the collection."""
+        """Read the number of documents in the collection, and keep it as the basis for the cost of a full scan."""
         self._size = yield from self.opened.documents()
 
     def cost(self, start: int, found: int, wanted: float, verdict: Verdict) -> Cost:

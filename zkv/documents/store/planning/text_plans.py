@@ -1,4 +1,4 @@
-"""The plan of a query with `$text`, and the scores of its documents."""
+"""Plans a query with `$text` on the collection's text index, and adds the text scores to its documents."""
 
 import struct
 from collections.abc import Mapping, Sequence

@@ -1,4 +1,4 @@
-"""Which entries of a wildcard index a filter needs."""
+"""Decides which key ranges of a wildcard index a filter needs, for each path that the index covers."""
 
 from collections.abc import Mapping, Sequence
 from typing import Any

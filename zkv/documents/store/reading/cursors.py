@@ -31,7 +31,7 @@ class Cursor(Protocol):
 
 
 class FindCursor:
-    """The results of `find`. Without a projection, documents are returned as they are stored."""
+    """The `Cursor` of `find`. Without a projection, it returns documents as they are stored."""
 
     def __init__(self, matches: Matches, projection: Projection | None) -> None:
         self._matches = matches
@@ -44,7 +44,7 @@ class FindCursor:
         return self._matches.is_finished and not self._read
 
     def next_batch(self, count: int, byte_limit: int = BATCH_BYTES_MAX) -> Steps[list[bytes]]:
-        """Return the next results. Only the first batch is checked to show one moment."""
+        """Return up to `count` further results as BSON. Only the first batch is checked to show one moment."""
         if count and not self._matches.is_begun:
             return self._matches.at_one_moment(partial(self._first_batch, count, byte_limit))
         return self._batch(count, byte_limit)
@@ -76,7 +76,7 @@ class FindCursor:
 
 
 class ResultCursor:
-    """Results that are computed in this process, such as those of a pipeline."""
+    """A `Cursor` over an iterator of documents that need no further reads, such as the result of `explain`."""
 
     def __init__(self, results: Iterator[Document]) -> None:
         self.is_exhausted = False

@@ -58,7 +58,10 @@ class IdCursor:
         )
 
     def _read(self, count: int, byte_limit: int, opened: OpenCollection) -> Steps[list[bytes]]:
-        """The document, if there is one."""
+        """Read the document with the `_id`, and return a list with its BSON, or an empty list if there is none.
+
+        If the default collation affects the `_id`, a general query runs instead, which can find several documents.
+        """
         self._rest = None
         if opened.collection.folds_id(self._encoded_id):
             is_unique = not any(index.is_approximate for index in opened.collection.indexes)
@@ -97,7 +100,10 @@ class IdRead:
         return self.whole_batch(rows) if is_current(self._collection, self.bucket, rows[self.index_key]) else None
 
     def whole_batch(self, rows: Mapping[bytes, Row | None]) -> list[bytes] | None:
-        """Return the document as a batch, which is empty if there is none. Returns None if it is stored in pieces."""
+        """Return the document as a batch, which is empty if there is none. Returns None if it is stored in pieces.
+
+        A returned document is also cached for a following update. The index row is not checked.
+        """
         row = rows[self.key]
         if row is None:
             return []

@@ -26,7 +26,7 @@ def stages(plan: Plan, query: Query, projection: Mapping[str, Any]) -> Document:
 
 
 def count_stages(plan: Plan, query: Query) -> Document:
-    """The stages of a count. If the entries alone tell which documents match, none is fetched."""
+    """Describe the plan of a count for `explain`. It has no `FETCH` if the index entries alone give the count."""
     if not plan.is_covered:
         return {"stage": "COUNT", "inputStage": stages(plan, query._replace(skip=0, limit=0), {})}
     first, *others = inputs = [index_stage(scan) | {"stage": "COUNT_SCAN"} for scan in plan.scans]
@@ -34,7 +34,7 @@ def count_stages(plan: Plan, query: Query) -> Document:
 
 
 def index_stage(scan: Scan, *, reverse: bool = False) -> Document:
-    """The stage that reads the entries of a scan."""
+    """Describe the scan of an index as the stage `IXSCAN` of `explain`."""
     return {
         "stage": "IXSCAN",
         "keyPattern": scan.by.key_pattern,

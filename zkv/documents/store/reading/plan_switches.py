@@ -30,7 +30,9 @@ class Progress:
         self._resumed_at = self._last
 
     def new(self, page: Sequence[Stored]) -> Sequence[Stored]:
-        """Remove the matches that an earlier plan has passed on, and in a sorted query all that sort before them."""
+        """Return the page without the matches that an earlier plan has passed on, or that sort before the last of
+        these.
+        """
         if self._resumed_at is None:
             return page
         page = [stored for stored in page if stored.encoded_id not in self._passed]
@@ -40,7 +42,7 @@ class Progress:
         return [stored for stored in each(page) if not self._sort_key(stored.document) < least]
 
     def add(self, page: Sequence[Stored]) -> None:
-        """Note matches that are passed on."""
+        """Remember the matches that the query passes on, so that a later plan skips them, while `can_resume` holds."""
         if page and self.can_resume:
             self._passed.update([stored.encoded_id for stored in page])
             self._last = page[-1]

@@ -76,12 +76,12 @@ class Query(NamedTuple):
 
     @property
     def only_id(self) -> bytes | None:
-        """The encoded `_id` if the query reads only that document, and needs no plan."""
+        """The encoded `_id` if the query needs no plan because it reads only that document, and otherwise None."""
         is_direct = self.collation is None and (not self.hint or is_id_hint(self.hint))
         return single_id(self.filter) if is_direct else None
 
     def compile_filter(self) -> Filter:
-        """Compile the filter. Raises DocumentError."""
+        """Compile the filter with the query's variables and collation. Raises DocumentError if it is invalid."""
         spec, _ = with_near(self.filter)
         if self.collation is None and not is_ambient():
             return compile_filter(spec, self.variables)
@@ -155,7 +155,7 @@ class Matches:
         return self._query.collation
 
     def compile_projection(self, spec: Mapping[str, Any]) -> Project:
-        """Compile a projection of these documents. Raises DocumentError."""
+        """Compile a projection to a function that applies it in this query's collation. Raises DocumentError."""
         current = for_each_collation(partial(self._projection, spec))
 
         def project(document: Mapping[str, Any]) -> dict[str, Any]:
@@ -284,7 +284,7 @@ class Matches:
 
     @property
     def is_begun(self) -> bool:
-        """Whether a page was asked for."""
+        """Whether the query has begun to read its collection, or has already finished."""
         return self.is_finished or self._opened is not None
 
     def at_one_moment(self, consume: Callable[[], Steps[T]]) -> Steps[T]:
@@ -385,7 +385,7 @@ class Matches:
         return True
 
     def _first_page(self, wanted: int | None) -> Steps[Sequence[Stored]]:
-        """Read until there are enough documents, or the read is large."""
+        """Read and return the first `wanted` matches, or fewer if the query ends or the read becomes large."""
         goal = wanted or limits.MOMENT_ROWS
         found = page = yield from self.next_page(wanted)
         size = 0
@@ -407,7 +407,7 @@ class Matches:
         return self._opened.needs_moment and not (self._found and self._wants_one and self._sorted is None)
 
     def _needed(self, wanted: int | None) -> int:
-        """How many documents to read for `wanted` results."""
+        """Return how many matches to read for `wanted` results, given the remaining skip and limit."""
         wanted = wanted or limits.PAGE_ROWS
         return self._skip + (wanted if self._left is None else min(wanted, self._left))
 
@@ -435,7 +435,7 @@ class Matches:
         return page
 
     def _filtered_page(self, wanted: int) -> Steps[Sequence[Stored]]:
-        """The next page of the source, without the documents that do not match."""
+        """Read the source's next page and return its matches. Updates the counts, the contest and `is_finished`."""
         assert self._source is not None
         assert self.plan is not None
         if not self.plan.is_exact:

@@ -181,7 +181,7 @@ class _Record:
 
     @property
     def is_large(self) -> bool:
-        """Whether the read went on after limits.MOMENT_ROWS."""
+        """Whether the read went on after it had exceeded limits.MOMENT_ROWS or limits.MOMENT_BYTES."""
         return self._markers is not None
 
     @property
@@ -245,7 +245,7 @@ class _Record:
         return True
 
     def _unsure(self) -> list[Wanted]:
-        """The requests from before the markers that must be sent again."""
+        """Return the recorded requests that must be sent again to prove one moment. Often there are none."""
         if self.is_large:
             return list(self._answers)
         if (len(self._answers) <= 1 and all(map(_is_of_one_shard, self._answers))) or self._is_as_of_first():

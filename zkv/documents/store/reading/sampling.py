@@ -48,16 +48,16 @@ class Sampler(NamedTuple):
         return ()
 
     def source(self, opened: OpenCollection, run_all: RunAll) -> Source:
-        """Create the source that returns this reader's documents."""
+        """Create a source of `size` random documents, or of all documents where reading them all is cheaper."""
         return CompleteSource(opened, _Draws(self.state, opened, self.size))
 
     def stage(self) -> Document:
-        """Describe this reader as a stage for `explain`."""
+        """Describe the read as the stage `SAMPLE` of `explain`, with the size of the sample."""
         return {"stage": "SAMPLE", "size": self.size}
 
 
 class _Draws:
-    """The source of a Sampler."""
+    """The `Source` of a Sampler. It draws `size` different documents from random segments, or else scans all."""
 
     def __init__(self, state: StoreState, opened: OpenCollection, size: int) -> None:
         self._state = state
@@ -72,7 +72,7 @@ class _Draws:
 
     @property
     def is_finished(self) -> bool:
-        """Whether the source has returned all of its documents."""
+        """Whether `size` different documents were drawn, or the scan that has replaced the draws has ended."""
         return self._all.is_finished if self._all is not None else len(self._seen) >= self._size
 
     def next_page(self, limit: int) -> Steps[list[Stored]]:
@@ -125,7 +125,10 @@ class _Draws:
         return found
 
     def _read(self, segments: Segments, start: bytes) -> Steps[ScanRow | None]:
-        """Read a segment, and split it if it is overfull. Returns the row at a random place, if there is one."""
+        """Read the segment that begins at `start`, and split it if it is overfull.
+
+        Returns the row at a random one of its positions, or None if the segment has too few rows to fill that position.
+        """
         end = segments.end_of(start, after_prefix(start[: len(self._prefixes[0])]))
         chosen: ScanRow | None = None
         inner: list[bytes] = []

@@ -86,7 +86,7 @@ class KeptRows:
         return ScanPage(tuple(rows), border_after(window, self._starts), Partitioner.RANGE)
 
     def free_memory(self) -> None:
-        """Forget the decoded blocks."""
+        """Drop the cache of decoded blocks. The rows stay in the file, so later reads still find them."""
         self._recent.clear()
 
     def close(self) -> None:

@@ -41,7 +41,7 @@ def shard_of(window: ScanWindow, starts: Sequence[bytes]) -> int:
 
 
 def position_after(window: ScanWindow, key: bytes) -> bytes:
-    """Where a scan continues after the row with this key."""
+    """Return the `position` at which a scan continues after the row with this key, in the scan's direction."""
     return key if window.reverse else key + b"\0"
 
 

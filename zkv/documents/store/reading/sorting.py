@@ -39,7 +39,10 @@ class SortedDocuments:
         self.left = self._sorter.count if self._most is None else min(self._sorter.count, self._most)
 
     def take(self, wanted: int) -> list[Stored]:
-        """The next documents, up to limits.PAGE_BYTES."""
+        """Remove and return the next `wanted` documents in order, or fewer at the end or above limits.PAGE_BYTES.
+
+        Raises DocumentError if an earlier call has failed.
+        """
         self._sorted = self._sorted or self._sorter.items()
         found: list[Stored] = []
         size = 0

@@ -33,7 +33,11 @@ _FORWARD: Final = {NATURAL: 1}
 def open_tail(
     state: StoreState, namespace: Namespace, query: Query, projection: Mapping[str, Any], *, awaits: bool
 ) -> Steps[Cursor]:
-    """Open a tailable cursor. As in MongoDB, it ends at once if the collection has no documents."""
+    """Open a tailable cursor. As in MongoDB, it ends at once if the collection is absent or has no documents.
+
+    `awaits` lets its batches wait for inserts. Raises DocumentError if the collection is not capped, or if the query
+    has `$near`, `$text`, or a sort or hint other than `{$natural: 1}`.
+    """
     if query.sort not in ({}, _FORWARD) or (query.hint and query.hint != _FORWARD):
         raise DocumentError("cannot use tailable option with a sort or a hint other than {$natural: 1}")
     if with_near(query.filter)[1] is not None or search_of(with_search(query.filter)) is not None:
@@ -86,7 +90,10 @@ class TailCursor:
         self._passed = 0
 
     def next_batch(self, count: int, byte_limit: int = BATCH_BYTES_MAX, *, wait_ms: int = 0) -> Steps[list[bytes]]:
-        """Return the next documents. If there are none, wait up to `wait_ms` for an insert."""
+        """Return up to `count` further matches as BSON. If there are none, wait up to `wait_ms` for an insert.
+
+        An empty batch does not end the cursor. Raises DocumentError if the collection or the cursor's position is gone.
+        """
         self.is_exhausted = self._left == 0
         count = count if self._left is None else min(count, self._left)
         batch = (yield from read_on(self._opened, self._awaited(count, byte_limit, wait_ms))) if count else []

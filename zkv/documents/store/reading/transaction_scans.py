@@ -91,7 +91,7 @@ def scan_again(check: CheckRange, searches: Sequence[Search]) -> Steps[dict[Chec
 
 
 def range_check(window: ScanWindow, page: ScanPage) -> CheckRange:
-    """The condition that the range of keys which a page covers has not changed."""
+    """Build the commit condition that a scanned page's range keeps its number of rows and its highest version."""
     if window.reverse:
         low, high = page.position or window.start, window.position or window.end
     else:

@@ -87,7 +87,7 @@ class InsertionOrder(NamedTuple):
         return ()
 
     def source(self, opened: OpenCollection, run_all: RunAll) -> Source:
-        """Create the source that returns this reader's documents."""
+        """Create a source of all documents in this order. Going forward, it fails if eviction overtakes it."""
         return _InOrder(opened, reverse=self.reverse)
 
     def stage(self) -> Document:

@@ -65,7 +65,11 @@ class OpenCollection:
         self._unchecked: set[int] | None = None  # within `checked_once`: the buckets of pages that wait for their check
 
     def confirm(self, bucket: int, row: Row | None) -> Steps[None]:
-        """Raise ChangedCollection unless what was read up to this index row is valid."""
+        """Raise ChangedCollection unless `row`, the bucket's index row, shows that the pages so far are valid.
+
+        The first such row must have the cached version. If a later one differs, the collection is read again. It
+        replaces `collection` if it has kept its name and the `indexes` in use.
+        """
         if is_current(self.collection, bucket, row):
             self.is_confirmed = True
             return
@@ -122,7 +126,7 @@ class OpenCollection:
             yield from self.check(buckets)
 
     def documents(self) -> Steps[int]:
-        """About how many documents the collection has."""
+        """Read the stored counts, and return the number of documents. The counts need not show one moment."""
         rows = yield requests.read_rows([prefix + COUNT for prefix in self.collection.roots])
         return self.collection.earlier_count + sum(int(row.value) for row in rows.values() if row is not None)
 

@@ -27,7 +27,7 @@ class EntryTest(NamedTuple):
     high_id: bytes = b""
 
     def passes(self, values: bytes, encoded_id: bytes) -> bool:
-        """Whether the document of an entry can match."""
+        """Whether the index entry with these encoded values and this `_id` passes, so that its document can match."""
         if encoded_id < self.low_id or (self.high_id and encoded_id >= self.high_id):
             return False
         if self.has_long and len(values) >= ENCODED_BYTES_MAX:

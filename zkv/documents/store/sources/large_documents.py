@@ -1,4 +1,4 @@
-"""Reads the pieces of large documents."""
+"""Fetches the pieces of documents that are too large for one row, so that readers get whole documents."""
 
 from collections.abc import Sequence
 
@@ -54,7 +54,11 @@ class CompleteSource:
 
 
 def read_documents(collection: Collection, wanted: Sequence[tuple[int, bytes]]) -> Steps[list[Stored]]:
-    """Read complete documents by their (bucket, encoded `_id`), in this order. Absent ones are left out."""
+    """Read complete documents by their (bucket, encoded `_id`), in this order. Absent ones are left out.
+
+    Raises ChangedCollection if `collection` is out of date, and TooLarge if several documents together exceed four
+    times PAGE_BYTES.
+    """
     opened = OpenCollection(collection)
     found = yield from read_stored(opened, wanted)
     if len(found) > 1 and sum(size_of(stored.row.value) for stored in found) > 4 * limits.PAGE_BYTES:

@@ -25,7 +25,7 @@ class _Stream:
         self._rows = 0
 
     def fill(self, least: int, most: int) -> Steps[None]:
-        """Read the next page. Pages double in size, from `least` up to `most` rows."""
+        """Append the scan's next page to `entries`. Pages double in size, from `least` up to `most` rows."""
         self._rows = min(max(2 * self._rows, least), most)
         for encoded in (yield from self.source.next_ids(self._rows)):
             values, version = self.source.take_entry(encoded)

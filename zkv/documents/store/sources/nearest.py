@@ -55,15 +55,15 @@ class NearReader(NamedTuple):
 
     @property
     def indexes(self) -> Sequence[Index]:
-        """The indexes that this reader uses."""
+        """The one geospatial index that this reader uses."""
         return (self.by,)
 
     def source(self, opened: OpenCollection, run_all: RunAll) -> Source:
-        """Create the source that returns this reader's documents."""
+        """Create a source of the documents within the distance limits of `near`, the nearest first."""
         return _NearSource(self, opened, _NearEntries(self, opened, run_all))
 
     def stage(self) -> Document:
-        """Describe this reader as a stage for `explain`."""
+        """Describe the read as the stage `GEO_NEAR_2D` or `GEO_NEAR_2DSPHERE` of `explain`."""
         name = f"GEO_NEAR_{self.by.kind.upper()}"
         return {"stage": name, "keyPattern": self.by.key_pattern, "indexName": self.by.name}
 
@@ -106,7 +106,10 @@ class _NearEntries:
         return self._queue[0][0] if self._queue else inf
 
     def take(self, most: int) -> Steps[dict[bytes, float]]:
-        """The next `_id`s, in order, with their least distances. The caller checks the index row afterwards."""
+        """Remove and return up to `most` further encoded `_id`s, nearest first, each with its least distance.
+
+        This scans the index as far as needed. The caller checks the index row afterwards.
+        """
         found: dict[bytes, float] = {}
         while self._queue and len(found) < most:
             distance, _, item = self._queue[0]

@@ -62,7 +62,11 @@ class OrderedSource:
         return place[: self._kept] if len(place) > self._kept else None
 
     def _before_long(self, count: int, beginning: bytes | None) -> int:
-        """How many of the first `count` waiting documents precede those with this beginning. Raises DocumentError."""
+        """Reduce `count`, the number of waiting documents to return, by the last ones that have this long `beginning`.
+
+        These must wait, because they are sorted together with later ones. Raises DocumentError if they exceed
+        SORT_BYTES_MAX.
+        """
         size = 0
         while beginning is not None and count and self._beginning(self._waiting[count - 1][0]) == beginning:
             count -= 1

@@ -50,7 +50,7 @@ class Scan(NamedTuple):
     skipped_fields: int = 0
 
     def order_part(self, values: bytes) -> bytes:
-        """The part of the encoded values of an entry that has the order of the query."""
+        """Return an entry's encoded values without the leading `skipped_fields` and `skipped` bytes, for sorting."""
         for _, descending in self.by.fields[: self.skipped_fields]:
             values = values[encoded_size(values, descending=descending) :]
         return values[self.skipped :]
@@ -200,7 +200,7 @@ class IndexSource:
         return (yield from self.read(ids))
 
     def read(self, ids: Sequence[bytes]) -> Steps[list[Stored]]:
-        """The documents with these encoded `_id`s. Raises ChangedCollection."""
+        """Read the documents with these encoded `_id`s, and leave out absent ones. Raises ChangedCollection."""
         bucket = self._opened.collection.bucket  # a unique index has the entries of all buckets in the first one
         found = yield from read_stored(self._opened, [(bucket(one), one) for one in ids])
         self._size.learn(found)
@@ -214,15 +214,20 @@ class IndexSource:
         self._seen = other._seen
 
     def count(self, most: int | None = None) -> Steps[int]:
-        """Count documents by their entries alone, and stop after `most`. The caller must check the index row."""
+        """Count documents by their entries alone, with those of sources that share their `_id`s with this one.
+
+        Reading stops once the count has reached `most`, so the result can exceed it. The caller must check the index
+        row.
+        """
         while self._ranges and (most is None or len(self._seen) < most):
             yield from self.next_ids(min(most or limits.PAGE_ROWS, limits.PAGE_ROWS))
         return len(self._seen)
 
     def next_ids(self, limit: int) -> Steps[list[bytes]]:
-        """The encoded `_id`s of the next entries, each once. The caller checks the index row afterwards.
+        """Scan further index entries, and return the encoded `_id`s of those that are new and pass the scan's test.
 
-        Several ranges, such as those of `$in`, are read at once.
+        Several ranges, such as those of `$in`, are read at once, so the result can exceed `limit`. It can also be empty
+        before the end. The caller checks the index row afterwards.
         """
         rows = limit if limit > self._least_rows else self._least_rows
         reads = [

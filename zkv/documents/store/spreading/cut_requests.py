@@ -47,9 +47,10 @@ def can_be_cut(collection: Collection) -> bool:
 
 
 def spread_at_once(collection: Collection) -> Steps[None]:
-    """Split the collection into one shard for each node now, at least 2 and at most 16.
+    """Ask the coordinator to split the collection into one shard for each node now, at least 2 and at most 16.
 
-    An error is ignored, because shards also split by themselves as they grow.
+    Nothing happens if it already has that many. An error is ignored, because shards also split by themselves as they
+    grow.
     """
     with suppress(ZkvError):  # a node is down, or the user may not split shards
         shard_map: MapSnapshot = yield admin.shard_map()
@@ -63,7 +64,11 @@ def spread_at_once(collection: Collection) -> Steps[None]:
 
 
 def cut_collection(catalogue: Catalogue, listed: Collection, keys: list[bytes]) -> Steps[None]:
-    """Give the collection its bucket roots if it has none, and then cut its buckets at these keys."""
+    """Give the collection its bucket roots if it has none, and then cut its buckets at these keys.
+
+    Nothing happens if the collection is capped. One without roots is also left alone if the upgrade is not finished, or
+    if it has lost its name meanwhile.
+    """
     if not can_be_cut(listed) or not (listed.has_roots or (yield from is_upgraded())):
         return
     for _ in attempts() if not listed.has_roots else ():

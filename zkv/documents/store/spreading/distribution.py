@@ -1,4 +1,4 @@
-"""How the documents of a collection are distributed over the shards."""
+"""Counts the documents and bytes that a collection has in each shard."""
 
 from typing import NamedTuple
 
@@ -33,7 +33,10 @@ class ShardPart(NamedTuple):
 
 
 def distribution(state: StoreState, namespace: Namespace) -> Steps[list[ShardPart]]:
-    """The shards of a collection in the order of their keys. It reads all documents, and not at one moment."""
+    """List a collection's shards in key order, each with its documents and bytes, or none if it is absent.
+
+    This reads all documents, and not at one moment.
+    """
     collection = yield from state.catalogue.current(namespace)
     if collection is None:
         return []

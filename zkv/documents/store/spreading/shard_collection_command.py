@@ -27,7 +27,11 @@ class ShardKey(NamedTuple):
 
 
 def shard_collection(state: StoreState, namespace: Namespace, key: ShardKey) -> Steps[None]:
-    """Record the key and spread the collection. If there is none, it is created. Raises DocumentError."""
+    """Record the shard key, create an index for it if needed, and spread the collection over the nodes.
+
+    An absent collection is created. Raises DocumentError if the key or the collection is unsuitable, or if the
+    collection already has another shard key.
+    """
     _check_key(key)
     if namespace.database in ("admin", "config", "local") or namespace.collection.startswith("system."):
         raise DocumentError(f"can't shard the system collection {namespace}", Code.IllegalOperation)

@@ -37,12 +37,12 @@ class StoredOutcome(NamedTuple):
 
     @property
     def has_ended(self) -> bool:
-        """Whether the transaction has an outcome."""
+        """Whether the row records a commit or an abort of the transaction `retry`, and not of an earlier one."""
         return self.number == self.retry.number
 
     @property
     def is_committed(self) -> bool:
-        """Whether the transaction was committed."""
+        """Whether the row records that the transaction `retry` was committed. Without an outcome, this is False."""
         return self.row is not None and self.row.value == self._value(COMMITTED)
 
     def operations(self, outcome: bytes) -> list[AtomicOperation]:

@@ -89,7 +89,10 @@ class Reads:
         self._add_range(check, () if search is None else (search,))
 
     def add_rows(self, rows: Mapping[bytes, Row | None], *, is_fresh: bool) -> None:
-        """Record rows that were read by their keys. `is_fresh` says that the last request has read all of them."""
+        """Record the versions of rows that were read by their keys, for the next `check`. Known keys are ignored.
+
+        `is_fresh` says that the last request has read all of them.
+        """
         new = [key for key in rows if key not in self._rows]
         if not new:
             return

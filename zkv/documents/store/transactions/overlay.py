@@ -73,7 +73,7 @@ class Overlay:
 
     @property
     def size(self) -> int:
-        """The bytes of memory that the rows need."""
+        """The bytes of memory that the read rows, the buffered writes and the journal need."""
         return self._read_bytes + self._written_bytes + self._journal.memory
 
     @property
@@ -82,7 +82,7 @@ class Overlay:
         return bool(self._written)
 
     def written_keys(self) -> Iterable[bytes]:
-        """The keys that the transaction has written."""
+        """Return the keys that the transaction has put, deleted or incremented."""
         return chain(self._increments, self._written)
 
     def content(self, key: bytes) -> bytes:
@@ -91,7 +91,7 @@ class Overlay:
         return b"" if row is None else row.value
 
     def unknown(self, keys: Iterable[bytes]) -> list[bytes]:
-        """The keys whose rows must still be read."""
+        """Return those of `keys` that the transaction has not yet read from the table by key."""
         return [key for key in keys if key not in self._read]
 
     def add_rows(self, rows: Rows) -> None:
@@ -104,7 +104,10 @@ class Overlay:
         return {key: self._read[key] for key in keys if key not in self._written}
 
     def row(self, key: bytes) -> Row | None:
-        """The row as the transaction sees it."""
+        """Return the row with the buffered writes and increments applied, or None if it is absent or deleted.
+
+        The key must have been read or written before.
+        """
         row = self._written[key] if key in self._written else self._read[key]
         added = self._increments.get(key)
         if added is None:

@@ -131,7 +131,7 @@ class RepeatedAttempt:
         request.gives_way = len(request.items) <= BATCH_OPERATIONS_MAX
 
     def release(self) -> Steps[None]:
-        """End the reservation or the snapshot."""
+        """Release the attempt's reservation, and close its snapshot and return the permit for it, if it has them."""
         self._state.snapshot_permits.end(self)
         if self._reservation is not None:
             yield from self._reservation.release()

@@ -72,7 +72,11 @@ class DocumentTransaction:
         self._reads = Reads(lambda: state.environment().random())
 
     def within(self, steps: Steps[T]) -> Steps[T]:
-        """Run an operation. It sees the writes of the transaction, and adds its own."""
+        """Run an operation in the transaction, and return its result. It sees the buffered writes, and adds its own.
+
+        Raises WriteConflict if the reads so far do not show one moment, or if the transaction has had a conflict
+        before.
+        """
         try:
             result = yield from self._run(steps)
         except Exception as error:
@@ -99,7 +103,7 @@ class DocumentTransaction:
         return bool(self.conflict) or (isinstance(error, DocumentError) and error.code == Code.WriteConflict)
 
     def history(self) -> History:
-        """What the next attempt should know, after this one has failed."""
+        """Return the `History` for the next attempt after this one has failed, with the keys that it has written."""
         earlier = History() if self.repeated is None else self.repeated.history()
         return (
             earlier.with_writes(self._overlay.written_keys())
@@ -241,7 +245,7 @@ class DocumentTransaction:
         raise DocumentError("the operation is not supported in a transaction", Code.OperationNotSupportedInTransaction)
 
     def _piece(self, request: Request[T]) -> Steps[T]:
-        """Read a piece of a large document. If it is gone, the document has changed, which is a conflict."""
+        """Read a piece of a large document. If it is gone, fail the transaction and raise WriteConflict."""
         try:
             return (yield from result_of(request))
         except ValueReplaced as error:

@@ -28,7 +28,11 @@ DEFINITION: Final = (VIEW_ON, "pipeline")
 
 
 def create_view(state: StoreState, namespace: Namespace, options: Mapping[str, Any]) -> Steps[None]:
-    """Create a view. Raises DocumentError if the name exists."""
+    """Store a new view with the `viewOn`, `pipeline` and `collation` of `options`.
+
+    Raises DocumentError if the name is taken, if the definition is invalid, in a transaction, and during an unfinished
+    upgrade.
+    """
     check_new_name(namespace)
     if state.is_in_transaction:
         what = "Cannot create a view in a multi-document transaction"
@@ -61,7 +65,7 @@ def modify_view(state: StoreState, namespace: Namespace, command: Mapping[str, A
 
 
 def drop_name(catalogue: Catalogue, namespace: Namespace) -> Steps[Collection | View | None]:
-    """Drop the collection or view with this name, and return it."""
+    """Drop the collection or view with this name, and return it, or None if the name was free."""
     while True:
         try:
             return (yield from catalogue.drop(namespace))
@@ -150,7 +154,10 @@ def _check(state: StoreState, view: View) -> Steps[None]:
 
 
 def _reads(view: View) -> Iterator[Namespace]:
-    """The collections and views that the view names. Raises DocumentError for an invalid pipeline."""
+    """Yield the names that the view reads: its source, and those in stages such as `$lookup`.
+
+    Raises DocumentError for a pipeline that is invalid or not allowed in a view.
+    """
     pipeline = compile_pipeline(view.options["pipeline"])
     if pipeline.output is not None or pipeline.source is not None or any("$documents" in one for one in view.stages):
         what = "a view definition cannot have a stage that writes, or one that takes the place of its collection"

@@ -31,7 +31,11 @@ class Resolved(NamedTuple):
 
 
 def resolve(state: StoreState, view: View, depth: int = 0) -> Steps[Resolved]:
-    """Resolve a view that the operation may read. Raises DocumentError."""
+    """Follow a view through any further views to its collection, and join their pipelines.
+
+    The caller has checked the right to read the view. `depth` counts the views that have led here. Raises DocumentError
+    if views nest too deeply, or if the command has another collation than the view.
+    """
     if state.collation is not None:
         require_collation(view, state.collation)
     state = state._replace(catalogue=state.catalogue.acting_for(ALL_RIGHTS), collation=collation_of(view) or SIMPLE)
@@ -47,7 +51,7 @@ def resolve(state: StoreState, view: View, depth: int = 0) -> Steps[Resolved]:
 
 
 def find_view(state: StoreState, namespace: Namespace) -> Steps[View | None]:
-    """The view with this name, if there is one."""
+    """Read the view with this name from the catalogue. Returns None if the name is free or that of a collection."""
     try:
         yield from state.catalogue.current(namespace)
     except IsView as found:
@@ -68,13 +72,13 @@ def require_collation(view: View, wanted: Collation | None) -> None:
 
 
 def require_depth(depth: int) -> None:
-    """Raise DocumentError if too many views read each other."""
+    """Raise DocumentError if `depth`, the number of views in a chain, exceeds VIEW_LEVELS_MAX."""
     if depth > limits.VIEW_LEVELS_MAX:
         what = f"View depth too deep or view cycle detected; maximum depth is {limits.VIEW_LEVELS_MAX}"
         raise DocumentError(what, Code.ViewDepthLimitExceeded)
 
 
 def query_stages(filter: Mapping[str, Any], sort: Mapping[str, Any], skip: int, limit: int) -> list[Any]:
-    """Translate the parameters of a query into the stages of a pipeline."""
+    """Translate a query into the stages `$match`, `$sort`, `$skip` and `$limit`, without those that are empty or 0."""
     parts = {"$match": filter, "$sort": sort, "$skip": skip, "$limit": limit}
     return [{name: spec} for name, spec in parts.items() if spec]

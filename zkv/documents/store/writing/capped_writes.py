@@ -68,7 +68,10 @@ def capped_write(collection: Collection, cap: Cap, changes: Sequence[Change]) ->
 def _apply(
     collection: Collection, change: Change, totals: Totals, numbers: dict[bytes, int], operations: list[AtomicOperation]
 ) -> Totals:
-    """Add the operations for one change, and return the totals after it."""
+    """Append the operations on the order rows for one change to `operations`, and return the totals after it.
+
+    An inserted document gets the next number, which is also put into `numbers`.
+    """
     encoded, before, after = change.encoded_id, change.before, change.after
     old, new = len(before.row.value) if before is not None else 0, len(after.content) if after is not None else 0
     if before is None:
@@ -107,7 +110,8 @@ def _oldest(collection: Collection, cap: Cap, totals: Totals, newest: int, kept:
 def in_queue(state: StoreState, collection: Collection) -> Iterator[Steps[None]]:
     """Queue the writers of one capped collection in this process. The yielded steps wait for the earlier writers.
 
-    Each write changes the row of the totals, so concurrent writers would only make each other fail.
+    They wait for at most ATTEMPTS_MAX round trips. Each write changes the row of the totals, so concurrent writers
+    would only make each other fail.
     """
     name, own = (collection.namespace, b""), object()
     queue = state.queues.setdefault(name, [])

@@ -146,7 +146,11 @@ def commit_changes(
     recorded: Sequence[Recorded] = (),
     conditions: Sequence[AtomicOperation] = (),
 ) -> Steps[None]:
-    """Write the changes and the outcomes in one batch, if there are any. Raises Interfered or Refused."""
+    """Commit the changes of documents and the `recorded` outcomes atomically, if the `conditions` hold.
+
+    Without changes and outcomes, nothing is sent. An insert into a capped collection also evicts old documents. Raises
+    Interfered if the attempt must be repeated, and Refused for a duplicate key or changes that cannot be one commit.
+    """
     if not changes and not recorded:
         return
     if changes and (cap := cap_of(collection)) is not None:
@@ -370,7 +374,10 @@ def _first_failed(operations: Sequence[AtomicOperation]) -> Steps[CheckVersion |
 
 
 def mark_multikey(state: StoreState, collection: Collection, found: NewMultikey) -> Steps[None]:
-    """Mark an index as multikey in the catalogue, before its first document with several entries is stored."""
+    """Try once to mark an index as multikey, before its first document with several entries is stored.
+
+    If the collection has changed meanwhile, nothing is written, and the caller's next attempt finds that out.
+    """
     indexes = [
         index.as_multikey(found.index.array_places or ()) if index.number == found.index.number else index
         for index in collection.indexes

@@ -53,7 +53,11 @@ def insert(
     ordered: bool,
     retry: RetryId | None,
 ) -> Steps[tuple[int, Errors]]:
-    """Insert documents. Returns how many were inserted, and the errors by the position of their document."""
+    """Insert documents. Returns how many were inserted, and the errors by the position of their document.
+
+    An absent collection is created. With `ordered`, the first error ends the insert. With `retry`, a repetition gets
+    the stored outcomes and inserts nothing twice.
+    """
     write = RetryableWrite(state.sessions, retry) if retry is not None else None
     while True:
         try:
@@ -225,7 +229,10 @@ class _Batch:
         self._taken: set[bytes] = set()  # keys that the last attempt has found to exist
 
     def attempt(self, collection: Collection) -> Steps[_Entry]:
-        """Insert as many pending documents as fit into one log entry. Raises Interfered."""
+        """Insert as many pending documents as fit into one log entry, and return the `_Entry` with their outcomes.
+
+        The caller removes them from `pending`. Raises Interfered if the attempt must be repeated.
+        """
         state, retry = self._state, self._retry
         if retry is not None and collection.is_sharded != self._is_sharded:
             raise _OtherBuckets

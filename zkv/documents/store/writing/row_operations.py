@@ -156,7 +156,7 @@ def operations_of(
 
 
 def record(journal: Journal, collection: Collection, changes: Sequence[Change]) -> None:
-    """Add the changes to the journal of their commit."""
+    """Add each change's description and new document to the journal, from which change streams get their rows."""
     roots = collection.roots
     for bucket, _, key, _, after, description, _ in changes:
         journal.add(roots[bucket], key, description, after.content if after is not None else None)

@@ -60,7 +60,8 @@ def run_statements(
 ) -> Steps[tuple[list[tuple[int, Answer]], Errors]]:
     """Run the statements of a command, up to the first error if they are ordered.
 
-    Consecutive statements that name documents by `_id` are one log entry, if that is possible.
+    Returns the pairs (position, answer) of the successful statements, and the errors by position. Consecutive
+    statements that name documents by `_id` are one log entry, if that is possible.
     """
     retry = RetryableWrite(state.sessions, retry_id) if retry_id is not None else None
     answers: list[tuple[int, Answer]] = []
@@ -104,7 +105,7 @@ def parse_update(
 
 
 def parse_delete(statement: Mapping[str, Any], variables: Variables = NO_VARIABLES) -> Statement:
-    """Compile a statement of `delete`: `q`, `limit` (0 or 1), `hint`."""
+    """Compile a statement of `delete`. Its `limit` is 1 to delete one match, or 0 for all. Raises DocumentError."""
     limit = statement.get("limit", 0)
     if limit not in (0, 1):
         what = f"The limit field in delete objects must be 0 or 1. Got {limit}"
@@ -243,7 +244,7 @@ def _found_answer(project: Callable[[Document], Document] | None, effect: Effect
 
 
 def _query(filter: Mapping[str, Any], statement: Mapping[str, Any], variables: Variables) -> Query:
-    """The query of a statement. Raises DocumentError."""
+    """Build the `Query` with this filter and the statement's sort, hint and collation. Raises DocumentError."""
     collation = given_collation(statement.get("collation"))
     sort, hint = statement.get("sort") or {}, statement.get("hint")
     return Query(with_search(filter), sort, hint=hint, variables=variables, collation=collation)

@@ -111,7 +111,10 @@ class Modification(NamedTuple):
 
 
 def updated(update: Updating, stored: Stored, position: int | None, environment: Environment) -> Effect:
-    """The effect of an update on a document that matches. Raises DocumentError."""
+    """Apply an update to a matching document in memory, and return the `Effect`. Raises DocumentError.
+
+    `position` is the array element that `$` stands for. If the update changes nothing, `is_changed` is False.
+    """
     document = update.apply(stored.document, environment, position=position)
     content = encode(document)
     before, after = stored.exact, document
@@ -150,9 +153,10 @@ def _upserted(update: Updating, filter: Mapping[str, Any], environment: Environm
 def effect_of(
     modification: Modification, stored: Stored | None, matches: Filter, environment: Environment, new_id: object
 ) -> Effect:
-    """Apply the modification to the document that it has found. If `stored` is None, only an upsert has an effect.
+    """Compute in memory what the modification does to the found document `stored`. Raises DocumentError.
 
-    Raises DocumentError.
+    If `stored` is None, only an upsert has an effect. Its document gets `new_id` unless it has an `_id`. The compiled
+    filter `matches` finds the array element for the operator `$`.
     """
     update = modification.update
     if stored is not None:

@@ -83,7 +83,10 @@ class Job:
         return self.outcome
 
     def stored_outcome(self, prefix: bytes) -> Outcome | None:
-        """The outcome that an earlier attempt has stored in this bucket, as far as it is known."""
+        """Return the outcome that an earlier attempt has stored under `prefix`, if it is known without a read.
+
+        The result is None otherwise, and for a write that is not retryable. OutdatedNumber is returned, not raised.
+        """
         try:
             return self.retry.outcome(self.retry.key(prefix), self.statement) if self.retry is not None else None
         except OutdatedNumber as error:
@@ -109,7 +112,11 @@ class Job:
 
 
 def modify_by_id(state: StoreState, namespace: Namespace, job: Job) -> Steps[Answer | None]:
-    """Do a job, together with those of other callers for the same document. The result is its answer."""
+    """Commit a job, together with those of other callers for the same document, and return its answer.
+
+    Raises the job's error. Returns None, with nothing written, if the collection has a default collation. The caller
+    must then run the job as a query.
+    """
     queue = state.queues.setdefault((namespace, job.encoded_id), [])
     queue.append(job)
     waits = 0
@@ -142,7 +149,10 @@ class JobBatch:
         self._runner = _Runner(state, lambda: jobs, len(jobs), stops_at_error=ordered)
 
     def next_answer(self) -> Steps[Answer | None]:
-        """Return the answer to the next job, or raise its error. An earlier commit may already have done the job."""
+        """Remove the next job from `left`, commit it unless an earlier commit has, and return its answer.
+
+        Raises the job's error. None means that the caller must run the job as a query: see `Job.answer`.
+        """
         job = self.left[0]
         try:
             if job.outcome is None:
@@ -343,7 +353,7 @@ def _interrupt(jobs: Sequence[Job]) -> None:
 
 
 def _wait(state: StoreState, namespace: Namespace, job: Job, *, pauses: bool) -> Steps[None]:
-    """Wait for one round trip to the shard that has the document."""
+    """Wait for one round trip to the shard with the index row of the job's bucket. With `pauses`, pause first."""
     try:
         if pauses:
             yield Pause(_PAUSE_S)

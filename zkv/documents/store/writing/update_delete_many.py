@@ -53,7 +53,7 @@ class _Writer:
         self._is_repeated = False  # the attempt before has failed, so the documents of the page can be old
 
     def run(self, namespace: Namespace) -> Steps[None]:
-        """Change all documents."""
+        """Update or delete all matches of the query, page by page, and count them in `matched` and `changed`."""
         state, matches = self._state, self._matches
         seen: set[bytes] = set()
         while not matches.is_finished:

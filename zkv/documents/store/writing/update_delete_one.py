@@ -34,7 +34,11 @@ def modify(
     retry: RetryableWrite | None,
     statement: int = 0,
 ) -> Steps[Answer]:
-    """Apply a modification exactly once, whatever other clients write meanwhile, and return its answer."""
+    """Update or delete the first matching document exactly once, or upsert one, and return the answer.
+
+    The attempt is repeated if other clients interfere. `statement` is the position in the command, under which `retry`
+    stores the outcome. Raises DocumentError if the statement fails.
+    """
     encoded = modification.query.only_id
     if encoded is not None:
         if state.reads is not None:
@@ -91,7 +95,7 @@ def _search_and_modify(
 
 
 def _first_match(matches: Matches) -> Steps[Stored | None]:
-    """The first document of a query."""
+    """Read pages of the query until one has a document, and return that document, or None if nothing matches."""
     while not matches.is_finished:
         page = yield from matches.next_page(1)
         if page:

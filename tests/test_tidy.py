@@ -49,7 +49,7 @@ TOP_LEVEL |= {"zkv/gateway/redis/engine/attempts.py"}
 TOP_LEVEL |= {
     "zkv/gateway/background.py",
     "zkv/gateway/redis/engine/key_queues.py",
-    "zkv/gateway/redis/cluster/message_relay.py",
+    "zkv/gateway/redis/cluster/pubsub_relay.py",
 }
 # Top level of the thread of temporary files: the query that waits for the call gets the error.
 TOP_LEVEL |= {"zkv/gateway/threaded_files.py"}

@@ -35,7 +35,7 @@ HOT_IN_REDIS: Final = (
     *("protocol/parser", "protocol/numbers"),
     *("server/command_queue", "server/sessions/session"),
     *("engine/shortcut/shortcut", "engine/shortcut/reads", "engine/shortcut/writes", "engine/shortcut/group_commit"),
-    "engine/shortcut/pipeline_parts",
+    "engine/shortcut/pipelines_by_shard",
     *("engine/executor", "engine/attempts", "engine/command_batch", "engine/key_queues", "engine/statistics"),
     *("commands/registry", "commands/options", "commands/strings", "commands/lists", "commands/hashes"),
     *("model/working_set", "model/rows", "model/keys", "model/recent_rows", "model/used_rows", "model/collections"),

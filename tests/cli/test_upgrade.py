@@ -12,13 +12,13 @@ import zkv
 from tests.core.coordinator.fake_cluster import FakeCluster, serving_cluster
 from tests.monitoring.clusters import NODES, answers_of, gateway, state_with
 from zkv.cli import options
-from zkv.cli.cluster import status, upgrade
+from zkv.cli.cluster import status, upgrade_command
 from zkv.cli.main import run
 from zkv.core.protocol.features import ENABLED_BY_FINISH
 from zkv.monitoring.cluster_state import ClusterState
 from zkv.monitoring.gateways import Gateway, GatewayReport
 from zkv.monitoring.problems import all_missing
-from zkv.monitoring.upgrade import reminder
+from zkv.monitoring.upgrade_release_checks import reminder
 
 
 class Scene:
@@ -32,7 +32,7 @@ class Scene:
         self.gateways: list[Gateway] | None = []
         self._capsys = capsys
         monkeypatch.setattr(options, "connected", lambda *_: nullcontext(self))
-        for module in (status, upgrade):
+        for module in (status, upgrade_command):
             monkeypatch.setattr(module, "load_whole_state", lambda _: self.state())
 
     def state(self) -> ClusterState:

@@ -17,7 +17,7 @@ from zkv.errors import Overloaded
 from zkv.gateway import limits
 from zkv.gateway.http.reply_budget import Budget, SharedBudget
 from zkv.gateway.mongo.cursors import Cursors, OpenCursor
-from zkv.gateway.mongo.owners import Owner, memory_shares
+from zkv.gateway.mongo.owners_and_user_shares import Owner, memory_shares
 from zkv.gateway.redis.cluster.cluster_rows import ClusterRows
 from zkv.gateway.redis.model.row_store import RowAddress
 

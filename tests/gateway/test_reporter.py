@@ -12,8 +12,8 @@ from zkv.cli.main import run
 from zkv.client.runners import run_async
 from zkv.errors import StartError
 from zkv.gateway.access.access import Access
-from zkv.gateway.reporter import Reporter, gateway_name
 from zkv.gateway.service import Listener
+from zkv.gateway.status_reports import Reporter, gateway_name
 from zkv.monitoring import gateways
 from zkv.testing import Cluster
 

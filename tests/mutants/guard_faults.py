@@ -36,7 +36,7 @@ FAULTS = (
         "any user kills any command",
         "47",
         "a reader interrupts the writes of others",
-        Edit(_GATEWAY + "mongo/commands/operations.py", " or found.owner.id != call.owner.id", ""),
+        Edit(_GATEWAY + "mongo/commands/current_op_and_profile.py", " or found.owner.id != call.owner.id", ""),
         "tests/gateway/mongo/test_operations.py",
     ),
     _fault(
@@ -105,7 +105,11 @@ FAULTS = (
         "owner of a session follows the password",
         "42, 47",
         "a write that is repeated with a new password takes effect twice",
-        Edit(_GATEWAY + "mongo/owners.py", "sha256(login.user.encode())", "sha256(login.user.encode() + login.proof)"),
+        Edit(
+            _GATEWAY + "mongo/owners_and_user_shares.py",
+            "sha256(login.user.encode())",
+            "sha256(login.user.encode() + login.proof)",
+        ),
         _TEST_OWNERS,
     ),
     _fault(

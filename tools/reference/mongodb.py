@@ -16,7 +16,7 @@ from zkv.documents.query import conditions, projection_spec
 from zkv.documents.query import filter as filters
 from zkv.documents.query.json_schema import compiler as schemas
 from zkv.documents.updates import update
-from zkv.gateway.mongo.declarations import Command
+from zkv.gateway.mongo.command_table import Command
 from zkv.gateway.mongo.dispatch import COMMANDS
 
 
@@ -40,15 +40,15 @@ _NOT_SHOWN = {"$currentOp", "$listSessions", "$sampleRate", "$ref"}  # refused, 
 _TITLES = {  # by module
     "reads": "Reads",
     "writes": "Writes",
-    "analysis": "Analysis",
-    "collections": "Collections and indexes",
+    "aggregation": "Analysis",
+    "collections_and_indexes": "Collections and indexes",
     "sharding": "Sharding",
     "transactions": "Transactions",
     "sessions": "Sessions",
     "handshake": "Handshake",
     "logins": "Logins",
     "users": "Users",
-    "operations": "Operations",
+    "current_op_and_profile": "Operations",
     "diagnostics": "Diagnostics",
 }
 

@@ -116,7 +116,7 @@ COMMANDS: Final = {
     "tables": _Command("cluster.tables", "tables", _CLUSTER, "List the tables with replicas, shards and keys."),
     "apply": _Command("cluster.plan", "apply", _CLUSTER, "Apply a plan from `zkv plan ... --json`."),
     "tune": _Command("cluster.tune", "tune", _CLUSTER, "Show or change the settings of the balancer."),
-    "upgrade": _Command("cluster.upgrade", "app", _CLUSTER, "Finish an upgrade of the cluster."),
+    "upgrade": _Command("cluster.upgrade_command", "app", _CLUSTER, "Finish an upgrade of the cluster."),
     "nodes": _Command("cluster.nodes", "app", _CLUSTER, "List the nodes, or change one with a subcommand."),
     "coordinators": _Command("cluster.coordinators", "app", _CLUSTER, "List the coordinators, or add and remove one."),
     "gateways": _Command("cluster.gateways", "app", _CLUSTER, "List the gateways, or forget one."),

@@ -6,7 +6,7 @@ from dataclasses import replace
 from zkv.client.aio import AsyncClient
 from zkv.client.runners import run_async
 from zkv.core.client.admin import Statistics
-from zkv.gateway.reporter import REPORTERS
+from zkv.gateway.status_reports import REPORTERS
 from zkv.monitoring.cluster_state import GATEWAYS_S, ClusterState, state_of, with_gateways
 from zkv.monitoring.gateways import Gateway
 

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple, TypeVar
 from zkv.client.aio import AsyncClient
 from zkv.errors import ZkvError
 from zkv.gateway.access.access import Access
-from zkv.gateway.http.monitoring import Overview, shared_statuses
+from zkv.gateway.http.health_and_metrics import Overview, shared_statuses
 from zkv.server.probes import STARTING
 
 T = TypeVar("T")

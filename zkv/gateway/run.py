@@ -7,7 +7,7 @@ import os
 import signal
 import socket
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
-from contextlib import AsyncExitStack, suppress
+from contextlib import AsyncExitStack
 from functools import partial
 from importlib.util import find_spec
 from types import MappingProxyType
@@ -20,10 +20,11 @@ from zkv.errors import AccessDeniedError, StartError, Timeout, Unavailable, ZkvE
 from zkv.gateway import client_log, limits
 from zkv.gateway.access.access import Access, AccessOptions
 from zkv.gateway.access.tls_connections import Accept, NewProtocol, accept_plain
+from zkv.gateway.draining import drain
 from zkv.gateway.probes import GatewayProbes, Supervision
 from zkv.gateway.read_cache import count_in_budget
-from zkv.gateway.reporter import Reporter
 from zkv.gateway.service import ClosesServers, Listener, Service, load_service
+from zkv.gateway.status_reports import Reporter
 from zkv.net.dns import RESOLVER
 from zkv.server.metrics_endpoint import metrics_endpoint
 from zkv.server.process_tuning import raise_open_files_limit, tune_gc, tune_malloc
@@ -100,18 +101,8 @@ async def serve(
         probes.begin(client, access)
         log.info("ready")
         await ended
-        await _drain(access, stopping, supervision.drain_s)
+        await drain(access, stopping, supervision.drain_s)
         log.info("stopping")
-
-
-async def _drain(access: Access, signalled: asyncio.Event, drain_s: float) -> None:
-    """Fail the readiness probe, and keep serving for `drain_s` so that load balancers can notice it."""
-    access.connections.is_draining = True
-    if drain_s:
-        log.info("draining for %g s", drain_s)
-        signalled.clear()
-        with suppress(TimeoutError):
-            await asyncio.wait_for(signalled.wait(), drain_s)
 
 
 async def _stop_all(services: Mapping[str, Service | Reporter]) -> None:

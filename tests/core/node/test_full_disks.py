@@ -15,7 +15,7 @@ from zkv.documents.store.layout import keys as document_keys
 from zkv.documents.store.layout.retryable_writes import RetryId
 from zkv.errors import Overloaded
 from zkv.gateway.redis.model import rows as r
-from zkv.gateway.redis.model.event_rows import EventLog
+from zkv.gateway.redis.model.keyspace_event_rows import EventLog
 from zkv.gateway.redis.model.row_store import RowAddress
 
 HOUR_MS = 3_600_000

@@ -16,7 +16,7 @@ from zkv.core.shard.atomic_batch import Append, ExtendTtl, PutWithTtl
 from zkv.core.shard.commands import Delete, Failed, Increment, Put
 from zkv.core.shardmap.table_layouts import layout_of
 from zkv.documents.store.layout import keys as document_keys
-from zkv.gateway.redis.commands.held_elements import held_key
+from zkv.gateway.redis.commands.redelivery_copies import held_key
 from zkv.gateway.redis.model import rows as r
 
 HOUR_MS = 3_600_000

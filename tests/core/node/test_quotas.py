@@ -21,7 +21,7 @@ from zkv.core.shard.transactions.records import CommitShard
 from zkv.core.shardmap import table_layouts
 from zkv.core.shardmap.table_layouts import layout_of
 from zkv.documents.store.layout import keys as document_keys
-from zkv.gateway.http.transactions import REQUESTS_TABLE
+from zkv.gateway.http.idempotency_keys import REQUESTS_TABLE
 from zkv.gateway.redis.model import rows as redis_rows
 from zkv.gateway.redis.model import tables as redis_tables
 from zkv.gateway.service import SETTINGS_TABLE

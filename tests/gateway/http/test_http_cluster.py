@@ -11,7 +11,7 @@ import pytest
 
 from tests.gateway.gateways import running_gateway
 from tests.gateway.http.requests import ask
-from zkv.gateway.http.transactions import REQUESTS_TABLE
+from zkv.gateway.http.idempotency_keys import REQUESTS_TABLE
 from zkv.testing import Cluster
 from zkv.testing.ports import ClaimedPorts
 

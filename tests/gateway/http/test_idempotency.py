@@ -9,7 +9,7 @@ from http.client import HTTPException
 import pytest
 
 from tests.gateway.http.requests import ask
-from zkv.gateway.http.transactions import REQUESTS_TABLE
+from zkv.gateway.http.idempotency_keys import REQUESTS_TABLE
 from zkv.testing import Cluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.release]

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from zkv.gateway.mongo.callbacks import run_now
+from zkv.gateway.mongo.eager_coroutines import run_now
 
 
 def test_coroutines_begin_at_once_and_continue_with_each_result():

@@ -5,7 +5,7 @@ import pytest
 from zkv.documents.errors import Code, DocumentError
 from zkv.gateway.mongo.cursors import Cursors, OpenCursor
 from zkv.gateway.mongo.limits import CURSOR_IDLE_S
-from zkv.gateway.mongo.owners import memory_shares, owner_of
+from zkv.gateway.mongo.owners_and_user_shares import memory_shares, owner_of
 
 OWNER = owner_of(None, "client")
 

@@ -14,8 +14,8 @@ from bson import DBRef, Decimal128, Int64, MinKey, Regex
 from tests.gateway.mongo.examples import EXAMPLES, pipeline
 from tests.gateway.mongo.secured import SESSION, Document, Secured, frame
 from zkv.documents.errors import Code
+from zkv.gateway.mongo.command_fields import GENERIC_FIELDS, UNKNOWN_FIELD
 from zkv.gateway.mongo.dispatch import COMMANDS
-from zkv.gateway.mongo.fields import GENERIC_FIELDS, UNKNOWN_FIELD
 from zkv.gateway.mongo.frames import InvalidCommand
 
 VALUES = [

@@ -21,7 +21,7 @@ from zkv.gateway.mongo import limits
 from zkv.gateway.mongo.call import Peer
 from zkv.gateway.mongo.dispatch import CloseConnection, reply_to
 from zkv.gateway.mongo.frames import parse_request
-from zkv.gateway.mongo.owners import owner_of
+from zkv.gateway.mongo.owners_and_user_shares import owner_of
 from zkv.net import machine
 
 NUMBER = {"lsid": SESSION, "txnNumber": Int64(1)}

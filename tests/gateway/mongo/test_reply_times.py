@@ -12,7 +12,7 @@ from zkv.core.client.request import SCAN, KeyRequest
 from zkv.core.client.scan import VersionedRow
 from zkv.documents.errors import Code
 from zkv.documents.store.layout.keys import GATEWAY_MEMBERS
-from zkv.gateway.mongo.steps import Allowance, run_steps
+from zkv.gateway.mongo.time_limits import Allowance, run_steps
 from zkv.net import machine
 
 

@@ -12,8 +12,8 @@ from zkv.documents.errors import Code
 from zkv.gateway.mongo import limits
 from zkv.gateway.mongo.call import Gateway
 from zkv.gateway.mongo.replica_set import ReplicaSet
-from zkv.gateway.mongo.steps import Allowance, run_steps
 from zkv.gateway.mongo.temporary_files import TemporaryFiles
+from zkv.gateway.mongo.time_limits import Allowance, run_steps
 from zkv.net import machine
 
 SPACE = 200_000

@@ -16,11 +16,11 @@ from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.layout import limits as store_limits
 from zkv.errors import Timeout
 from zkv.gateway.mongo import limits
+from zkv.gateway.mongo.background_jobs import keep_tidy
 from zkv.gateway.mongo.call import Gateway, Peer
 from zkv.gateway.mongo.dispatch import reply_to
 from zkv.gateway.mongo.frames import Request
 from zkv.gateway.mongo.replica_set import ReplicaSet
-from zkv.gateway.mongo.service import keep_tidy
 from zkv.net import machine
 
 COUNT = 40

@@ -6,7 +6,7 @@ from zkv.client.documents import new_store
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.layout.retryable_writes import RetryId
 from zkv.gateway.mongo.limits import TRANSACTION_IDLE_S
-from zkv.gateway.mongo.owners import memory_shares, owner_of
+from zkv.gateway.mongo.owners_and_user_shares import memory_shares, owner_of
 from zkv.gateway.mongo.transactions import Transactions
 
 SESSION = b"0123456789abcdef"

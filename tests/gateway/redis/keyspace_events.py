@@ -1,6 +1,6 @@
 """Reads the keyspace events that a client has received."""
 
-from zkv.gateway.redis.model.event_rows import decode_events, is_event_row
+from zkv.gateway.redis.model.keyspace_event_rows import decode_events, is_event_row
 
 
 def taken_events(rows):

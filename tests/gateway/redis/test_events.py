@@ -18,9 +18,9 @@ from zkv.gateway.redis.cluster.events.channel_names import databases_of
 from zkv.gateway.redis.cluster.events.first_changes import feed_of_new_table, look_at
 from zkv.gateway.redis.cluster.pubsub import Channels
 from zkv.gateway.redis.commands.registry import Message
-from zkv.gateway.redis.model.event_setting import parse_flags
+from zkv.gateway.redis.model.keyspace_event_setting import parse_flags
 from zkv.gateway.redis.server.service import RedisServer
-from zkv.gateway.redis.server.topology.modes import Address, ClusterMode
+from zkv.gateway.redis.server.topology.cluster_and_sentinel_modes import Address, ClusterMode
 
 __all__ = ["clients"]
 RECORDED = Path(__file__).with_name("events.txt")  # commands, with the events of a real Redis for each key

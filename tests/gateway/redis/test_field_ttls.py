@@ -15,7 +15,7 @@ from zkv.gateway.redis.engine.executor import Executor
 from zkv.gateway.redis.engine.sweeper import Sweeper
 from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.model.collections import HashValue
-from zkv.gateway.redis.model.event_setting import parse_flags
+from zkv.gateway.redis.model.keyspace_event_setting import parse_flags
 from zkv.gateway.redis.model.rdb.contents import Items
 from zkv.gateway.redis.model.rdb.files import Record, read_file
 from zkv.gateway.redis.model.row_store import RowAddress

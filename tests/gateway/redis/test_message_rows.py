@@ -3,7 +3,7 @@
 import msgspec
 import pytest
 
-from zkv.gateway.redis.cluster.message_rows import MessageReader, message_rows
+from zkv.gateway.redis.cluster.pubsub_rows import MessageReader, message_rows
 from zkv.gateway.redis.commands.registry import Message
 
 

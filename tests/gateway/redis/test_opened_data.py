@@ -18,8 +18,8 @@ from zkv.gateway.redis.cluster.pubsub import Channels
 from zkv.gateway.redis.commands.flags import BLOCKS
 from zkv.gateway.redis.commands.registry import COMMANDS
 from zkv.gateway.redis.commands.required_rights import ANY_USER
-from zkv.gateway.redis.model.known_scripts import FLUSHED, STORED
 from zkv.gateway.redis.model.rows import encode_string
+from zkv.gateway.redis.model.script_cache import FLUSHED, STORED
 from zkv.gateway.redis.model.tables import SYSTEM_DATABASE
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.server.service import RedisServer

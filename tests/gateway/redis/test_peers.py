@@ -13,7 +13,7 @@ from zkv.budget import PROCESS
 from zkv.core.client.scan import ScanPage
 from zkv.core.shardmap.messages import Partitioner
 from zkv.errors import HistoryGone, Timeout, TooLarge, Unavailable
-from zkv.gateway.redis.cluster import message_relay
+from zkv.gateway.redis.cluster import pubsub_relay
 from zkv.gateway.redis.cluster.other_subscribers import OtherSubscribers, Report
 from zkv.gateway.redis.cluster.pubsub import Channels
 from zkv.gateway.redis.commands.registry import Message
@@ -80,7 +80,7 @@ class Feed:
 
 @pytest.fixture
 def table(monkeypatch):
-    monkeypatch.setattr(message_relay, "_RETRY_S", 0)
+    monkeypatch.setattr(pubsub_relay, "_RETRY_S", 0)
     monkeypatch.setattr(limits, "GATEWAYS_KNOWN_S", 0.02)
     return Table()
 
@@ -92,7 +92,7 @@ def gateway(table, rows, loop):
 
     def start():
         channels = Channels()
-        relay = message_relay.Peers(table, channels)
+        relay = pubsub_relay.Peers(table, channels)
         tasks.append(loop.create_task(relay.run()))
         server = RedisServer(rows, 6379, channels, relay=relay)
         return lambda: RedisClient(server, loop)

@@ -10,9 +10,9 @@ import pytest
 from tests.gateway.redis.transport import Transport
 from zkv.errors import StartError, Timeout
 from zkv.gateway.redis.cluster.pubsub import Channels
-from zkv.gateway.redis.commands.held_elements import held_key
+from zkv.gateway.redis.commands.redelivery_copies import held_key
 from zkv.gateway.redis.engine.executor import Executor
-from zkv.gateway.redis.model.event_rows import decode_events, is_event_row
+from zkv.gateway.redis.model.keyspace_event_rows import decode_events, is_event_row
 from zkv.gateway.redis.model.rows import slot_of
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.server.service import RedisServer

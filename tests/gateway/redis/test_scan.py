@@ -5,9 +5,9 @@ from random import Random
 
 import pytest
 
-from zkv.gateway.redis.model import key_cursors
+from zkv.gateway.redis.model import key_scan_cursors
 from zkv.gateway.redis.model import rows as r
-from zkv.gateway.redis.model.key_cursors import Places
+from zkv.gateway.redis.model.key_scan_cursors import Places
 from zkv.gateway.redis.protocol import limits
 
 TAGGED = [f"{{mail}}:{number}" for number in range(600)]
@@ -114,7 +114,7 @@ def test_a_pass_ends_in_a_queue_that_moves_as_fast_as_it(redis, ask):
 def test_a_pass_ends_in_a_queue_whose_last_key_stays(redis, rows, monkeypatch, lead, gateways):
     """The queue moves as fast as the pass, or by `lead` keys faster."""
     if not lead:
-        monkeypatch.setattr(key_cursors, "_PASSED_PER_KEY", 20)
+        monkeypatch.setattr(key_scan_cursors, "_PASSED_PER_KEY", 20)
     jobs, places = (f"{{mail}}:{number:06}" for number in count()), cycle([Places() for _ in range(gateways)])
     queue, rows.places = [next(jobs) for _ in range(60)], next(places)
     store(redis, [*queue, "{mail}:wait"])

@@ -178,8 +178,8 @@ def gateway(
     from zkv.gateway.access.access import AccessOptions
     from zkv.gateway.listeners import parse_listeners
     from zkv.gateway.probes import Supervision
-    from zkv.gateway.reporter import gateway_name
     from zkv.gateway.run import run, serve
+    from zkv.gateway.status_reports import gateway_name
     from zkv.server.audit import AuditLog
 
     given = {"http": http, "redis": [*(redis or ()), *(redis_cluster or ()), *(sentinel or ())]}

@@ -19,7 +19,7 @@ from zkv.gateway.course.values import to_json
 from zkv.gateway.http import arguments as a
 from zkv.gateway.http import limits
 from zkv.gateway.http.messages import Response
-from zkv.gateway.http.tables import current_map
+from zkv.gateway.http.tables_and_lists import current_map
 from zkv.monitoring.cluster_state import state_of
 
 _POLL_S: Final = 0.25

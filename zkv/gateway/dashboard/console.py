@@ -33,15 +33,15 @@ from zkv.gateway.dashboard.texts import bytes_of, line_of
 from zkv.gateway.http import arguments as a
 from zkv.gateway.http import limits
 from zkv.gateway.http.call import Call
+from zkv.gateway.http.health_and_metrics import shared_statuses
 from zkv.gateway.http.messages import EVENTS, STREAM_HEADERS, Response, to_json
-from zkv.gateway.http.monitoring import shared_statuses
 from zkv.gateway.http.routes import Needs, Route
 from zkv.gateway.http.shared_result import SharedResult
-from zkv.gateway.http.tables import current_map
+from zkv.gateway.http.tables_and_lists import current_map
 from zkv.gateway.mongo.call import Gateway
 from zkv.gateway.mongo.replica_set import ReplicaSet
 from zkv.gateway.mongo.rights import Rights
-from zkv.gateway.mongo.steps import Allowance, run_steps
+from zkv.gateway.mongo.time_limits import Allowance, run_steps
 from zkv.gateway.redis.model.tables import DATABASES, TABLES
 from zkv.gateway.redis.server.service import RedisService
 from zkv.gateway.service import Service

@@ -13,8 +13,8 @@ from zkv.gateway.dashboard.page import page
 from zkv.gateway.http import arguments as a
 from zkv.gateway.http.call import Call
 from zkv.gateway.http.error_responses import members, status_of
+from zkv.gateway.http.health_and_metrics import Statuses
 from zkv.gateway.http.messages import EVENTS, STREAM_HEADERS, Response, to_json
-from zkv.gateway.http.monitoring import Statuses
 from zkv.gateway.http.shared_result import SharedResult
 from zkv.monitoring.cluster_state import ClusterState, range_text
 from zkv.monitoring.explanations import Explanations

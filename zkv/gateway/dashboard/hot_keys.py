@@ -17,7 +17,7 @@ from zkv.gateway.dashboard.documents import named
 from zkv.gateway.dashboard.history import Answers
 from zkv.gateway.dashboard.sources import Shown
 from zkv.gateway.dashboard.texts import line_of
-from zkv.gateway.redis.model.event_rows import key_of
+from zkv.gateway.redis.model.keyspace_event_rows import key_of
 from zkv.gateway.redis.model.rows import is_metadata
 from zkv.gateway.redis.model.tables import DATABASES, TABLES
 

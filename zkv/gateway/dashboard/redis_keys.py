@@ -21,7 +21,7 @@ from zkv.gateway.dashboard.sources import ANY, Changes, Edit, Shown, changed, sc
 from zkv.gateway.dashboard.texts import bytes_of, digest_of, line_of, preview_of, value_of
 from zkv.gateway.http import limits
 from zkv.gateway.redis.model import rows as r
-from zkv.gateway.redis.model.event_rows import key_of
+from zkv.gateway.redis.model.keyspace_event_rows import key_of
 from zkv.gateway.redis.model.tables import first_bytes
 
 _ATTEMPTS_MAX: Final = 10  # of an edit, while other clients change other elements of the key

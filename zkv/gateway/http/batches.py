@@ -16,9 +16,10 @@ from zkv.gateway.http import arguments as a
 from zkv.gateway.http import large_bodies, rows
 from zkv.gateway.http.call import Call
 from zkv.gateway.http.error_responses import members, status_of
+from zkv.gateway.http.idempotency_keys import once_of, once_of_large
 from zkv.gateway.http.messages import Response, to_json
 from zkv.gateway.http.reply_budget import Budget
-from zkv.gateway.http.transactions import TransactionBody, once_of, once_of_large, open_tables, run
+from zkv.gateway.http.transactions import TransactionBody, open_tables, run
 from zkv.limits import BATCH_OPERATIONS_MAX
 
 

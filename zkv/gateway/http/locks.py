@@ -13,8 +13,8 @@ from zkv.errors import AccessDeniedError, InvalidRequest
 from zkv.gateway.http import arguments as a
 from zkv.gateway.http.call import Call
 from zkv.gateway.http.error_responses import simple_problem
+from zkv.gateway.http.idempotency_keys import once_of
 from zkv.gateway.http.messages import Response, to_json
-from zkv.gateway.http.transactions import once_of
 
 _TTL_S: Final = 10.0
 _USER: Final = b" user="

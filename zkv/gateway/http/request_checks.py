@@ -11,13 +11,13 @@ from zkv.core.protocol.addresses import is_loopback
 from zkv.errors import InvalidRequest, TooLarge, ZkvError
 from zkv.gateway.access.access import Access
 from zkv.gateway.access.logins import Login
-from zkv.gateway.http import conditions, limits
+from zkv.gateway.http import conditional_headers, limits
 from zkv.gateway.http.call import Call, Failure, Shared
 from zkv.gateway.http.connection import Answer, Handler, Pending
 from zkv.gateway.http.credentials import Credentials
 from zkv.gateway.http.error_responses import members, status_of
+from zkv.gateway.http.host_and_origin_checks import require_local_name, require_own_page
 from zkv.gateway.http.messages import EVENTS, Request, Response, to_json
-from zkv.gateway.http.origins import require_local_name, require_own_page
 from zkv.gateway.http.reply_budget import SharedBudget
 from zkv.gateway.http.router import Router
 from zkv.gateway.http.routes import Needs, Route
@@ -97,8 +97,8 @@ class Guard:
         )
         if login is not None:
             call.confirm()
-        if not conditions.HEADERS.isdisjoint(request.headers):
-            conditions.require_usable(request, has_versions=route.has_versions)
+        if not conditional_headers.HEADERS.isdisjoint(request.headers):
+            conditional_headers.require_usable(request, has_versions=route.has_versions)
         if request.incoming is not None and not route.takes_incoming:
             raise TooLarge(f"the body has more than {limits.BODY_BYTES_MAX} bytes, the maximum of this route")
         answer: Answer = route.handler(call, *variables)

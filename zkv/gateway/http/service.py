@@ -8,10 +8,10 @@ from zkv.core.access.rules import Right
 from zkv.gateway.access.access import Access
 from zkv.gateway.dashboard.console import Console
 from zkv.gateway.dashboard.dashboard import Dashboard
-from zkv.gateway.http import batches, changes, entries, locks, tables
+from zkv.gateway.http import batches, locks, single_rows, tables_and_lists, watch_events
 from zkv.gateway.http.connection import HttpConnection
 from zkv.gateway.http.error_responses import problem, refusal
-from zkv.gateway.http.monitoring import Overview
+from zkv.gateway.http.health_and_metrics import Overview
 from zkv.gateway.http.request_checks import Guard
 from zkv.gateway.http.router import Router
 from zkv.gateway.http.routes import Needs, Route
@@ -21,14 +21,14 @@ from zkv.gateway.service import Listener, Service
 _TABLE = "/v1/tables/{table}"
 _ENTRY = "/v1/tables/{table}/keys/{key}"
 _OF_TABLES = (
-    Route("GET", "/v1/tables", tables.show_all, Needs.LOGIN, "All tables."),
-    Route("GET", _TABLE, tables.show, Right.READ, "One table."),
-    Route("PUT", _TABLE, tables.create, Right.ADMIN, "Create a table."),
-    Route("DELETE", _TABLE, tables.drop, Right.ADMIN, "Drop a table with its rows."),
+    Route("GET", "/v1/tables", tables_and_lists.show_all, Needs.LOGIN, "All tables."),
+    Route("GET", _TABLE, tables_and_lists.show, Right.READ, "One table."),
+    Route("PUT", _TABLE, tables_and_lists.create, Right.ADMIN, "Create a table."),
+    Route("DELETE", _TABLE, tables_and_lists.drop, Right.ADMIN, "Drop a table with its rows."),
     Route(
         "GET",
         f"{_TABLE}/keys",
-        tables.scan,
+        tables_and_lists.scan,
         Right.READ,
         "Rows, page by page; with Accept: application/x-ndjson all of them as a stream, whose last line says whether "
         "it is complete.",
@@ -37,27 +37,27 @@ _OF_TABLES = (
     Route(
         "GET",
         f"{_TABLE}/watch",
-        changes.watch,
+        watch_events.watch,
         Right.READ,
         "Each change once it is committed, as server-sent events, or with Accept: application/x-ndjson as lines.",
         query=("prefix", "after"),
     ),
-    Route("GET", _ENTRY, entries.get, Right.READ, "Read a value.", query=("r",), has_versions=True),
+    Route("GET", _ENTRY, single_rows.get, Right.READ, "Read a value.", query=("r",), has_versions=True),
     Route(
         "PUT",
         _ENTRY,
-        entries.put,
+        single_rows.put,
         Right.WRITE,
         "Store a value.",
         query=("ttl", "w"),
         has_versions=True,
         takes_incoming=True,
     ),
-    Route("DELETE", _ENTRY, entries.delete, Right.WRITE, "Remove a row.", has_versions=True),
+    Route("DELETE", _ENTRY, single_rows.delete, Right.WRITE, "Remove a row.", has_versions=True),
     Route(
         "POST",
         f"{_ENTRY}/increment",
-        entries.increment,
+        single_rows.increment,
         Right.WRITE,
         "Add to a decimal integer. A missing entry counts as 0.",
         has_versions=True,

@@ -1,4 +1,4 @@
-"""Transactions of HTTP clients, `{"if": [...], "then": [...], "else": [...]}`, and requests that take effect once.
+"""Transactions of HTTP clients, `{"if": [...], "then": [...], "else": [...]}`.
 
 All rows are read first and become conditions of the commit. So the whole response is known before the commit. With an
 `Idempotency-Key`, the same commit stores it with its TTL, and a repeated request gets the stored one.
@@ -6,9 +6,8 @@ All rows are read first and become conditions of the commit. So the whole respon
 
 import asyncio
 from collections.abc import Sequence
-from hashlib import blake2b
 from itertools import chain
-from typing import Any, Final, NamedTuple
+from typing import Final
 
 import msgspec
 
@@ -17,17 +16,14 @@ from zkv.client.async_transaction import AsyncTransaction, transact
 from zkv.core.access.rules import Right
 from zkv.core.client.transactions.transaction import parts_s, require_transaction_size
 from zkv.core.shard.large_values.messages import LargeValue
-from zkv.errors import ConditionFailed, InvalidRequest, NoSuchTable, TooLarge
+from zkv.errors import ConditionFailed, InvalidRequest, TooLarge
 from zkv.gateway.http import limits, rows
 from zkv.gateway.http.call import Call
 from zkv.gateway.http.caller_client import uses_in
-from zkv.gateway.http.conditions import TAG_HEADERS
 from zkv.gateway.http.error_responses import KeyReused
-from zkv.gateway.http.messages import Request
+from zkv.gateway.http.idempotency_keys import REQUESTS_TABLE, Once, Result, Stored, earlier_response
 from zkv.limits import BATCH_OPERATIONS_MAX, VALUE_BYTES_MAX
 
-REQUESTS_TABLE: Final = "http-requests"  # by Idempotency-Key
-_HASHED_BYTES: Final = 1024 * 1024  # this much of a large body is hashed before other clients are served
 # An operation counts as the encoding of this many bytes, because it applies earlier writes again.
 _OPERATION_BYTES: Final = 16 * 1024
 
@@ -38,70 +34,6 @@ class TransactionBody(msgspec.Struct, forbid_unknown_fields=True):
     conditions: list[rows.Condition] = msgspec.field(name="if", default_factory=list)
     then: list[rows.Operation] = []
     otherwise: list[rows.Operation] = msgspec.field(name="else", default_factory=list)
-
-
-class Result(msgspec.Struct):
-    """The response. `succeeded`: whether the conditions held. `results` are those of the executed operations."""
-
-    succeeded: bool
-    results: list[Any]  # rows, or their JSON
-
-
-class Stored(msgspec.Struct):
-    """The stored response to a request with an Idempotency-Key, and the fingerprint of that request.
-
-    `user` is "" if the request had no login, or if release 0.2.0 stored it. Any user can then repeat the request.
-    """
-
-    fingerprint: bytes
-    result: Result
-    user: str = ""
-
-
-class Once(NamedTuple):
-    """The Idempotency-Key of a request, with a fingerprint by which a repetition is told from another request."""
-
-    key: bytes
-    fingerprint: bytes
-
-
-_stored = msgspec.msgpack.Decoder(Stored)
-
-
-def once_of(request: Request, body: bytes | bytearray | None = None) -> Once | None:
-    """Return the request's `Once`, or None without an Idempotency-Key. Raises InvalidRequest.
-
-    If `body` is given, it is hashed in place of `request.body`.
-    """
-    if (key := _key_of(request)) is None:
-        return None
-    digest = _digest_of_head(request)
-    digest.update(request.body if body is None else body)
-    return Once(key, digest.digest())
-
-
-async def once_of_large(request: Request, body: bytes | bytearray) -> Once | None:
-    """Do the same as `once_of`, but hash the body in chunks, between which other clients are served."""
-    if (key := _key_of(request)) is None:
-        return None
-    digest = _digest_of_head(request)
-    for start in range(0, len(body), _HASHED_BYTES):
-        digest.update(body[start : start + _HASHED_BYTES])
-        await asyncio.sleep(0)
-    return Once(key, digest.digest())
-
-
-def _key_of(request: Request) -> bytes | None:
-    key = request.headers.get(b"idempotency-key")
-    if key is not None and not 0 < len(key) <= limits.IDEMPOTENCY_KEY_BYTES_MAX:
-        raise InvalidRequest(f"an Idempotency-Key has 1 to {limits.IDEMPOTENCY_KEY_BYTES_MAX} characters")
-    return key
-
-
-def _digest_of_head(request: Request) -> blake2b:
-    headers = request.headers
-    tags = [b"%b: %b" % (name, headers[name]) for name in sorted(TAG_HEADERS) if name in headers]
-    return blake2b(b" ".join([request.target, *tags]) + b"\n", digest_size=16)
 
 
 def open_tables(call: Call, *lists: Sequence[rows.Operation | rows.Condition]) -> AsyncClient:
@@ -150,7 +82,7 @@ class _Attempts:
 
     async def run(self, txn: AsyncTransaction, kept_s: float | None) -> Result:
         body, once = self._body, self._once
-        place = await self._earlier(txn, once) if once is not None else b""
+        place = await earlier_response(self._call, self._client, txn, once) if once is not None else b""
         if isinstance(place, Result):
             txn.cancel()
             return place
@@ -176,35 +108,6 @@ class _Attempts:
                 raise TooLarge(f"with an Idempotency-Key, the response has at most {VALUE_BYTES_MAX} bytes")
             txn.put(place, stored, table=REQUESTS_TABLE, ttl_s=kept_s)
         return result
-
-    async def _earlier(self, txn: AsyncTransaction, once: Once) -> Result | bytes:
-        """Return the stored response to this user's earlier request, or else the row key for storing a new response.
-
-        The first user of an Idempotency-Key gets the row of that name, where gateways of release 0.2.0 look. Each
-        further user gets a separate row. Its key contains a line end, so it differs from every Idempotency-Key.
-        """
-        user = self._call.user
-        keys = [once.key, b"%b\n%b" % (once.key, user.encode())][: 2 if self._call.has_users else 1]
-        try:
-            values = await txn.mget(keys, table=REQUESTS_TABLE)
-        except NoSuchTable:
-            await self._client.create_table(REQUESTS_TABLE, if_not_exists=True)
-            values = await txn.mget(keys, table=REQUESTS_TABLE)
-        for stored in filter(None, map(_decoded, reversed(values.values()))):
-            if stored.user not in (user, ""):
-                continue
-            if stored.fingerprint != once.fingerprint:
-                raise KeyReused("another request had the same Idempotency-Key")
-            return stored.result
-        return keys[0] if values[once.key] is None else keys[-1]
-
-
-def _decoded(value: bytes | None) -> Stored | None:
-    """Decode a stored response. Returns None if there is no row, or if another program has written it."""
-    try:
-        return _stored.decode(value) if isinstance(value, bytes) else None
-    except (msgspec.DecodeError, ValueError, RecursionError):
-        return None
 
 
 async def _read(txn: AsyncTransaction, named: Sequence[rows.Condition | rows.Operation]) -> list[bytes | None]:

@@ -36,22 +36,22 @@ from zkv.gateway.access.access import Access
 from zkv.gateway.access.caller import Caller
 from zkv.gateway.access.logins import Login
 from zkv.gateway.mongo import limits
+from zkv.gateway.mongo.command_fields import GENERIC_FIELDS, INTEGER, check_value
+from zkv.gateway.mongo.command_table import Command, Needs, check_request, find_command
+from zkv.gateway.mongo.command_table import Reply as Reply
 from zkv.gateway.mongo.cursors import Cursors
-from zkv.gateway.mongo.declarations import Command, Needs, check_request, find_command
-from zkv.gateway.mongo.declarations import Reply as Reply
 from zkv.gateway.mongo.fail_points import FailPoints
-from zkv.gateway.mongo.fields import GENERIC_FIELDS, INTEGER, check_value
 from zkv.gateway.mongo.frames import Request
-from zkv.gateway.mongo.owners import Killed, Owner, Selection, memory_shares, owner_of
+from zkv.gateway.mongo.operation_time import ReplyTimes
+from zkv.gateway.mongo.owners_and_user_shares import Killed, Owner, Selection, memory_shares, owner_of
 from zkv.gateway.mongo.profiler import Activity
 from zkv.gateway.mongo.read_concern import no_snapshot, wants_snapshot
 from zkv.gateway.mongo.replica_set import ReplicaSet
-from zkv.gateway.mongo.reply_times import ReplyTimes
 from zkv.gateway.mongo.rights import Opened, Rights
 from zkv.gateway.mongo.snapshots import KeptSnapshot, Snapshots
-from zkv.gateway.mongo.stalls import Stalls
-from zkv.gateway.mongo.steps import Allowance, run_steps
+from zkv.gateway.mongo.suspended_process import Stalls
 from zkv.gateway.mongo.temporary_files import TemporaryFiles
+from zkv.gateway.mongo.time_limits import Allowance, run_steps
 from zkv.gateway.mongo.transactions import Transactions
 from zkv.net import machine
 

@@ -17,9 +17,9 @@ from zkv.documents.store.operations.aggregates import NO_COLLECTION
 from zkv.documents.store.reading.cursors import Cursor, ResultCursor
 from zkv.gateway.mongo import sharding_reports
 from zkv.gateway.mongo.call import Call, Reply
-from zkv.gateway.mongo.commands.operations import operations, require_profile
+from zkv.gateway.mongo.command_table import Handler
+from zkv.gateway.mongo.commands.current_op_and_profile import operations, require_profile
 from zkv.gateway.mongo.commands.reads import first_batch
-from zkv.gateway.mongo.declarations import Handler
 from zkv.gateway.mongo.local_sessions import local_sessions
 
 Source = Callable[[Call], Awaitable[list[Document]]]

@@ -8,8 +8,8 @@ from zkv.errors import BadFrame
 from zkv.gateway import client_log, limits
 from zkv.gateway.connections.connection import Connection as AnyConnection
 from zkv.gateway.mongo.call import Gateway, Peer, Reply
-from zkv.gateway.mongo.callbacks import run_now
 from zkv.gateway.mongo.dispatch import COMMANDS, CloseConnection, reply_to
+from zkv.gateway.mongo.eager_coroutines import run_now
 from zkv.gateway.mongo.error_replies import error_reply
 from zkv.gateway.mongo.frames import (
     ENVELOPE_BYTES,

@@ -12,7 +12,7 @@ from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.layout.retryable_writes import RetryId
 from zkv.gateway.mongo import limits
 from zkv.gateway.mongo.cursor_memory import footprint
-from zkv.gateway.mongo.owners import Owner, Selection, Shares, keep
+from zkv.gateway.mongo.owners_and_user_shares import Owner, Selection, Shares, keep
 from zkv.gateway.mongo.rights import Rights
 from zkv.net import machine
 

@@ -10,13 +10,15 @@ from zkv.documents.store.layout.exact_bson import Inexact, with_exact_literals
 from zkv.documents.store.layout.parallel import at_once
 from zkv.errors import ZkvError
 from zkv.gateway.mongo.call import Call, Gateway, Peer, Reply
+from zkv.gateway.mongo.command_table import COMMANDS as COMMANDS
+from zkv.gateway.mongo.command_table import Needs, find_command
 from zkv.gateway.mongo.commands import (  # noqa: F401 - each module declares its commands
-    analysis,
-    collections,
+    aggregation,
+    collections_and_indexes,
+    current_op_and_profile,
     diagnostics,
     handshake,
     logins,
-    operations,
     reads,
     sessions,
     sharding,
@@ -26,13 +28,11 @@ from zkv.gateway.mongo.commands import (  # noqa: F401 - each module declares it
 from zkv.gateway.mongo.commands.snapshots import run_on_snapshot
 from zkv.gateway.mongo.commands.transactions import run_in_transaction
 from zkv.gateway.mongo.computed_collections import handler_of
-from zkv.gateway.mongo.declarations import COMMANDS as COMMANDS
-from zkv.gateway.mongo.declarations import Needs, find_command
 from zkv.gateway.mongo.error_replies import Repetition, error_reply
 from zkv.gateway.mongo.fail_points import FailPoints
 from zkv.gateway.mongo.frames import Request
+from zkv.gateway.mongo.operation_time import Start
 from zkv.gateway.mongo.read_concern import wants_snapshot
-from zkv.gateway.mongo.reply_times import Start
 from zkv.gateway.mongo.write_concern import concern_error
 
 _NO_FAILURE: Final[Mapping[str, Any]] = {}

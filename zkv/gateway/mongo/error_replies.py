@@ -16,7 +16,7 @@ from zkv.errors import (
     Unavailable,
     ZkvError,
 )
-from zkv.gateway.mongo.owners import Killed
+from zkv.gateway.mongo.owners_and_user_shares import Killed
 
 _CODES: Final[dict[type[ZkvError], Code]] = {
     AccessDeniedError: Code.Unauthorized,

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from zkv.documents.errors import Code, DocumentError
-from zkv.gateway.mongo.fields import BOOLEAN, DOCUMENT, INTEGER, TEXT, Fields, array_of
+from zkv.gateway.mongo.command_fields import BOOLEAN, DOCUMENT, INTEGER, TEXT, Fields, array_of
 
 _COMMAND: Final = "failCommand"
 _RETRYABLE_WRITE: Final = "onPrimaryTransactionalWrite"

@@ -12,8 +12,8 @@ from bson.binary import UUID_SUBTYPE
 
 from zkv.documents.errors import DocumentError
 from zkv.gateway.mongo.call import Call, Gateway
-from zkv.gateway.mongo.fields import BOOLEAN, TEXT, Fields, array_of, check_fields, document_of
-from zkv.gateway.mongo.owners import USERS_DATABASE, Owner
+from zkv.gateway.mongo.command_fields import BOOLEAN, TEXT, Fields, array_of, check_fields, document_of
+from zkv.gateway.mongo.owners_and_user_shares import USERS_DATABASE, Owner
 from zkv.net import machine
 
 _FIELDS: Final[Fields] = {"allUsers": BOOLEAN, "users": array_of(document_of(user=TEXT, db=TEXT))}

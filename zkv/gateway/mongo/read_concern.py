@@ -6,7 +6,7 @@ from typing import Any, Final
 from bson import Timestamp
 
 from zkv.documents.errors import Code, DocumentError
-from zkv.gateway.mongo.fields import unknown_field
+from zkv.gateway.mongo.command_fields import unknown_field
 
 _LEVELS: Final = ("local", "available", "majority", "linearizable", "snapshot")
 _SNAPSHOT_COMMANDS: Final = frozenset(("find", "aggregate", "count", "distinct", "getMore", "killCursors"))

@@ -13,7 +13,7 @@ from zkv.core.access.changes import grants_of
 from zkv.core.access.rules import ALL_TABLES, AccessPolicy, Grant, Right
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.layout.keys import TABLE
-from zkv.gateway.mongo.owners import USERS_DATABASE
+from zkv.gateway.mongo.owners_and_user_shares import USERS_DATABASE
 from zkv.limits import USER_NAME_CHARACTERS_MAX
 
 _ROLE_NOT_FOUND: Final = 31

@@ -17,7 +17,7 @@ from zkv.documents.store.document_snapshot import DocumentSnapshot, too_old
 from zkv.documents.store.document_store import DocumentStore
 from zkv.gateway.mongo import limits
 from zkv.gateway.mongo.cursors import Cursors
-from zkv.gateway.mongo.owners import Owner, Shares
+from zkv.gateway.mongo.owners_and_user_shares import Owner, Shares
 from zkv.gateway.mongo.temporary_files import TemporaryFiles
 from zkv.net import machine
 

@@ -3,7 +3,7 @@
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.spilling.temporary_files import File
 from zkv.gateway.mongo import limits
-from zkv.gateway.mongo.owners import Shares
+from zkv.gateway.mongo.owners_and_user_shares import Shares
 from zkv.gateway.threaded_files import ThreadedFile
 from zkv.net import machine
 

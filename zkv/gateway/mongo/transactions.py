@@ -13,7 +13,7 @@ from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.retryable_writes import RetryId
 from zkv.documents.store.transactions.transaction import DocumentTransaction
 from zkv.gateway.mongo import limits
-from zkv.gateway.mongo.owners import Owner, Selection, Shares, keep
+from zkv.gateway.mongo.owners_and_user_shares import Owner, Selection, Shares, keep
 from zkv.gateway.mongo.repeated_transactions import Failure, Repetitions
 from zkv.gateway.mongo.rights import Opened
 from zkv.net import machine

@@ -6,7 +6,7 @@ from functools import partial
 from random import Random
 from typing import Final
 
-from zkv.gateway.redis.commands.held_elements import held_key
+from zkv.gateway.redis.commands.redelivery_copies import held_key
 from zkv.lab.checkers.cleared_list import Span
 from zkv.lab.loads.driver import Driver, Unanswered, Words
 from zkv.lab.loads.load import Scale, Step, persist, unpadded

@@ -16,7 +16,7 @@ from zkv.core.coordinator.admin.pending import AdminReply, PendingRequests
 from zkv.core.coordinator.admin.quotas import QuotaRequests
 from zkv.core.coordinator.admin.splits import SplitRequests
 from zkv.core.coordinator.admin.tables import TableRequests
-from zkv.core.coordinator.admin.upgrade import UpgradeRequests
+from zkv.core.coordinator.admin.upgraded_flag import UpgradeRequests
 from zkv.core.coordinator.admin.users import UserRequests
 from zkv.core.coordinator.incoming_messages import PendingMessage
 from zkv.core.coordinator.nodes.liveness import Liveness

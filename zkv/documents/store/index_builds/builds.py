@@ -36,9 +36,9 @@ from zkv.documents.store.indexes.specs import is_related, new_indexes
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.bson_codec import Document, decode, encode
 from zkv.documents.store.layout.collection import ID_INDEX, Collection, Index, Namespace
+from zkv.documents.store.layout.features_after_upgrade import is_upgraded, require_upgraded
 from zkv.documents.store.layout.keys import CATALOGUE_FAILURES, CATALOGUE_GARBAGE, index_number_bytes
 from zkv.documents.store.layout.requests import Steps, unfinished
-from zkv.documents.store.layout.upgrade import is_upgraded, require_upgraded
 from zkv.documents.store.sources.dropped_collection_checks import ChangedCollection
 from zkv.errors import NoSuchTable, Timeout, Unavailable
 

@@ -16,8 +16,8 @@ from zkv.documents.store.changes.collection_event_notes import modification_note
 from zkv.documents.store.indexes.option_changes import modified_indexes
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Collection, Namespace
+from zkv.documents.store.layout.features_after_upgrade import require_upgraded
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.layout.upgrade import require_upgraded
 from zkv.documents.store.views import definitions as views
 
 _UNSUPPORTED: Final = ("timeseries", "clusteredIndex", "encryptedFields")

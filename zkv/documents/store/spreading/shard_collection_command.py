@@ -9,8 +9,8 @@ from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.index_builds.builds import create_indexes
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import HASHED_ID, ID_INDEX, Collection, Index, Namespace
+from zkv.documents.store.layout.features_after_upgrade import require_upgraded
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.layout.upgrade import require_upgraded
 from zkv.documents.store.spreading.cut_requests import can_be_cut, spread_at_once
 
 _HASHED: Final = "hashed"

@@ -15,8 +15,8 @@ from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.layout import limits as store_limits
 from zkv.gateway import limits as gateway_limits
 from zkv.gateway.mongo.call import Call, Reply
+from zkv.gateway.mongo.command_table import COMMANDS, Needs, command
 from zkv.gateway.mongo.commands.logins import MECHANISM
-from zkv.gateway.mongo.declarations import COMMANDS, Needs, command
 from zkv.net import machine
 
 VERSION: Final = "7.0.0"  # of the MongoDB whose commands and errors the gateway has

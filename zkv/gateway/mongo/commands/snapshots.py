@@ -6,10 +6,10 @@ from contextlib import asynccontextmanager
 from zkv.core.access.rules import Right
 from zkv.documents.store.catalogue.access_rights import ALL_DOCUMENTS
 from zkv.gateway.mongo.call import Call, Reply
-from zkv.gateway.mongo.declarations import Handler
+from zkv.gateway.mongo.command_table import Handler
 from zkv.gateway.mongo.read_concern import no_snapshot
 from zkv.gateway.mongo.snapshots import KeptSnapshot
-from zkv.gateway.mongo.steps import Allowance, run_steps
+from zkv.gateway.mongo.time_limits import Allowance, run_steps
 
 
 async def run_on_snapshot(call: Call, handler: Handler) -> Reply:

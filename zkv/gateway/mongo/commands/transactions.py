@@ -11,8 +11,8 @@ from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.layout.retryable_writes import RetryId
 from zkv.documents.store.transactions.transaction import commit_again
 from zkv.gateway.mongo.call import Call, Reply
-from zkv.gateway.mongo.declarations import Needs, command
-from zkv.gateway.mongo.fields import DOCUMENT, Fields
+from zkv.gateway.mongo.command_fields import DOCUMENT, Fields
+from zkv.gateway.mongo.command_table import Needs, command
 
 _FIELDS: Final[Fields] = {"recoveryToken": DOCUMENT}
 # Drivers send it with a commit to another `mongos`. Each gateway finds the outcome by the session alone.

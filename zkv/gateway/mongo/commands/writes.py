@@ -6,8 +6,7 @@ from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.layout.retryable_writes import RetryId
 from zkv.gateway.mongo import limits
 from zkv.gateway.mongo.call import Call, Reply
-from zkv.gateway.mongo.declarations import Needs, command
-from zkv.gateway.mongo.fields import (
+from zkv.gateway.mongo.command_fields import (
     ARRAY,
     BOOLEAN,
     DOCUMENT,
@@ -19,6 +18,7 @@ from zkv.gateway.mongo.fields import (
     document_of,
     either,
 )
+from zkv.gateway.mongo.command_table import Needs, command
 
 _CHANGE: Final = either(DOCUMENT, ARRAY)
 _ORDERED: Final[Fields] = {"ordered": BOOLEAN, "bypassDocumentValidation": FLAG, "let": DOCUMENT}

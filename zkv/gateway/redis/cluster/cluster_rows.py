@@ -1,13 +1,13 @@
 """The rows of the Redis databases in zkv: a range table for each database, split by hash slots."""
 
 import asyncio
-from collections.abc import AsyncIterator, Collection, Container, Iterable, Mapping, Sequence
+from collections.abc import Collection, Container, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from math import inf
 from typing import Any, Final, TypeVar
 
-from zkv.budget import Charge, no_memory
+from zkv.budget import no_memory
 from zkv.client import runners
 from zkv.client.aio import AsyncClient
 from zkv.client.runners import run_async
@@ -17,30 +17,28 @@ from zkv.core.client.key_counts import count_keys
 from zkv.core.client.request import LINEARIZABLE, ONLY_KEYS, WRITE, CommitRequest, KeyRequest, ReplyInfo
 from zkv.core.client.several_shards import SeveralShards
 from zkv.core.client.transactions.change_waits import wait_for_row
-from zkv.core.client.transactions.open_snapshot import OpenSnapshot
 from zkv.core.client.transactions.reservation import Reservation
-from zkv.core.client.transactions.snapshot_requests import SnapshotEntry, TableReader
 from zkv.core.client.transactions.transaction import commit_request, operation_bytes, parts_s, require_transaction_size
 from zkv.core.protocol.quotas import Quota, WhenFull
-from zkv.core.shard.atomic_batch import AtomicOperation, CheckRange, CheckVersion
+from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion
 from zkv.core.shard.commands import MAJORITY, OPERATION_BYTES, Delete, Put
 from zkv.core.shard.key_counts import KeyCounts
 from zkv.core.shard.key_layout import unpack_row
 from zkv.core.shard.large_values.rows import value_of
 from zkv.documents.meter import each
-from zkv.errors import Conflict, NoSuchTable, NotPossible, SnapshotGone, TooLarge, ZkvError
+from zkv.errors import Conflict, NoSuchTable, SnapshotGone, TooLarge, ZkvError
 from zkv.gateway.read_cache import ask_cached
+from zkv.gateway.redis.cluster import flushes, keys_and_dbsize
 from zkv.gateway.redis.cluster.absence_checks import AbsentRows
 from zkv.gateway.redis.cluster.events.first_changes import FirstChanges
 from zkv.gateway.redis.cluster.large_rows import LargeRows
 from zkv.gateway.redis.cluster.row_readers import LimitedReader
 from zkv.gateway.redis.cluster.small_commits import SmallCommits
-from zkv.gateway.redis.cluster.table_drops import TableDrops
+from zkv.gateway.redis.cluster.snapshot_reads import keys_of_snapshot
 from zkv.gateway.redis.model import rows as r
-from zkv.gateway.redis.model.event_setting import EventSetting
-from zkv.gateway.redis.model.key_cursors import Places
-from zkv.gateway.redis.model.key_listing import ALL_NAMES, Names
-from zkv.gateway.redis.model.loaded_names import NAME_BYTES
+from zkv.gateway.redis.model.key_listing import Names
+from zkv.gateway.redis.model.key_scan_cursors import Places
+from zkv.gateway.redis.model.keyspace_event_setting import EventSetting
 from zkv.gateway.redis.model.row_store import (
     Loaded,
     PagesOfKey,
@@ -62,7 +60,6 @@ from zkv.gateway.redis.model.tables import (
     table_name,
     unused_checks,
 )
-from zkv.gateway.redis.model.used_rows import ROW_BYTES
 from zkv.gateway.redis.model.working_set import too_much_data
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.time_slices import on_rows, slices_of
@@ -72,7 +69,6 @@ from zkv.net import machine
 T = TypeVar("T")
 _REQUESTS_MAX: Final = 4  # the requests of one load in flight; later ones get a time limit of their own
 _LEFT_S_MIN: Final = 0.1  # the least time for a transaction that follows a batch which has met several shards
-_PAUSE_S: Final = 0.01  # after a conflict of a flush
 
 
 class ClusterRows:
@@ -197,45 +193,12 @@ class ClusterRows:
         try:
             async with self._client.snapshot(*map(table_name, by_database), timeout_s=limits.REQUEST_S) as snapshot:
                 for database, keys in by_database.items():
-                    rows |= await self._keys_of_snapshot(snapshot.contents, database, keys, elsewhere)
+                    rows |= await keys_of_snapshot(self._client, snapshot.contents, database, keys, elsewhere)
         except (NoSuchTable, SnapshotGone):
             return None
         if [one for one in parts if one not in by_database and await has_table(self._client, table_name(one))]:
             return None  # it can have had keys at the moment of the snapshot
         return rows if {_pages_elsewhere(one, rows[one]) for one in addresses} <= elsewhere | {None} else None
-
-    async def _keys_of_snapshot(
-        self, snapshot: OpenSnapshot, database: int, keys: Sequence[bytes], elsewhere: Collection[RowAddress | None]
-    ) -> RowsByAddress:
-        """Read keys and their pages from a snapshot. `elsewhere` has the prefixes of pages that lie in another slot."""
-        rows: dict[RowAddress, StoredRow | None] = {}
-        table, wanted, charge = table_name(database), set(keys), Charge()
-        prefixes = {one.key for one in elsewhere if one is not None and one.database == database}
-        slots = {key[: r.SLOT_BYTES] for key in (*keys, *prefixes)}
-        for place, (info, _) in enumerate(snapshot.tables[table][1]):  # a slot can lie in several shards
-            own = [one for one in slots if info.start[: r.SLOT_BYTES] <= one and (not info.end or one < info.end)]
-            if not own:
-                continue
-            async for key, row in self._entries(TableReader(snapshot, table, place, headers=True), max(own)):
-                if key in wanted:  # metadata rows come first in a slot
-                    prefixes.add(r.pages_prefix_of(key, row.value))
-                if key in wanted or r.prefix_of_page(key) in prefixes:
-                    charge.require(charge.size + ROW_BYTES + len(row.value))
-                    rows[RowAddress(database, key)] = row
-        return rows
-
-    async def _entries(self, reader: TableReader, last_slot: bytes) -> AsyncIterator[tuple[bytes, StoredRow]]:
-        async for entries in self._pages(reader):
-            for entry in entries:
-                if entry.key[: r.SLOT_BYTES] > last_slot:
-                    return
-                yield entry.key, stored_row(entry.value, entry.version)
-
-    async def _pages(self, reader: TableReader) -> AsyncIterator[tuple[SnapshotEntry, ...]]:
-        while (request := reader.next_request()) is not None:
-            page = await self._client.ask(request, timeout_s=limits.REQUEST_S)
-            reader.add_page(page)
-            yield page.entries
 
     async def wait(self, address: RowAddress, version: int, timeout_s: float) -> bool:
         """Return True when the row has another version, or False after the timeout.
@@ -262,38 +225,7 @@ class ClusterRows:
 
     async def names(self, database: int, names: Names) -> list[tuple[bytes, str]]:
         """Return (name, type) of the keys of `names` that exist at one moment; none if there is no table."""
-        charge, now_ms = Charge(), r.now_ms()
-        try:
-            found = (r.name_of(key, row, now_ms) async for key, row in self._metadata_at_once(database, names))
-            return [_counted(one, charge) async for one in found if one and one[0].startswith(names.prefix)]
-        except NoSuchTable:
-            return []
-        finally:
-            charge.set(0)
-
-    async def _metadata_at_once(self, database: int, names: Names) -> AsyncIterator[tuple[bytes, bytes]]:
-        """Yield the rows of `names` at one moment, and perhaps others. If one request is not enough, use a snapshot."""
-        if not names.slots:
-            return
-        table, start, end = table_name(database), names.start_in(names.slots[0]), names.end_in(names.slots[-1])
-        metadata_rows, position = await self.metadata_rows(database, start, end, limits.SCAN_ROWS_MAX)
-        if position is None:
-            for metadata in metadata_rows:
-                yield metadata
-            return
-        async with self._client.snapshot(table, timeout_s=limits.REQUEST_S) as snapshot:
-            async for metadata in self._range_of_snapshot(snapshot.contents, table, start, end):
-                yield metadata
-
-    async def _range_of_snapshot(
-        self, snapshot: OpenSnapshot, table: str, start: bytes, end: bytes
-    ) -> AsyncIterator[tuple[bytes, bytes]]:
-        for place, (info, _) in enumerate(snapshot.tables[table][1]):
-            if info.start >= end or b"" < info.end <= start:
-                continue
-            async for key, row in self._entries(TableReader(snapshot, table, place, headers=True), end[: r.SLOT_BYTES]):
-                if start <= key < end:
-                    yield key, row.value
+        return await keys_and_dbsize.list_names(self._client, self, database, names)
 
     async def databases(self) -> Sequence[int]:
         """Return the numbers of the databases that have a table in the gateway's shard map."""
@@ -320,23 +252,11 @@ class ClusterRows:
 
     async def count(self, database: int) -> int:
         """Count the keys of a database: of a small one by a read at one moment, of a large one by `key_counts`."""
-        if (count := await self.large_count(database)) is not None:
-            return count
-        count, now_ms = 0, r.now_ms()
-        with suppress(NoSuchTable):
-            async for key, row in self._metadata_at_once(database, ALL_NAMES):
-                count += r.name_of(key, row, now_ms) is not None
-            return count
-        return 0
+        return await keys_and_dbsize.dbsize(self._client, self, database)
 
     async def large_count(self, database: int) -> int | None:
-        """Return the leaders' count of keys if the database has more than COUNTED_ROWS_MAX rows, or else None.
-
-        It is always None before the cluster's upgrade is finished.
-        """
-        if self.is_upgraded and (counts := await self.key_counts(database)).rows > limits.COUNTED_ROWS_MAX:
-            return counts.keys
-        return None
+        """See Rows.large_count."""
+        return await keys_and_dbsize.large_count(self, database)
 
     # Writes ----------------------------------------------------------------------------------------------------------
 
@@ -373,7 +293,7 @@ class ClusterRows:
         before = await on_rows(len(required), _checks, required)
         absent: Sequence[int] = ()  # flushed databases without a table
         if flushed:
-            emptying = await self._emptying(flushed, flushed_bytes_max)
+            emptying = await flushes.emptying(self._client, flushed, flushed_bytes_max)
             before += emptying
             absent = sorted({*flushed}.difference([one for one, _ in emptying])) if before or writes else ()
         try:
@@ -464,16 +384,8 @@ class ClusterRows:
                 self.to_sweep[value] = at_ms
 
     async def flush(self, databases: Sequence[int]) -> None:
-        """Delete all keys of these databases: few and small rows by one transaction, else by dropping tables."""
-        try:
-            for _ in range(limits.FLUSH_CONFLICTS_MAX):
-                if await self.commit({}, [], databases, flushed_bytes_max=limits.FLUSH_BYTES_MAX) is not None:
-                    return
-                await asyncio.sleep(machine.random() * _PAUSE_S)
-        except (TooLarge, NotPossible) as error:
-            if error.effect != "none":
-                raise
-        await TableDrops(self._client).drop(databases)
+        """See Rows.flush."""
+        await flushes.flush(self._client, self.commit, databases)
 
     async def quotas(self, timeout_s: float) -> Sequence[tuple[Quota, int]]:
         """Ask the coordinator for the quotas of all tables, each with the bytes that its table uses."""
@@ -484,36 +396,6 @@ class ClusterRows:
         change = admin.set_quota(map(table_name, range(DATABASES)), max_bytes, when_full, label)
         await self._client.ask(change, timeout_s=limits.REQUEST_S)
 
-    async def _emptying(self, databases: Sequence[int], bytes_max: float) -> list[Placed]:
-        """Scan these databases, and return the operations by which one commit deletes all their keys.
-
-        Raises TooLarge above FLUSH_ROWS_MAX rows in all, or above `bytes_max` in one database.
-        """
-        by_database = await asyncio.gather(*[self._emptying_one(database, bytes_max) for database in databases])
-        operations = [one for some in by_database for one in some]
-        _require_few_rows(sum([isinstance(operation, Delete) for _, operation in operations]))
-        return operations
-
-    async def _emptying_one(self, database: int, bytes_max: float) -> list[Placed]:
-        """Return the operations that delete all rows of a database, and require that only markers are left.
-
-        The deletions have no versions, so a concurrent change of a key is no conflict, but a new row is. The result is
-        empty only if the database has no table.
-        """
-        operations: list[Placed] = []
-        start, rows, size = b"", 0, 0
-        async for page in scan_pages(self._client, table_name(database)):
-            rows += len(page.rows)
-            _require_few_rows(rows)
-            size += sum([len(row) for _, _, row in page.rows])
-            if size > bytes_max:
-                raise TooLarge(f"the database has more than {bytes_max} bytes")
-            kept = {key: version for key, version, row in page.rows if r.is_metadata(key) and r.is_marker(row)}
-            operations += [(database, Delete(key)) for key, _, _ in page.rows if key not in kept]
-            operations.append((database, CheckRange(start, page.position or b"", len(kept), max([0, *kept.values()]))))
-            start = page.position or b""
-        return operations
-
 
 def _pages_elsewhere(metadata: RowAddress, row: StoredRow | None) -> RowAddress | None:
     """Return the prefix of a key's pages if a rename has left them in another hash slot, and otherwise None."""
@@ -523,16 +405,6 @@ def _pages_elsewhere(metadata: RowAddress, row: StoredRow | None) -> RowAddress 
         if prefix and not prefix.startswith(metadata.key[: r.SLOT_BYTES])
         else None
     )
-
-
-def _counted(name: tuple[bytes, str], charge: Charge) -> tuple[bytes, str]:
-    charge.require(charge.size + NAME_BYTES + len(name[0]))
-    return name
-
-
-def _require_few_rows(rows: int) -> None:
-    if rows > limits.FLUSH_ROWS_MAX:
-        raise TooLarge(f"a transaction or script flushes at most {limits.FLUSH_ROWS_MAX} rows")
 
 
 def _named(operations: Sequence[Placed]) -> list[tuple[str, AtomicOperation]]:

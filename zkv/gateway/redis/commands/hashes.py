@@ -3,9 +3,9 @@
 from collections.abc import Sequence
 
 from zkv.gateway.redis.commands.options import Options
+from zkv.gateway.redis.commands.random_members_and_scans import sample, sample_live, scan_page
 from zkv.gateway.redis.commands.registry import Context, command, first_key, from_place, wrong_arity
 from zkv.gateway.redis.commands.required_rights import READ, WRITE
-from zkv.gateway.redis.commands.sampling import sample, sample_live, scan_page
 from zkv.gateway.redis.model.collections import HashValue
 from zkv.gateway.redis.model.large_strings import String
 from zkv.gateway.redis.model.missing_rows import together

@@ -1,6 +1,6 @@
 """Commands without a key: on the whole database, on channels, and TIME.
 
-Those on a database run here in a transaction or a script, and otherwise in `server.sessions.server`.
+Those on a database run here in a transaction or a script, and otherwise in `server.sessions.database_commands`.
 """
 
 from collections.abc import Sequence
@@ -8,9 +8,9 @@ from collections.abc import Sequence
 from zkv.documents.meter import each
 from zkv.gateway.redis.commands.flags import PUBLISHES, WHILE_SUBSCRIBED
 from zkv.gateway.redis.commands.keys import database_number
+from zkv.gateway.redis.commands.random_members_and_scans import scan_options
 from zkv.gateway.redis.commands.registry import Context, Message, command, no_keys, reachable, wrong_arity
 from zkv.gateway.redis.commands.required_rights import ANY_USER, PUBLISH, READ, WRITE, WRITE_ALL
-from zkv.gateway.redis.commands.sampling import scan_options
 from zkv.gateway.redis.model.key_listing import names_for
 from zkv.gateway.redis.model.tables import DATABASES
 from zkv.gateway.redis.protocol import numbers as n

@@ -7,12 +7,12 @@ from functools import partial
 from typing import Any, Final, NamedTuple, Protocol, TypeVar
 
 from zkv.core.access.rules import Right
-from zkv.gateway.redis.commands.event_names import add_events
 from zkv.gateway.redis.commands.flags import PUBLISHES, RUNS_SCRIPT
+from zkv.gateway.redis.commands.keyspace_event_names import add_events
 from zkv.gateway.redis.commands.required_rights import Need
-from zkv.gateway.redis.model.event_setting import has_command_events
 from zkv.gateway.redis.model.key_entry import Entry, KeyRead, KeyState
 from zkv.gateway.redis.model.keys import Keys
+from zkv.gateway.redis.model.keyspace_event_setting import has_command_events
 from zkv.gateway.redis.model.large_elements import shown_elements
 from zkv.gateway.redis.model.large_strings import LargeElement, LargeString, Received, String, string_of
 from zkv.gateway.redis.model.row_store import RowAddress

@@ -14,7 +14,7 @@ from zkv.gateway.redis.commands.scripts.messages import Function
 from zkv.gateway.redis.commands.scripts.runner import READ_ONLY, Code, Library, code_of
 from zkv.gateway.redis.commands.scripts.values import one_line
 from zkv.gateway.redis.model.dump import dump_functions, load_functions
-from zkv.gateway.redis.model.known_scripts import FLUSHED, STORED, Scripts
+from zkv.gateway.redis.model.script_cache import FLUSHED, STORED, Scripts
 from zkv.gateway.redis.model.tables import SYSTEM_DATABASE
 from zkv.gateway.redis.protocol import numbers as n
 from zkv.gateway.redis.protocol.patterns import compile_glob

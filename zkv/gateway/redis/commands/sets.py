@@ -3,9 +3,9 @@
 from collections.abc import Collection, Sequence
 
 from zkv.gateway.redis.commands.lists import numbered_keys
+from zkv.gateway.redis.commands.random_members_and_scans import sample, scan_page
 from zkv.gateway.redis.commands.registry import Context, all_keys, command, counted_keys, first_key, two_keys
 from zkv.gateway.redis.commands.required_rights import READ, WRITE
-from zkv.gateway.redis.commands.sampling import sample, scan_page
 from zkv.gateway.redis.model.collections import SetValue, SortedSet, new
 from zkv.gateway.redis.model.missing_rows import together
 from zkv.gateway.redis.protocol import numbers as n

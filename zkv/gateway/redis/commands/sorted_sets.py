@@ -6,21 +6,14 @@ from math import isnan
 
 from zkv.gateway.redis.commands.flags import BLOCKS
 from zkv.gateway.redis.commands.lists import numbered_keys, popped_count, read_awaited, wait
+from zkv.gateway.redis.commands.random_members_and_scans import sample, scan_page
 from zkv.gateway.redis.commands.registry import Context, all_but_last, command, counted_keys, first_key, wrong_arity
 from zkv.gateway.redis.commands.required_rights import READ, WRITE
-from zkv.gateway.redis.commands.sampling import sample, scan_page
 from zkv.gateway.redis.commands.sorted_set_ranges import stored_score
 from zkv.gateway.redis.model.collections import SortedSet
 from zkv.gateway.redis.model.missing_rows import together
 from zkv.gateway.redis.protocol import numbers as n
-from zkv.gateway.redis.protocol.replies import (
-    NULL_ARRAY,
-    SYNTAX_ERROR,
-    Pairs,
-    RedisError,
-    Reply,
-    format_float,
-)
+from zkv.gateway.redis.protocol.replies import NULL_ARRAY, SYNTAX_ERROR, Pairs, RedisError, Reply, format_float
 
 _NOT_A_NUMBER = "ERR resulting score is not a number (NaN)"
 

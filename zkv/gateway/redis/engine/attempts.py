@@ -20,13 +20,14 @@ from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.core.shard.commands import Delete, Put
 from zkv.core.shard.large_values.messages import FIRST_BYTES, LargeValue
 from zkv.documents.meter import NotBrief
-from zkv.errors import NotPossible, Overloaded, QuotaExceeded, StorageError, TooLarge, ValueReplaced, ZkvError
+from zkv.errors import NotPossible, TooLarge, ValueReplaced, ZkvError
 from zkv.gateway import client_log
+from zkv.gateway.redis.engine.error_replies import is_full_disk
 from zkv.gateway.redis.engine.reply_copies import ReplyCopies
 from zkv.gateway.redis.engine.reserved_keys import ReservedKeys
 from zkv.gateway.redis.model.collections import HashValue
-from zkv.gateway.redis.model.event_rows import key_of
 from zkv.gateway.redis.model.expired_keys import delete_expired
+from zkv.gateway.redis.model.keyspace_event_rows import key_of
 from zkv.gateway.redis.model.missing_rows import (
     Missing,
     MissingContent,
@@ -500,16 +501,6 @@ async def expire_fields(rows: Rows, recent: RecentRows, address: RowAddress, unt
         return await attempts.result()
     finally:
         attempts.release()
-
-
-def is_full_disk(error: object) -> bool:
-    """Whether the error says that a disk has no space for a write."""
-    return isinstance(error, StorageError) or (isinstance(error, Overloaded) and "disk" in error.what)
-
-
-def lacks_room(error: ZkvError) -> bool:
-    """Whether a full table or disk has refused a write, which has had no effect."""
-    return error.effect == "none" and (isinstance(error, QuotaExceeded) or is_full_disk(error))
 
 
 def _reused(write: LargeWrite, before: LargeWrite, row: LargeValue) -> LargeValue | None:

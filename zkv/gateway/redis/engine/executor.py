@@ -19,7 +19,7 @@ from typing import NamedTuple, TypeVar
 from zlib import crc32
 
 from zkv.documents.meter import tick
-from zkv.errors import QuotaExceeded, Timeout, Unavailable, ZkvError
+from zkv.errors import Unavailable, ZkvError
 from zkv.gateway.large_replies import LargeReplies
 from zkv.gateway.redis.cluster.pubsub import Relay
 from zkv.gateway.redis.commands.flags import BLIND, ONLY_KEYS, RUNS_SCRIPT
@@ -28,18 +28,20 @@ from zkv.gateway.redis.commands.scripting import named_scripts
 from zkv.gateway.redis.commands.scripts.context import ScriptContext
 from zkv.gateway.redis.commands.scripts.memory import WorkingSetMemory
 from zkv.gateway.redis.commands.scripts.runner import Lua, Runner, ScriptEnded
-from zkv.gateway.redis.engine.attempts import Attempts, is_full_disk, lacks_room
+from zkv.gateway.redis.engine.attempts import Attempts
 from zkv.gateway.redis.engine.blocked_clients import BlockedClients
 from zkv.gateway.redis.engine.command_batch import Call, CommandBatch
+from zkv.gateway.redis.engine.error_replies import error_reply, is_outage, lacks_room
 from zkv.gateway.redis.engine.key_backoff import KeyBackoff
 from zkv.gateway.redis.engine.key_queues import KeyQueues, ScriptLocks
 from zkv.gateway.redis.engine.statistics import Statistics
 from zkv.gateway.redis.engine.tracking.tracked_keys import TrackedKeys
-from zkv.gateway.redis.model.known_scripts import KnownScripts, Scripts
+from zkv.gateway.redis.engine.watched_keys import has_changed
 from zkv.gateway.redis.model.missing_rows import Missing, together
 from zkv.gateway.redis.model.recent_rows import NewKeys, RecentRows
-from zkv.gateway.redis.model.row_store import RowAddress, Rows, Versions
+from zkv.gateway.redis.model.row_store import RowAddress, Rows
 from zkv.gateway.redis.model.rows import metadata_key
+from zkv.gateway.redis.model.script_cache import KnownScripts, Scripts
 from zkv.gateway.redis.model.streamed_replies import large_strings_of
 from zkv.gateway.redis.model.tables import SYSTEM_DATABASE
 from zkv.gateway.redis.model.used_rows import UsedRows
@@ -326,7 +328,7 @@ class Executor:
         return together(partial(self._outcome, working_set), batches)
 
     def _outcome(self, working_set: WorkingSet, batch: CommandBatch) -> _Outcome:
-        if batch.watched and _has_changed(working_set, batch.watched):
+        if batch.watched and has_changed(working_set, batch.watched):
             return _Outcome([NULL_ARRAY], {}, {}, is_refused=True)
         outcome = _Outcome([], {}, {**batch.memory})  # a copy, because the working set can be outdated
         before = working_set.reply_bytes
@@ -367,7 +369,7 @@ class Executor:
 
     async def _script_outcome(self, working_set: WorkingSet, batch: CommandBatch, used: WorkingSetMemory) -> _Outcome:
         """Run one batch with scripts. Unlike in `_outcome`, a handler can be a coroutine that waits for a worker."""
-        if _has_changed(working_set, batch.watched):
+        if has_changed(working_set, batch.watched):
             return _Outcome([NULL_ARRAY], {}, {}, is_refused=True)
         for runner in set(batch.runners):
             runner.begin_attempt()
@@ -455,36 +457,12 @@ def _written_keys(batches: Sequence[CommandBatch]) -> list[RowAddress]:
     return _lock_order({key for batch in batches if batch.writes for key in batch.keys})
 
 
-def _has_changed(working_set: WorkingSet, watched: Versions) -> bool:
-    return any(working_set.version(address) != version for address, version in watched.items())
-
-
 def _refuse_all(batches: Sequence[CommandBatch], error: ZkvError) -> list[list[Reply]]:
     for batch in batches:
         batch.outage = error if is_outage(error) else None
     return [batch.refuse(error_reply(error)) for batch in batches]
 
 
-def is_outage(error: ZkvError) -> bool:
-    """Whether the error is Unavailable or Timeout, so that the cluster did not reply."""
-    return isinstance(error, Unavailable | Timeout)
-
-
 def _is_blind(calls: Sequence[Call]) -> bool:
     """Whether the only command replaces its keys, so that nothing has to be read before."""
     return len(calls) == 1 and bool(calls[0].command.flags & BLIND)
-
-
-def error_reply(error: ZkvError) -> RedisError:
-    """Return the error reply for an error of the cluster.
-
-    LOADING says that the command has had no effect, so clients may repeat it. UNKNOWN says that a write may have been
-    done. OOM says that a quota or a disk is full.
-    """
-    if error.effect != "none":
-        return RedisError(f"UNKNOWN zkv: {error.what}; the write may have been done")
-    if isinstance(error, QuotaExceeded):
-        return RedisError("OOM command not allowed when used memory > 'maxmemory'.")
-    if is_full_disk(error):
-        return RedisError(f"OOM command not allowed: {error.what}; {error.advice}")
-    return RedisError(f"LOADING zkv: {error.what}")

@@ -9,7 +9,7 @@ from typing import Final, cast
 from zkv.core.client.transactions.reservation import Reservation
 from zkv.core.shard.commands import Put
 from zkv.documents.meter import each
-from zkv.gateway.redis.model.event_rows import key_of
+from zkv.gateway.redis.model.keyspace_event_rows import key_of
 from zkv.gateway.redis.model.row_store import Placed, RowAddress, Rows, RowsByAddress, Versions, version_of
 from zkv.gateway.redis.model.rows import is_metadata
 from zkv.gateway.redis.protocol import limits

@@ -8,7 +8,7 @@ from zkv.gateway.access.access import Access
 from zkv.gateway.access.logins import Login, LoginPostponed
 from zkv.gateway.redis.commands.registry import Command
 from zkv.gateway.redis.commands.required_rights import ANY_USER, INSPECT, LISTEN, MANAGE
-from zkv.gateway.redis.model.known_scripts import FLUSHED, STORED
+from zkv.gateway.redis.model.script_cache import FLUSHED, STORED
 from zkv.gateway.redis.model.tables import CHANNELS_TABLE, DATABASES, SYSTEM_DATABASE, TABLES
 from zkv.gateway.redis.protocol.replies import RedisError
 

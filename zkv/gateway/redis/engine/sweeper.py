@@ -21,17 +21,18 @@ from zkv.client.aio import AsyncClient
 from zkv.errors import ZkvError
 from zkv.gateway.background import until_multiple_s
 from zkv.gateway.redis.cluster.cluster_rows import ClusterRows
-from zkv.gateway.redis.engine.attempts import expire_fields, is_full_disk
+from zkv.gateway.redis.engine.attempts import expire_fields
+from zkv.gateway.redis.engine.error_replies import is_full_disk
 from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.model.expired_keys import delete_expired
-from zkv.gateway.redis.model.field_times import earliest
 from zkv.gateway.redis.model.garbage_pages import Garbage
+from zkv.gateway.redis.model.hash_field_ttls import earliest
 from zkv.gateway.redis.model.recent_rows import RecentRows
 from zkv.gateway.redis.model.row_store import PagesOfKey, RowAddress, version_of
 from zkv.gateway.redis.model.tables import DATABASES, scan_pages, table_name
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.replies import RedisError
-from zkv.gateway.reporter import REPORTERS
+from zkv.gateway.status_reports import REPORTERS
 from zkv.net import machine
 
 log = logging.getLogger("zkv")

@@ -8,7 +8,7 @@ from copy import deepcopy
 from operator import itemgetter
 from typing import Any, ClassVar, Final, cast
 
-from zkv.gateway.redis.model.field_times import NO_TIMES, FieldTimes, earliest
+from zkv.gateway.redis.model.hash_field_ttls import NO_TIMES, FieldTimes, earliest
 from zkv.gateway.redis.model.large_strings import LargeString, String
 from zkv.gateway.redis.model.missing_rows import UnrecordedExpiry, together
 from zkv.gateway.redis.model.row_store import PagesOfKey

@@ -3,7 +3,7 @@
 import asyncio
 
 from zkv.core.shard.commands import Delete
-from zkv.gateway.redis.model.event_rows import EventLog
+from zkv.gateway.redis.model.keyspace_event_rows import EventLog
 from zkv.gateway.redis.model.row_store import RowAddress, Rows, Versions
 from zkv.gateway.redis.protocol import limits
 

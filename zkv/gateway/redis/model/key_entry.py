@@ -3,7 +3,7 @@
 from typing import Any, NamedTuple, cast
 
 from zkv.gateway.redis.model.collections import Collection, StreamValue, Value
-from zkv.gateway.redis.model.event_rows import key_of
+from zkv.gateway.redis.model.keyspace_event_rows import key_of
 from zkv.gateway.redis.model.row_store import RowAddress
 
 

@@ -8,8 +8,8 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Final
 
-from zkv.gateway.redis.model.key_cursors import KeyPage, Place, Places, find_place, sample_keys, slot_place
 from zkv.gateway.redis.model.key_listing import ALL_NAMES, KeyListing, ListedKey, Names
+from zkv.gateway.redis.model.key_scan_cursors import KeyPage, Place, Places, find_place, sample_keys, slot_place
 from zkv.gateway.redis.model.missing_rows import MissingNames
 from zkv.gateway.redis.model.row_store import Rows
 from zkv.gateway.redis.protocol import limits

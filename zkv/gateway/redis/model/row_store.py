@@ -8,11 +8,11 @@ from zkv.core.protocol.quotas import Quota, WhenFull
 from zkv.core.shard.atomic_batch import AtomicOperation
 from zkv.core.shard.key_counts import KeyCounts
 from zkv.core.shard.large_values.messages import LargeValue, StoredValue
-from zkv.gateway.redis.model.event_setting import EventSetting
+from zkv.gateway.redis.model.keyspace_event_setting import EventSetting
 
 if TYPE_CHECKING:
-    from zkv.gateway.redis.model.key_cursors import Places
     from zkv.gateway.redis.model.key_listing import Names
+    from zkv.gateway.redis.model.key_scan_cursors import Places
     from zkv.gateway.redis.model.large_content import LargeContent
 
 Placed = tuple[int, AtomicOperation]  # number of the database, operation

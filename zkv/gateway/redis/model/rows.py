@@ -30,7 +30,7 @@ import msgspec
 from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.core.shard.commands import Put
 from zkv.gateway.redis.model.collections import KINDS, Collection, HashValue, Value, whole_item
-from zkv.gateway.redis.model.field_times import NO_TIMES, FieldTimes, decode_times
+from zkv.gateway.redis.model.hash_field_ttls import NO_TIMES, FieldTimes, decode_times
 from zkv.gateway.redis.model.large_strings import HEADER_BYTES as HEADER_BYTES
 from zkv.gateway.redis.model.large_strings import LargeElement, Part
 from zkv.gateway.redis.model.page_tree import Key, Source

@@ -20,11 +20,11 @@ from zkv.documents.meter import each
 from zkv.errors import Overloaded
 from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.model.collections import Collection, HashValue, Value
-from zkv.gateway.redis.model.event_rows import EventLog, key_of
-from zkv.gateway.redis.model.field_times import earliest
-from zkv.gateway.redis.model.key_cursors import KeyPage, cut_page, keys_needed
+from zkv.gateway.redis.model.hash_field_ttls import earliest
 from zkv.gateway.redis.model.key_entry import Entry, KeyRead, KeyState
 from zkv.gateway.redis.model.key_listing import ALL_NAMES, ListedKey, Names
+from zkv.gateway.redis.model.key_scan_cursors import KeyPage, cut_page, keys_needed
+from zkv.gateway.redis.model.keyspace_event_rows import EventLog, key_of
 from zkv.gateway.redis.model.large_elements import LeafReader, loaded_bytes_max
 from zkv.gateway.redis.model.large_strings import CopiedString, LargeString, Span, String, stored_string
 from zkv.gateway.redis.model.missing_rows import (
@@ -41,12 +41,7 @@ from zkv.gateway.redis.model.tables import SYSTEM_DATABASE
 from zkv.gateway.redis.model.used_rows import UsedRows
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.replies import ELEMENT_BYTES, RedisError, Reply, above_limit, reply_bytes
-from zkv.limits import (
-    BATCH_OPERATIONS_MAX,
-    SMALL_WORK_BYTES,
-    TRANSACTION_BYTES_MAX,
-    TRANSACTION_OPERATIONS_MAX,
-)
+from zkv.limits import BATCH_OPERATIONS_MAX, SMALL_WORK_BYTES, TRANSACTION_BYTES_MAX, TRANSACTION_OPERATIONS_MAX
 
 _ENTRY_BYTES: Final = 512  # the memory of a key in a working set, besides its value
 _ITEM_BYTES: Final = 48  # the memory of an item of a page, besides its text

@@ -7,7 +7,7 @@ from typing import Final, Protocol
 
 from zkv.errors import ZkvError
 from zkv.gateway.redis.commands.registry import find_command
-from zkv.gateway.redis.engine.executor import error_reply
+from zkv.gateway.redis.engine.error_replies import error_reply
 from zkv.gateway.redis.engine.shortcut.caller import KnownReply
 from zkv.gateway.redis.engine.shortcut.shortcut import Shortcut
 from zkv.gateway.redis.engine.statistics import Statistics, Tally

@@ -10,8 +10,8 @@ from zkv.gateway import limits as gateway_limits
 from zkv.gateway.client_log import UnexpectedError
 from zkv.gateway.connections.connection import UNCOUNTED_BYTES, Connection
 from zkv.gateway.connections.connection_limits import ConnectionSet
-from zkv.gateway.redis.engine.executor import error_reply
-from zkv.gateway.redis.engine.redelivery import Deliveries
+from zkv.gateway.redis.engine.error_replies import error_reply
+from zkv.gateway.redis.engine.redelivery_acknowledgements import Deliveries
 from zkv.gateway.redis.engine.shortcut.reads import is_get
 from zkv.gateway.redis.engine.shortcut.shortcut import Shortcut
 from zkv.gateway.redis.protocol import limits

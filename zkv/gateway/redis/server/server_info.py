@@ -8,8 +8,8 @@ import zkv
 from zkv.client.aio import AsyncClient
 from zkv.core.shard.key_counts import KeyCounts
 from zkv.gateway import limits as gateway_limits
-from zkv.gateway.redis.cluster.events.feeds import Events, NoEvents
-from zkv.gateway.redis.cluster.key_counts import Keyspace
+from zkv.gateway.redis.cluster.events.subscriber_feeds import Events, NoEvents
+from zkv.gateway.redis.cluster.info_keyspace import Keyspace
 from zkv.gateway.redis.cluster.maxmemory import MaxMemory, Memory
 from zkv.gateway.redis.cluster.pubsub import Channels
 from zkv.gateway.redis.engine.blocked_clients import BlockedClients

@@ -9,17 +9,17 @@ from zkv.gateway.access.access import Access
 from zkv.gateway.background import keep_running
 from zkv.gateway.redis.cluster.cluster_rows import ClusterRows
 from zkv.gateway.redis.cluster.events.channel_names import databases_of
-from zkv.gateway.redis.cluster.events.feeds import EventFeeds
-from zkv.gateway.redis.cluster.key_counts import Keyspace
+from zkv.gateway.redis.cluster.events.subscriber_feeds import EventFeeds
+from zkv.gateway.redis.cluster.info_keyspace import Keyspace
 from zkv.gateway.redis.cluster.maxmemory import MaxMemory
-from zkv.gateway.redis.cluster.message_relay import Peers
 from zkv.gateway.redis.cluster.pubsub import Channels, LocalRelay, Relay
+from zkv.gateway.redis.cluster.pubsub_relay import Peers
 from zkv.gateway.redis.cluster.slot_cuts import keep_cutting
 from zkv.gateway.redis.cluster.table_drops import TableDrops
 from zkv.gateway.redis.commands.scripts.runner import Lua
 from zkv.gateway.redis.commands.scripts.worker_handles import LocalWorker, Worker, WorkerProcess
 from zkv.gateway.redis.engine.executor import Executor
-from zkv.gateway.redis.engine.redelivery import Deliveries, Redelivery
+from zkv.gateway.redis.engine.redelivery_acknowledgements import Deliveries, Redelivery
 from zkv.gateway.redis.engine.rights import Rights
 from zkv.gateway.redis.engine.shortcut.shortcut import Shortcut
 from zkv.gateway.redis.engine.sweeper import Sweeper
@@ -29,8 +29,8 @@ from zkv.gateway.redis.server.connection import RedisConnection
 from zkv.gateway.redis.server.server_info import ServerInfo
 from zkv.gateway.redis.server.sessions import command_descriptions
 from zkv.gateway.redis.server.sessions.session import Session, Sessions, Wire
+from zkv.gateway.redis.server.topology.cluster_and_sentinel_modes import STANDALONE, Mode, SentinelMode
 from zkv.gateway.redis.server.topology.listeners import Listeners, Roles
-from zkv.gateway.redis.server.topology.modes import STANDALONE, Mode, SentinelMode
 from zkv.gateway.service import Listener
 
 COMMAND_MODULES = (command_descriptions,)  # it imports all commands

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from zkv.gateway.redis.commands.registry import Message
-from zkv.gateway.redis.model.event_rows import Event
+from zkv.gateway.redis.model.keyspace_event_rows import Event
 from zkv.gateway.redis.model.tables import DATABASES
 
 _PREFIXES: Final = [(b"__keyspace@%d__:" % one, b"__keyevent@%d__:" % one) for one in range(DATABASES)]

@@ -16,7 +16,7 @@ from zkv.core.client.changefeeds.cursor import RangePosition, encode_cursor
 from zkv.core.shard.changefeed.records import position_of
 from zkv.core.shardmap.database_drops import DatabaseLook
 from zkv.errors import HistoryGone, NoSuchTable, ZkvError
-from zkv.gateway.redis.model.event_setting import EventSetting, sent_flags
+from zkv.gateway.redis.model.keyspace_event_setting import EventSetting, sent_flags
 from zkv.gateway.redis.model.tables import DATABASES, create_table, table_name
 from zkv.gateway.redis.protocol import limits
 

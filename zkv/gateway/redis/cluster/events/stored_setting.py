@@ -14,7 +14,7 @@ from zkv.client.aio import AsyncClient
 from zkv.core.client import operations
 from zkv.errors import ConditionFailed, NoSuchTable, ZkvError
 from zkv.gateway.background import until_multiple_s
-from zkv.gateway.redis.model.event_setting import EventSetting, sent_flags
+from zkv.gateway.redis.model.keyspace_event_setting import EventSetting, sent_flags
 from zkv.gateway.redis.model.tables import create_table
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.service import SETTINGS_TABLE

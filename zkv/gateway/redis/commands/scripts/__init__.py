@@ -2,5 +2,5 @@
 
 Begin with `runner`, which runs a client's scripts on a worker from the `pool`, and answers each `redis.call` from the
 working set. `worker_handles` is the gateway's end of a worker. In the worker process, `worker_main` passes requests to
-`engine`, which has the Lua states. `messages` defines what both sides exchange.
+`lua_states`, which has the Lua states. `messages` defines what both sides exchange.
 """

@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING
 
 from zkv.gateway.redis.commands.registry import Context
 from zkv.gateway.redis.commands.scripts.memory import WorkingSetMemory
-from zkv.gateway.redis.model.known_scripts import Scripts
+from zkv.gateway.redis.model.script_cache import Scripts
 
 if TYPE_CHECKING:
     from zkv.gateway.redis.commands.scripts.runner import Runner

@@ -1,4 +1,4 @@
--- The environment of scripts. It runs once in a new Lua state, with the values that engine.py passes.
+-- The environment of scripts. It runs once in a new Lua state, with the values that lua_states.py passes.
 -- Scripts never get an object of Python, and cannot change a table or a setting that a later script sees.
 local host = ...
 local error, type, pcall, xpcall, next, select, unpack = error, type, pcall, xpcall, next, select, unpack

@@ -227,7 +227,7 @@ class LocalWorker:
     """
 
     def __init__(self) -> None:
-        from zkv.gateway.redis.commands.scripts.engine import Engine  # a gateway with processes needs none of it
+        from zkv.gateway.redis.commands.scripts.lua_states import Engine  # a gateway with processes needs none of it
 
         self.used_s = 0.0
         self.is_usable = True

@@ -16,7 +16,7 @@ from typing import Any, Final
 import msgspec
 
 from zkv.gateway.redis.commands.scripts import messages as m
-from zkv.gateway.redis.commands.scripts.engine import Engine
+from zkv.gateway.redis.commands.scripts.lua_states import Engine
 from zkv.net import machine
 
 _NICE: Final = 5  # the gateway comes first; with much more, scripts would hardly run on a busy machine

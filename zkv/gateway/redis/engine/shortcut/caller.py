@@ -6,7 +6,7 @@ from typing import Any, Protocol
 
 from zkv.errors import Conflict, NoSuchTable, NotPossible, Unavailable, ZkvError
 from zkv.gateway import client_log
-from zkv.gateway.redis.engine.executor import error_reply
+from zkv.gateway.redis.engine.error_replies import error_reply
 from zkv.gateway.redis.engine.rights import Rights
 from zkv.gateway.redis.engine.statistics import Tally
 from zkv.gateway.redis.protocol.replies import RedisError, encode

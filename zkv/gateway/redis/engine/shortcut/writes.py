@@ -18,10 +18,11 @@ from zkv.errors import ZkvError
 from zkv.gateway.redis.commands.all import COMMANDS
 from zkv.gateway.redis.commands.flags import ONE_STRING
 from zkv.gateway.redis.commands.registry import Command, Context
-from zkv.gateway.redis.engine.executor import Executor, is_outage
+from zkv.gateway.redis.engine.error_replies import is_outage
+from zkv.gateway.redis.engine.executor import Executor
 from zkv.gateway.redis.engine.shortcut.caller import Caller, Done, pass_outcome, reply_after
 from zkv.gateway.redis.engine.shortcut.group_commit import WriteGroups
-from zkv.gateway.redis.engine.shortcut.pipeline_parts import SET_REPLY, Part, PartOutcomes, by_shard
+from zkv.gateway.redis.engine.shortcut.pipelines_by_shard import SET_REPLY, Part, PartOutcomes, by_shard
 from zkv.gateway.redis.engine.shortcut.reads import GET, REQUEST_BYTES_MAX, SET
 from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.model.collections import Value

@@ -15,7 +15,7 @@ from zkv.gateway.access.user_changes import await_changed_rules, changing_roles,
 from zkv.gateway.redis.commands.flags import SECRET
 from zkv.gateway.redis.commands.registry import COMMANDS, wrong_arity
 from zkv.gateway.redis.commands.required_rights import ANY_USER, MANAGE
-from zkv.gateway.redis.engine.executor import error_reply
+from zkv.gateway.redis.engine.error_replies import error_reply
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol import numbers as n
 from zkv.gateway.redis.protocol.replies import OK, RedisError, Reply

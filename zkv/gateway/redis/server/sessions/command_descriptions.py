@@ -13,11 +13,11 @@ from zkv.gateway.redis.protocol.replies import SYNTAX_ERROR, RedisError, Reply
 from zkv.gateway.redis.server.sessions import (
     acl,
     cluster,
-    connection,
-    monitoring,
+    config_commands,
+    database_commands,
+    hello_auth_client,
+    info_and_slowlog,
     sentinel,
-    server,
-    settings,
     subscriptions,
     tracking,
     transactions,
@@ -26,8 +26,8 @@ from zkv.gateway.redis.server.sessions.registry import Words, session_command
 from zkv.gateway.redis.server.sessions.session import Session
 
 _SESSION_GROUPS: Final = {
-    "connection": (connection, tracking),
-    "server": (server, monitoring, settings, acl),
+    "connection": (hello_auth_client, tracking),
+    "server": (database_commands, info_and_slowlog, config_commands, acl),
     "cluster": (cluster,),
     "sentinel": (sentinel,),
     "pubsub": (subscriptions,),

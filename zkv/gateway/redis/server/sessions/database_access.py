@@ -3,17 +3,15 @@
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, TypeVar
 
-from zkv.core.shard.commands import Put
 from zkv.errors import ZkvError
 from zkv.gateway.redis.cluster.pubsub import Relay
-from zkv.gateway.redis.engine.executor import Executor, error_reply
+from zkv.gateway.redis.engine.error_replies import error_reply
+from zkv.gateway.redis.engine.executor import Executor
 from zkv.gateway.redis.engine.rights import Rights
-from zkv.gateway.redis.model import rows as r
-from zkv.gateway.redis.model.event_rows import EventLog
-from zkv.gateway.redis.model.key_cursors import KeyPage, next_keys, sample_keys
+from zkv.gateway.redis.engine.watched_keys import versions_to_watch
 from zkv.gateway.redis.model.key_listing import Names
-from zkv.gateway.redis.model.row_store import RowAddress, Rows, StoredRow, version_of
-from zkv.gateway.redis.protocol import limits
+from zkv.gateway.redis.model.key_scan_cursors import KeyPage, next_keys, sample_keys
+from zkv.gateway.redis.model.row_store import RowAddress, Rows
 
 T = TypeVar("T")
 _MARKERS_MAX: Final = 64  # the markers of one commit; a commit has at most so many shards
@@ -68,35 +66,13 @@ class Databases:
         or a gateway cannot read markers, the version is 0 instead.
         """
         versions: dict[RowAddress, int] = {}
+        rows, recent = self._executor.rows, self._executor.recent
         self._rights.require_read(database)
         try:
             for start in range(0, len(addresses), _MARKERS_MAX):
-                versions |= await self._versions(database, addresses[start : start + _MARKERS_MAX])
+                some = addresses[start : start + _MARKERS_MAX]
+                versions |= await versions_to_watch(rows, recent, self._relay, self._rights, database, some)
                 self._rights.require_read(database)
         except ZkvError as error:
             raise error_reply(error.with_effect("none")) from error  # a marker changes no key
         return versions
-
-    async def _versions(self, database: int, addresses: Sequence[RowAddress]) -> dict[RowAddress, int]:
-        """Read the versions of keys to watch. A key that does not exist gets a marker, if the client may write."""
-        executor, versions = self._executor, dict[RowAddress, int]()
-        while addresses:
-            rows, now_ms = (await executor.rows.load(addresses)).rows, r.now_ms()
-            executor.recent.loaded(rows)
-            absent = {address: version_of(row) for address, row in rows.items() if _needs_marker(row, now_ms)}
-            versions |= {address: 0 if address in absent else version_of(row) for address, row in rows.items()}
-            if not absent or not await self._relay.all_know_markers() or not self._rights.may_use(database):
-                break
-            marker = r.encode_marker(now_ms + int(limits.WATCH_S * 1_000))
-            markers = [(one.database, Put(one.key, marker)) for one in absent]
-            events = EventLog(executor.rows.events.for_writes()).writes([one for one in absent if absent[one]])
-            written = await executor.rows.commit(absent, [*markers, *events], in_parts=True)
-            marked = {one: version for one, version in zip(absent, written or (), strict=False) if version}
-            executor.recent.written({one: StoredRow(marker, version) for one, version in marked.items()})
-            versions |= marked
-            addresses = [one for one in absent if one not in marked]
-        return versions
-
-
-def _needs_marker(row: StoredRow | None, now_ms: int) -> bool:
-    return row is None or r.state_of(row.value, now_ms) == r.EXPIRED

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Final
 
 from zkv.gateway.redis.commands.flags import RUNS_SCRIPT
 from zkv.gateway.redis.engine.command_batch import CommandBatch
-from zkv.gateway.redis.model.event_rows import key_of
 from zkv.gateway.redis.model.key_entry import KeyRead
+from zkv.gateway.redis.model.keyspace_event_rows import key_of
 from zkv.gateway.redis.model.row_store import RowAddress
 from zkv.gateway.redis.model.rows import now_ms
 from zkv.gateway.redis.protocol import limits

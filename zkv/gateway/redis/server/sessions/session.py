@@ -11,12 +11,13 @@ from zkv.errors import ZkvError
 from zkv.gateway.large_replies import LARGE_BYTES
 from zkv.gateway.redis.cluster.pubsub import Channels, Relay
 from zkv.gateway.redis.commands.flags import ALONE, BLOCKS, NOT_QUEUED, PUBLISHES, RUNS_SCRIPT, SECRET, WHILE_SUBSCRIBED
-from zkv.gateway.redis.commands.held_elements import Held
 from zkv.gateway.redis.commands.keys import database_number
+from zkv.gateway.redis.commands.redelivery_copies import Held
 from zkv.gateway.redis.commands.registry import SUBCOMMANDS, Blocked, Command, find_command, reachable, wrong_arity
 from zkv.gateway.redis.engine.command_batch import Call, CommandBatch
-from zkv.gateway.redis.engine.executor import Executor, error_reply
-from zkv.gateway.redis.engine.redelivery import Deliveries
+from zkv.gateway.redis.engine.error_replies import error_reply
+from zkv.gateway.redis.engine.executor import Executor
+from zkv.gateway.redis.engine.redelivery_acknowledgements import Deliveries
 from zkv.gateway.redis.engine.rights import Rights
 from zkv.gateway.redis.model.large_strings import Received
 from zkv.gateway.redis.model.row_store import Versions
@@ -31,7 +32,7 @@ from zkv.gateway.redis.server.sessions.invalidations import Tracking
 from zkv.gateway.redis.server.sessions.registry import NO_REPLY, Words
 from zkv.gateway.redis.server.sessions.state.subscriptions import Subscriptions
 from zkv.gateway.redis.server.sessions.state.transaction import Transaction
-from zkv.gateway.redis.server.topology.modes import STANDALONE
+from zkv.gateway.redis.server.topology.cluster_and_sentinel_modes import STANDALONE
 from zkv.net import machine
 
 _WAIT_S: Final = 20.0  # of one request that waits for a key

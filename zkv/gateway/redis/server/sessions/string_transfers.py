@@ -10,7 +10,7 @@ from zkv.errors import ZkvError
 from zkv.gateway.connections.incoming_values import Incoming, transfer_charge
 from zkv.gateway.redis.commands.registry import find_command
 from zkv.gateway.redis.engine.command_batch import Call
-from zkv.gateway.redis.engine.executor import error_reply
+from zkv.gateway.redis.engine.error_replies import error_reply
 from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.model.large_elements import loaded_bytes_max
 from zkv.gateway.redis.model.large_strings import CopiedString, LargeString, Received, Span, String, stored_string

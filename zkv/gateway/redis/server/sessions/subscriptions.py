@@ -10,7 +10,7 @@ from zkv.gateway.redis.cluster.pubsub import KINDS, Channels
 from zkv.gateway.redis.commands.flags import WHILE_SUBSCRIBED
 from zkv.gateway.redis.commands.registry import check_channel, wrong_arity
 from zkv.gateway.redis.commands.required_rights import ANY_USER, LISTEN
-from zkv.gateway.redis.engine.executor import error_reply
+from zkv.gateway.redis.engine.error_replies import error_reply
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.patterns import Glob, compile_glob
 from zkv.gateway.redis.protocol.replies import Push, RedisError, Reply, above_limit, encode

@@ -9,8 +9,7 @@ from zkv.client.aio import AsyncClient
 from zkv.errors import StartError
 from zkv.gateway.listeners import ANY_ADDRESS
 from zkv.gateway.redis.protocol import limits
-from zkv.gateway.redis.server.topology.members import Members
-from zkv.gateway.redis.server.topology.modes import (
+from zkv.gateway.redis.server.topology.cluster_and_sentinel_modes import (
     STANDALONE,
     Address,
     ByShardMode,
@@ -19,6 +18,7 @@ from zkv.gateway.redis.server.topology.modes import (
     Mode,
     SentinelMode,
 )
+from zkv.gateway.redis.server.topology.members import Members
 from zkv.gateway.service import Listener
 from zkv.net import machine
 

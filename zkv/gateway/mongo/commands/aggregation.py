@@ -9,9 +9,9 @@ from zkv.documents.store.change_streams.options import is_change_stream
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.operations.aggregates import NO_COLLECTION
 from zkv.gateway.mongo.call import Call, Reply
+from zkv.gateway.mongo.command_fields import ARRAY, CURSOR, DOCUMENT, FLAG, HINT, TEXT, Fields
+from zkv.gateway.mongo.command_table import Needs, command
 from zkv.gateway.mongo.commands.reads import first_batch
-from zkv.gateway.mongo.declarations import Needs, command
-from zkv.gateway.mongo.fields import ARRAY, CURSOR, DOCUMENT, FLAG, HINT, TEXT, Fields
 
 _AGGREGATE_FIELDS: Final[Fields] = {
     **dict.fromkeys(("let", "collation"), DOCUMENT),

@@ -16,9 +16,7 @@ from zkv.documents.store.layout.limits import NAMESPACE_BYTES_MAX
 from zkv.documents.store.layout.parallel import at_once
 from zkv.documents.store.operations.statistics_stages import scaled
 from zkv.gateway.mongo.call import Call, Reply
-from zkv.gateway.mongo.create_options import same_options, without_unknown_options
-from zkv.gateway.mongo.declarations import Needs, command
-from zkv.gateway.mongo.fields import (
+from zkv.gateway.mongo.command_fields import (
     ARRAY,
     BOOLEAN,
     CURSOR,
@@ -33,6 +31,8 @@ from zkv.gateway.mongo.fields import (
     document_of,
     either,
 )
+from zkv.gateway.mongo.command_table import Needs, command
+from zkv.gateway.mongo.create_options import same_options, without_unknown_options
 from zkv.gateway.mongo.raw_replies import cursor_reply
 
 _OPTIONS: Final[Fields] = {

@@ -11,8 +11,8 @@ from zkv.gateway.redis.cluster.maxmemory import BYTES, POLICY, invalid_setting
 from zkv.gateway.redis.commands.flags import SECRET
 from zkv.gateway.redis.commands.registry import COMMANDS
 from zkv.gateway.redis.commands.required_rights import ANY_USER
-from zkv.gateway.redis.engine.executor import error_reply
-from zkv.gateway.redis.model.event_setting import parse_flags, shown_flags
+from zkv.gateway.redis.engine.error_replies import error_reply
+from zkv.gateway.redis.model.keyspace_event_setting import parse_flags, shown_flags
 from zkv.gateway.redis.model.tables import DATABASES
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol import numbers as n

@@ -8,7 +8,7 @@ from zkv.cli.cluster.status import load_whole_state
 from zkv.cli.render import print_json
 from zkv.core.client import admin
 from zkv.core.protocol.features import ENABLED_BY_FINISH
-from zkv.monitoring.upgrade import is_outstanding, require_release
+from zkv.monitoring.upgrade_release_checks import is_outstanding, require_release
 
 app = typer.Typer(help="Finish an upgrade of the cluster.", no_args_is_help=True)
 

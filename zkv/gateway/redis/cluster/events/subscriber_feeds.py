@@ -19,8 +19,8 @@ from zkv.gateway.redis.cluster.events.first_changes import begin_feed, feed_of_n
 from zkv.gateway.redis.cluster.events.stored_setting import StoredSetting
 from zkv.gateway.redis.cluster.pubsub import Channels
 from zkv.gateway.redis.model import rows as r
-from zkv.gateway.redis.model.event_rows import Event, decode_events, is_event_row, key_of
-from zkv.gateway.redis.model.event_setting import UNKNOWN_FLAGS, EventSetting, sent_flags
+from zkv.gateway.redis.model.keyspace_event_rows import Event, decode_events, is_event_row, key_of
+from zkv.gateway.redis.model.keyspace_event_setting import UNKNOWN_FLAGS, EventSetting, sent_flags
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.time_slices import in_time_slices
 from zkv.net import machine

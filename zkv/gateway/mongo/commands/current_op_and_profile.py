@@ -17,9 +17,9 @@ from zkv.documents.store.layout.parallel import at_once
 from zkv.gateway.mongo import limits
 from zkv.gateway.mongo.call import Call, Peer, Reply
 from zkv.gateway.mongo.command_descriptions import describe
-from zkv.gateway.mongo.declarations import COMMANDS, Needs, command
-from zkv.gateway.mongo.fields import ANY, BOOLEAN, FLAG, INTEGER, NUMBER, TEXT, Fields, check_fields
-from zkv.gateway.mongo.owners import USERS_DATABASE, Owner, owner_of
+from zkv.gateway.mongo.command_fields import ANY, BOOLEAN, FLAG, INTEGER, NUMBER, TEXT, Fields, check_fields
+from zkv.gateway.mongo.command_table import COMMANDS, Needs, command
+from zkv.gateway.mongo.owners_and_user_shares import USERS_DATABASE, Owner, owner_of
 from zkv.gateway.mongo.profiler import PROFILE_ALL
 from zkv.net import machine
 

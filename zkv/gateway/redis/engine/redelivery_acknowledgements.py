@@ -1,7 +1,7 @@
 """Decides when a client has acknowledged an element that it has popped from a job list.
 
 A job list is a list that `--redeliver` names. A blocking pop keeps a copy of its elements until the client has
-acknowledged them; see `held_elements`. Redis has no command for this, so two signs count as an acknowledgement: the
+acknowledged them; see `redelivery_copies`. Redis has no command for this, so two signs count as an acknowledgement: the
 client begins a new command after all its replies, or its connection stays open for a while. Further commands of the
 same pipeline do not count. In both cases, the client's host must have received the reply of the pop.
 """
@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from zkv.errors import StartError
-from zkv.gateway.redis.commands.held_elements import RELEASE, Held, holding_pops
+from zkv.gateway.redis.commands.redelivery_copies import RELEASE, Held, holding_pops
 from zkv.gateway.redis.commands.registry import Command
 from zkv.gateway.redis.engine.command_batch import Call, CommandBatch
 from zkv.gateway.redis.engine.executor import Executor

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from zkv.errors import ZkvError
-from zkv.gateway.redis.engine.attempts import lacks_room
+from zkv.gateway.redis.engine.error_replies import lacks_room
 from zkv.gateway.redis.engine.shortcut.caller import Done, reply_after
 from zkv.gateway.redis.engine.statistics import Statistics
 from zkv.gateway.redis.model.rows import SLOT_BYTES

@@ -4,8 +4,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 from zkv.documents.meter import each
-from zkv.gateway.redis.model.event_rows import EventLog
 from zkv.gateway.redis.model.key_entry import Entry, KeyState
+from zkv.gateway.redis.model.keyspace_event_rows import EventLog
 from zkv.gateway.redis.model.tables import SYSTEM_DATABASE
 
 Words = Sequence[bytes]

@@ -22,14 +22,15 @@ from zkv.gateway.connections.incoming_values import Incoming, discard_later, tra
 from zkv.gateway.http import arguments as a
 from zkv.gateway.http import limits
 from zkv.gateway.http.call import Call
-from zkv.gateway.http.conditions import ANY, TAG_HEADERS, UNCONDITIONAL, Conditions, conditions_of, unmet
+from zkv.gateway.http.conditional_headers import ANY, TAG_HEADERS, UNCONDITIONAL, Conditions, conditions_of, unmet
 from zkv.gateway.http.connection import Answer, Later
 from zkv.gateway.http.error_responses import problem, simple_problem
+from zkv.gateway.http.idempotency_keys import once_of
 from zkv.gateway.http.messages import JSON, Response, to_json
 from zkv.gateway.http.request_checks import finished
 from zkv.gateway.http.router import table_name
 from zkv.gateway.http.rows import Condition, Increment, row_of
-from zkv.gateway.http.transactions import TransactionBody, once_of, run
+from zkv.gateway.http.transactions import TransactionBody, run
 from zkv.limits import VALUE_BYTES_MAX
 
 T = TypeVar("T")

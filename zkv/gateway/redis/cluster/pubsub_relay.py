@@ -19,9 +19,9 @@ from zkv.client.aio import AsyncClient
 from zkv.client.iterators import AsyncChangeIterator
 from zkv.errors import Overloaded, Timeout, Unavailable, ZkvError
 from zkv.gateway import client_log
-from zkv.gateway.redis.cluster.message_rows import MessageReader, message_rows, report_row
 from zkv.gateway.redis.cluster.other_subscribers import Report
 from zkv.gateway.redis.cluster.pubsub import Channels
+from zkv.gateway.redis.cluster.pubsub_rows import MessageReader, message_rows, report_row
 from zkv.gateway.redis.cluster.subscriber_reports import SubscriberReports
 from zkv.gateway.redis.commands.registry import Message
 from zkv.gateway.redis.model.tables import CHANNELS_TABLE, create_table, scan_pages

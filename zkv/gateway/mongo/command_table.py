@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from zkv.core.access.rules import Right
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.layout import limits
-from zkv.gateway.mongo.fields import ANY, GENERIC_FIELDS, Fields, Kind, check_fields, unknown_field
+from zkv.gateway.mongo.command_fields import ANY, GENERIC_FIELDS, Fields, Kind, check_fields, unknown_field
 from zkv.gateway.mongo.frames import Request
 from zkv.gateway.mongo.read_concern import check_read_concern
 

@@ -1,0 +1,57 @@
+"""Schedules the background jobs of the MongoDB gateway, and decides which of them run only on the primary."""
+
+import asyncio
+import logging
+from collections.abc import Callable
+
+from zkv.documents.store.catalogue.access_rights import ALL_RIGHTS
+from zkv.documents.store.layout.requests import Steps
+from zkv.errors import ZkvError
+from zkv.gateway import client_log
+from zkv.gateway.background import keep_running
+from zkv.gateway.mongo import limits as mongo_limits
+from zkv.gateway.mongo.call import Gateway
+from zkv.gateway.mongo.time_limits import Allowance, run_steps
+
+log = logging.getLogger("zkv")
+
+
+async def keep_tidy(gateway: Gateway) -> None:
+    """Run the background work: expiry, index builds, spreading of collections and garbage collection.
+
+    Only the primary does these, so that gateways do not duplicate them. Every gateway frees its own idle cursors. Each
+    job has its own loop, so that a slow or failing job does not delay the others.
+    """
+    store = gateway.store.acting_for(ALL_RIGHTS)
+    await asyncio.gather(
+        keep_running("mongo", lambda: _end_idle(gateway)),
+        _repeat(gateway, store.expire, "delete expired documents"),
+        _repeat(gateway, store.finish_builds, "finish an index build"),
+        _repeat(gateway, store.cut_oversized, "cut a large collection"),
+        _repeat(gateway, store.collect_garbage, "delete what was dropped"),
+        _repeat(gateway, store.learn_of_streams, "read whether change streams run", is_own=True),
+    )
+
+
+async def _end_idle(gateway: Gateway) -> None:
+    """Periodically end this gateway's expired cursors, transactions and snapshots, and beat for `Stalls`."""
+    while True:
+        gateway.stalls.beat()
+        await asyncio.sleep(mongo_limits.HOUSEKEEPING_S)
+        gateway.cursors.delete_idle()
+        gateway.transactions.abort_idle()
+        for expired in gateway.snapshots.delete_idle():
+            await run_steps(gateway.client, expired.documents.close(), Allowance())
+
+
+async def _repeat(gateway: Gateway, work: Callable[[], Steps[object]], what: str, *, is_own: bool = False) -> None:
+    """Run `work` periodically and log its errors. It runs only on the primary, or with `is_own` on every gateway."""
+    while True:
+        await asyncio.sleep(mongo_limits.HOUSEKEEPING_S)
+        if not (is_own or gateway.replica_set.is_primary):
+            continue
+        (outcome,) = await asyncio.gather(run_steps(gateway.client, work(), Allowance()), return_exceptions=True)
+        if isinstance(outcome, ZkvError):
+            log.warning("mongo: cannot %s: %s", what, outcome)
+        elif isinstance(outcome, BaseException):  # a bug must not end the work for the life of the process
+            client_log.unexpected(f"mongo: cannot {what}", outcome)

@@ -111,8 +111,7 @@ class Rows(Protocol):
         in_parts: bool = False,
         reservation: Reservation | None = None,
     ) -> Sequence[int] | None:
-        """Commit `writes` atomically if the rows have the `required` versions. The `flushed` databases are emptied
-        first.
+        """Empty the `flushed` databases and apply `writes` atomically, if the rows have the `required` versions.
 
         Returns the new version of each write, or 0 where it is unknown. Returns None after a conflict, and then nothing
         was written. Raises TooLarge above the limits of one batch; with `in_parts`, above those of a transaction.

@@ -54,9 +54,7 @@ class MaxMemory:
         return self._known.get(table_name(database), Memory())
 
     async def change(self, settings: Mapping[bytes, bytes]) -> None:
-        """Set `maxmemory` or its policy, as far as `settings` has them, for all databases. Raises RedisError if
-        invalid.
-        """
+        """Apply `maxmemory` and its policy from `settings` to all databases. Raises RedisError if invalid."""
         max_bytes = _parse_bytes(settings[BYTES]) if BYTES in settings else None
         policy = settings[POLICY].decode("latin-1").lower() if POLICY in settings else ""
         if POLICY in settings and policy not in _POLICIES:

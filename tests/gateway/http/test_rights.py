@@ -258,7 +258,7 @@ def _random_request(rng: Random) -> tuple[str, bytes, list[str]]:
     [
         ((Right.ADMIN, "unused"), set()),
         ((Right.READ, "default"), {("read", "default")}),
-        ((Right.READ, "*"), {("read", table) for table in (*_TABLES, *_VALUES, "redis-0", "documents")}),
+        ((Right.READ, "*"), {("read", table) for table in (*_TABLES, *_VALUES, "redis-0", "documents", "queues")}),
         ((Right.WRITE, "default"), {(use, table) for use in ("read", "write") for table in _TABLES[:3:2]}),
     ],
 )

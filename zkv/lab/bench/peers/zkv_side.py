@@ -21,7 +21,7 @@ from zkv.testing.cluster import Cluster
 from zkv.testing.gateway import HOST, Gateway
 
 _WARMUP_STEP_S: Final = 1.5
-_CACHING_READS: Final = 20
+_CACHING_S: Final = 10.0  # a shard that has hibernated refuses the cache's first request for a lease
 _HITS: Final = re.compile(rb"^zkv_gateway_cache_hits_total\S* [1-9]", re.MULTILINE)
 
 
@@ -93,7 +93,8 @@ def _read_until_cached(read: Callable[[], object], gateway: Gateway) -> None:
 
     Raises Unavailable if they never do, because a write would then have nothing to wait for.
     """
-    for _ in range(_CACHING_READS):
+    end = time.monotonic() + _CACHING_S
+    while time.monotonic() < end:
         read()
         with closing(HTTPConnection(HOST, gateway.http_port, timeout=30)) as connection:
             connection.request("GET", "/metrics")
@@ -101,7 +102,7 @@ def _read_until_cached(read: Callable[[], object], gateway: Gateway) -> None:
         if has_hits:
             read()  # the metrics can take longer than a lease
             return
-    raise Unavailable(f"the gateway has not cached a key after {_CACHING_READS} reads")
+    raise Unavailable(f"the gateway has not cached a key within {_CACHING_S:g} s")
 
 
 def checked_rate(store: str, rate: int, errors: dict[str, int]) -> int:

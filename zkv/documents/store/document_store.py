@@ -159,7 +159,10 @@ class DocumentStore:
         ordered: bool = True,
         retry: RetryId | None = None,
     ) -> Steps[Document]:
-        """Insert documents. Returns `n` and, if there are any, `writeErrors`."""
+        """Insert documents, and create the collection if needed. Returns their number `n` and any `writeErrors`.
+
+        With `ordered`, the first refused document ends the command.
+        """
         try:
             count, errors = yield from insert(
                 self._writing(namespace), namespace, documents, ordered=ordered, retry=retry
@@ -253,7 +256,10 @@ class DocumentStore:
         return (yield from open_tail(self._state, namespace, query, projection, awaits=awaits))
 
     def find_by_id(self, namespace: Namespace, filter: Mapping[str, Any], limit: int = 0) -> IdCursor | None:
-        """Return the shortcut cursor for a filter that is only an `_id` with one value, or None for other filters."""
+        """Return the shortcut cursor for a filter that is only an `_id` with one value, and count that index as used.
+
+        Returns None for other filters, and if the store has a collation.
+        """
         is_by_id = len(filter) == 1 and "_id" in filter and is_plain(filter) and self._state.collation is None
         encoded = single_id(filter) if is_by_id else None
         if encoded is None:
@@ -339,7 +345,10 @@ class DocumentStore:
     def create_collection(
         self, namespace: Namespace, options: Mapping[str, Any] = _EMPTY, *, is_sharded: bool = False
     ) -> Steps[None]:
-        """Create a collection. With `is_sharded`, the hash of `_id` spreads its documents over 16 buckets."""
+        """Create a collection, or a view if the options define one. Raises DocumentError if the name is taken.
+
+        With `is_sharded`, the hash of `_id` spreads the collection's documents over 16 buckets.
+        """
         yield from collection_commands.create_collection(
             self._writing(namespace), namespace, options, is_sharded=is_sharded
         )
@@ -367,7 +376,7 @@ class DocumentStore:
         return (yield from distribution(self._state, namespace))
 
     def cut_oversized(self) -> Steps[None]:
-        """Cut the collections that have outgrown a shard."""
+        """Ask the coordinator for the first cut of each bucket that has outgrown its shard, unless it is capped."""
         yield from cut_requests.cut_oversized(self._state)
 
     def drop_collection(self, namespace: Namespace) -> Steps[Document]:
@@ -382,7 +391,7 @@ class DocumentStore:
         yield from collection_commands.rename_collection(self._state, source, target, replaces=drop_target)
 
     def list_collections(self, database: str, prefix: str = "") -> Steps[list[Document]]:
-        """The collections of a database that begin with `prefix`, as `listCollections` returns them."""
+        """List a database's readable collections and views whose names begin with `prefix`, for `listCollections`."""
         return (yield from collection_commands.list_collections(self._state, database, prefix))
 
     def collections(self, database: str | None = None) -> Steps[list[Collection]]:
@@ -390,11 +399,11 @@ class DocumentStore:
         return (yield from self._state.catalogue.all_names(database))
 
     def list_databases(self) -> Steps[list[str]]:
-        """The names of all databases that have a collection."""
+        """Return the sorted names of the databases that have a collection or a view that the user may read."""
         return (yield from collection_commands.list_databases(self._state))
 
     def drop_database(self, database: str) -> Steps[Document]:
-        """Drop all collections of a database. Returns `dropped`, or nothing if there were none."""
+        """Drop all collections and views of a database. Returns `{"dropped": database}`, or {} if it had none."""
         self._state.catalogue.authority.require(Right.ADMIN, Namespace(database, ALL))
         return (yield from database_drops.drop_database(self._state, database))
 
@@ -422,7 +431,10 @@ class DocumentStore:
         return (yield from collection_commands.list_indexes(self._state, namespace))
 
     def finish_builds(self, namespace: Namespace | None = None) -> Steps[None]:
-        """Finish or roll back the index builds that no client works on: those of a collection, or all."""
+        """Finish or roll back the index builds of a collection that no client works on.
+
+        Without a `namespace`, this covers all collections, and also rebuilds their indexes that need a newer library.
+        """
         if namespace is None:
             yield from housekeeping.finish_builds(self._in_background())
         elif not self._state.is_in_transaction and (found := (yield from self._state.catalogue.current(namespace))):
@@ -445,7 +457,10 @@ class DocumentStore:
         return store
 
     def _writing(self, namespace: Namespace) -> StoreState:
-        """Check the right to write, and return the state. So even a write that would change nothing is refused."""
+        """Require the right to write, note in a transaction's journal that it has a writer, and return the state.
+
+        So even a write that would change nothing is refused without the right.
+        """
         self._state.catalogue.authority.require(Right.WRITE, namespace)
         if self._state.journal is not None:
             self._state.journal.has_writer = True

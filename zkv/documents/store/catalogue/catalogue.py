@@ -90,7 +90,7 @@ class Catalogue:
         self._requirements: dict[Namespace, Requirement] = {}
 
     def acting_for(self, authority: Authority) -> "Catalogue":
-        """The same catalogue, with the same cache, for an operation with these rights."""
+        """Return a catalogue that shares this one's cache, but checks the rights of `authority`."""
         catalogue = Catalogue(self._environment, authority, self.clock)
         catalogue._collections, catalogue._requirements = self._collections, self._requirements
         return catalogue
@@ -155,7 +155,7 @@ class Catalogue:
         return None
 
     def follow(self, collection: Collection) -> Steps[Collection | None]:
-        """Read the current state of this collection, even if it was renamed. Returns None if it was dropped."""
+        """Read this collection anew, even after a rename. Returns None if it is dropped or its name unreadable."""
         namespace: Namespace | None = collection.namespace
         while namespace is not None:
             found = yield from self.without_view(namespace)
@@ -207,7 +207,7 @@ class Catalogue:
         yield from self._create(new)
 
     def empty_count(self, collection: Collection) -> Steps[CheckVersion | None]:
-        """Return a condition that holds only while the collection stays empty, or None if it has documents."""
+        """Return a condition that holds while an unsharded collection stays empty, or None if it has documents."""
         keys = [prefix + COUNT for prefix in collection.roots]
         rows = yield from read_rows(keys)
         if collection.earlier_count + sum(int(row.value) for row in rows.values() if row is not None):
@@ -342,7 +342,7 @@ class Catalogue:
         return (yield from self.change_indexes(changed, indexes, also=[put, *self._noted(changed, [note])]))
 
     def all_names(self, database: str | None = None, prefix: str = "") -> Steps[list[Collection]]:
-        """List the collections that the user may read, without indexes, optionally by database and name `prefix`."""
+        """List the readable collections, optionally by database and name `prefix`. Their indexes are not read."""
         return [listed for listed in (yield from self._readable(database, prefix)) if VIEW_ON not in listed.options]
 
     def all_views(self, database: str | None = None, prefix: str = "") -> Steps[list[View]]:
@@ -371,7 +371,10 @@ class Catalogue:
         return found
 
     def write(self, operations: Sequence[AtomicOperation]) -> Steps[bool]:
-        """Write rows of the catalogue atomically, and return whether the conditions held. It waits for locks."""
+        """Write rows of the catalogue atomically, and return whether the conditions held.
+
+        The table is created if it is missing. If a transaction has locked a row, the write waits and is repeated.
+        """
         while (outcome := (yield from self._write_catalogue(operations))).failed == requests.LOCKED:
             yield from _read_row(cast(PutIf, operations[0]).key)  # waits for the other transaction
         return outcome.failed is None

@@ -33,15 +33,16 @@ _ALL: Final = 2**62
 
 
 def collect_garbage() -> Steps[None]:
-    """Delete the rows under all prefixes that the catalogue marks as garbage."""
+    """Delete the rows under all prefixes that are marked as garbage, except rows that a TTL will remove."""
     marks = yield from rows_with_prefix(CATALOGUE_GARBAGE, limits.GARBAGE_PAGE_ROWS)
     yield from each([_delete_rows(key.removeprefix(CATALOGUE_GARBAGE), _ALL) for key, _, _ in marks])
 
 
 def delete_some(state: StoreState, prefixes: Sequence[bytes]) -> Steps[None]:
-    """Delete some rows that a command has just dropped, with at most DROP_REQUESTS requests.
+    """Delete some rows that a command has just dropped, with at most DROP_REQUESTS scans and deletes.
 
-    The command has already succeeded, so an error is ignored. `collect_garbage` deletes the rest.
+    In a transaction, nothing is deleted. The command has already succeeded, so an error is ignored. `collect_garbage`
+    deletes the rest.
     """
     left = 0 if state.is_in_transaction else limits.DROP_REQUESTS
     with suppress(ZkvError):
@@ -51,9 +52,10 @@ def delete_some(state: StoreState, prefixes: Sequence[bytes]) -> Steps[None]:
 
 
 def _delete_rows(prefix: bytes, requests_max: int) -> Steps[int]:
-    """Delete the rows with a dropped prefix in up to `requests_max` requests, and return how many it used.
+    """Delete the rows with a dropped prefix in up to `requests_max` scans and deletes, and return how many it used.
 
-    After the last row, the garbage mark of the prefix is deleted. Without that mark, nothing is deleted.
+    Rows for which `_expires` holds are left to a TTL. After the last row, the garbage mark of the prefix is deleted.
+    Without that mark, nothing is deleted.
     """
     key = CATALOGUE_GARBAGE + prefix
     mark = (yield from read_rows([key]))[key]

@@ -39,7 +39,7 @@ def needs_table(index: Index) -> bool:
 
 
 def for_legacy_gateways(index: Index) -> Index:
-    """Make a new index approximate if it needs the built-in table, so that release 0.3.0 can maintain it."""
+    """Return a new index in a form that release 0.3.0 can maintain: approximate if it needs the built-in table."""
     return index._replace(library="") if needs_table(index) else index
 
 
@@ -81,7 +81,7 @@ def failure_of(library: str, error: str) -> str:
 
 
 def warning_of(index: Index) -> str:
-    """The warning of `validate` for an index that waits for a rebuild, or "" for any other index."""
+    """Return the warning of `validate` for an index that is approximate or whose rebuild has failed, or else ""."""
     if not (index.is_approximate or index.failed_renewal):
         return ""
     return f"the index {index.name} serves no comparison of strings; {_remedy(index)}"

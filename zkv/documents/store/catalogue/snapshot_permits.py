@@ -16,10 +16,9 @@ class SnapshotPermits:
         self._next_ms = 0
 
     def take(self, holder: object, now_ms: int, *, is_needed: bool) -> bool:
-        """Give `holder` a permit if one is free, and return whether it got one.
+        """Give `holder` a permit if one is free and the pause between snapshots is over. Returns whether it got one.
 
-        `is_needed` says that a reservation would end too early for it. It then need not wait for the pause between
-        snapshots.
+        `is_needed` says that a reservation would end too early for the holder, which then need not wait for the pause.
         """
         is_early = now_ms < self._next_ms <= now_ms + limits.WASTED_SNAPSHOT_MS  # the clock can go back
         if len(self._holders) >= limits.REPEATED_SNAPSHOTS or (is_early and not is_needed):

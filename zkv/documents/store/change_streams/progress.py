@@ -47,10 +47,10 @@ class Progress:
         return events[part:]
 
     def hold(self, change: Change, keys: Iterable[bytes]) -> None:
-        """Keep tokens from passing the rows with these keys, which are `change` or earlier changes.
+        """Keep tokens from passing the rows with these keys, and release all rows that were held under other keys.
 
-        Each is a row of a drop whose event is not made yet. A resumed stream must see it as new, because it can have
-        passed all other rows of the drop before.
+        Each is `change` or an earlier change, and a row of a drop whose event is not made yet. A resumed stream must
+        see it as new, because it can have passed all other rows of the drop before.
         """
         self._held = {key: self._held.get(key, change.version) for key in keys}
 

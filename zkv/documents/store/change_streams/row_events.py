@@ -141,7 +141,7 @@ class RowEvents:
         return events
 
     def _database_dropped(self, key_group: bytes, description: Document, *, is_new: bool) -> list[Event]:
-        """Count one collection of a dropped database, and return the event once all of its collections were seen."""
+        """Count one collection of a dropped database. After the last one, return the event if it is new."""
         name, collection = repr(description), key_group[:COLLECTION_ID_BYTES]  # the rows of several drops can be mixed
         seen = self._databases.setdefault(name, set())
         seen.add(collection)
@@ -166,7 +166,11 @@ class RowEvents:
         return [*events, Event(INSERT, collection, {}, key, value)]
 
     def _bucket_dropped(self, key_group: bytes, *, is_new: bool) -> list[Event]:
-        """Handle the deletion of an index row, and return the event of the drop once all buckets have lost theirs."""
+        """Record that a bucket has lost its index row, and return the event of the drop once all buckets have.
+
+        A drop that the stream has already returned makes no event. If a sharded collection has replaced this empty one,
+        the event is SHARD instead.
+        """
         collection = key_group[:COLLECTION_ID_BYTES]
         if collection in self._moved:
             self._moved.discard(collection)

@@ -58,7 +58,8 @@ def present_cursor(state: StoreState, prefix: bytes) -> Steps[str]:
 def store_checkpoint(state: StoreState, scope: Scope, prefix: bytes, cursor: str = "") -> Steps[None]:
     """Store the present position of a stream with a stamp, unless this process has done so lately.
 
-    An error is ignored, and only leaves this checkpoint out. Pass `cursor` if the present position has just been read.
+    Each call also makes the writes of this process take stamps. Nothing is stored after an error, which is ignored, or
+    if the watched collection has lost its name. Pass `cursor` if the present position has just been read.
     """
     clock, name = state.catalogue.clock, _name(scope, is_of_all=not prefix)
     if not clock.begins_checkpoint(name + prefix, state.environment().now_ms):
@@ -140,9 +141,10 @@ class _Search:
         return bool(self._untimed)
 
     def add(self, change: Change) -> Steps[None]:
-        """Process the next changed row: move the start of its bucket past each event before the wanted time.
+        """Take the next changed row, and move the start of its bucket past each event before the wanted time.
 
-        Raises DocumentError if a write without a stamp makes the start ambiguous.
+        After the bucket's first event from that time on, its start moves no further. Raises DocumentError if a write
+        without a stamp makes the start ambiguous.
         """
         key_group = key_group_of(change.key) + SLASH
         self._read[key_group] = position_of(change.version + 1)

@@ -184,7 +184,11 @@ class ChangeStream:
         return True
 
     def _waits_at(self, queue: ChangeQueue, step: Step) -> bool:
-        """Whether the queue must stop at its first change, which begins this step. This can start a detour."""
+        """Whether the queue must stop at its first change, which begins this step of a transaction.
+
+        This can start a detour for the transaction. If one already runs and `queue` is another detour, this ends
+        `queue`, or only its reading of this bucket.
+        """
         if not any(commit == step.commit for commit, _ in self._running_commits):
             detour = self._commits.detour_at(queue.changes[0], step, queue)
             self._detours += [detour] if detour is not None else []
@@ -202,9 +206,11 @@ class ChangeStream:
         return tuple([(detour.commit, detour.first) for detour in self._detours if isinstance(detour, CommitDetour)])
 
     def _add_next(self, queue: ChangeQueue) -> Steps[None]:
-        """Emit the next event of the queue's first change, and pass the change after its last event.
+        """Take the next event of the queue's first change, and emit it if it concerns the stream and the user may see
+        it.
 
-        Events are emitted one at a time, because one row of a transaction can make thousands.
+        After its last event, or if it has none, the change leaves the queue. Events are emitted one at a time, because
+        one row of a transaction can make thousands.
         """
         change, progress, is_settled = queue.changes[0], self._progress, queue.rows.is_settled
         if queue.events:
@@ -229,9 +235,10 @@ class ChangeStream:
                 queue.advance(change)
 
     def _as_shown(self, event: Event) -> Event:
-        """Turn the drop of a collection that a rename has replaced into the event of that rename.
+        """Return the event as the stream shows it, which is unchanged except for the drop of a rename's target.
 
-        A stream of only this collection needs that, because it does not read the rows of the renamed collection.
+        A stream of only that collection does not read the rows of the renamed one. So for such a stream, the drop
+        becomes the event of the rename, if the user may read its source.
         """
         if not self._prefix or not self._is_replaced(event):
             return event
@@ -251,7 +258,8 @@ class ChangeStream:
     def _concerns(self, event: Event, namespace: Namespace) -> bool:
         """Whether the stream's scope and options include this event of the collection `namespace`.
 
-        Raises DocumentError if the only watched collection was replaced by a sharded one.
+        A note, and a rename into the scope, also need the right to read `namespace`. Raises DocumentError if the only
+        watched collection was replaced by a sharded one.
         """
         scope = self._options.scope
         if event.is_note:
@@ -304,7 +312,7 @@ class ChangeStream:
         return token if self._reads_all else token.without_keys()
 
     def _permits(self, event: Event, change: Change, namespace: Namespace) -> Steps[bool]:
-        """Whether the user may read the name that the collection had at the change.
+        """Whether the user may read the name that the collection had at the change of a document. Other events pass.
 
         Raises AccessDeniedError if the user may not read the present name, and DocumentError if the name at the change
         cannot be proven. `namespace` is only a hint, because a token can make the stream begin before a rename, or skip

@@ -45,9 +45,10 @@ def describe(kind: str, identity: Any) -> bytes:
 
 
 def describe_update(identity: Any, found: Differences) -> bytes:
-    """Describe an update. If the new values are too large, only their paths are stored.
+    """Encode the description of an update. If the new values are too large, only their paths are stored.
 
-    If even the paths are too large, the update is described as a replacement.
+    If even the paths are too large, or two changed fields have the same dotted path, the update is described as a
+    replacement.
     """
     ambiguous: dict[str, Place] = {}
     pairs = found.updated if len(found.updated) < _FEW else each(found.updated)

@@ -141,7 +141,10 @@ class RowFeed:
         return [one for one in ranges if one.start.startswith(bucket) and one.position < end]
 
     def _earlier_changes(self, bucket: bytes) -> Steps[ChangeBatch]:
-        """Read a page of each shard of the bucket, and return the changes up to the end of the shortest one."""
+        """Return the next changes that the bucket had before it got its root, merged from its shards by version.
+
+        This reads one page of each shard, and stops at the position where the first of these pages ends.
+        """
         table, ranges = decode_cursor(self._cursor)[0], _ranges(self._cursor, bucket)
         end = position_of(self._roots_from[bucket] or 0)
         pages: list[ChangePage] = []

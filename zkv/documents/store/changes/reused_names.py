@@ -46,7 +46,11 @@ def drop_rows(collection: Collection, stamp: int, successor: Collection | None) 
 def gain_rows(
     collection: Collection, name: Namespace, replaced: Collection | None, stamp: int
 ) -> Steps[list[AtomicOperation]]:
-    """Build the rows that streams need when a collection gets `name`, by its creation or by a rename."""
+    """Build the rows that streams need when a collection gets `name`, by its creation or by a rename.
+
+    If a stream has lately watched the name's previous collection, this also makes the shards of `collection` keep its
+    changes from now on.
+    """
     value = loss_row(replaced, stamp).value if replaced is not None else (yield from _read(_loss_key(name)))
     loss = decode(value) if value else {"heads": []}
     note = (

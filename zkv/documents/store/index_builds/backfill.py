@@ -113,9 +113,10 @@ class Backfill:
         self._after = value[INDEX_NUMBER_BYTES:] if number == own else b"" if number < own else None
 
     def _quiet_marker(self) -> Steps[CheckVersion | None]:
-        """Return one condition which ensures that no document is updated or deleted from now on.
+        """Return one condition that fails if any document of the bucket is updated or deleted from now on.
 
-        Returns None if that has happened since the previous page. The condition would then probably fail.
+        Returns None for the first page, and if that has happened since the previous page. The condition would then
+        probably fail.
         """
         key = self.collection.roots[self._bucket] + DESCRIPTION
         row = (yield requests.read_rows([key]))[key]
@@ -210,7 +211,10 @@ class Backfill:
         return found
 
     def _entries(self, page: Sequence[Stored], *, checks: int) -> Steps[list[Entries]]:
-        """Compute the entries of as many documents as fit into one log entry, with `checks` conditions for each."""
+        """Compute the entries of the page's first documents: as many as fit into one log entry, but at least one.
+
+        `checks` is the number of conditions for which each document needs room.
+        """
         found: list[Entries] = []
         count = size = 0
         index = self._index
@@ -255,7 +259,7 @@ class Backfill:
         return {key: row.value for key, row in rows.items() if row is not None}
 
     def _refuse(self, stored: Stored, error: DocumentError) -> Steps[None]:
-        """Raise CannotBuild for a duplicate, unless the document has changed since it was read."""
+        """Raise CannotBuild for a duplicate. If the document has changed since, only cut the next page to one row."""
         found = yield from read_stored(OpenCollection(self.collection), [(self._bucket, stored.encoded_id)])
         if found and found[0].row.version == stored.row.version:
             raise CannotBuild(error)

@@ -82,7 +82,10 @@ def create_indexes(state: StoreState, namespace: Namespace, specs: Sequence[Mapp
 
 
 def begin_build(state: StoreState, collection: Collection, added: Sequence[Index]) -> Steps[bool]:
-    """Add the indexes as one build, and wait until they are ready. Returns False if the collection changed before."""
+    """Add the indexes as one build, and wait until they are ready. Returns False if the collection changed before.
+
+    Raises DocumentError if the build fails, or if another client drops its indexes.
+    """
     places = () if (yield from _keeps_array_places(state)) else None
     added = [index._replace(has_progress_rows=True, array_places=None if index.kind else places) for index in added]
     indexes = (*collection.indexes, *added)
@@ -103,7 +106,10 @@ def _keeps_array_places(state: StoreState) -> Steps[bool]:
 
 
 def finish_builds(state: StoreState, collection: Collection) -> Steps[None]:
-    """Finish or roll back the builds of the collection that no client works on."""
+    """Finish or roll back the builds of the collection that no client works on.
+
+    A build is left alone if it needs a version of a library that this process does not have.
+    """
     unready = [index for index in collection.indexes if not index.is_ready]
     for number in dict.fromkeys(index.build for index in unready):
         build = _Build(state, collection, number)
@@ -114,9 +120,10 @@ def finish_builds(state: StoreState, collection: Collection) -> Steps[None]:
 
 
 def drop_indexes(state: StoreState, namespace: Namespace, wanted: object) -> Steps[int]:
-    """Drop indexes by name, by fields, or all of them (`*`). Returns the number of indexes before.
+    """Drop indexes by name or by key pattern, or with `*` all except that of `_id`.
 
-    An unready index is dropped with the others of its build.
+    Returns the number of ready indexes before, including that of `_id`. An unready index is dropped with the others of
+    its build. Raises DocumentError if the collection or a named index does not exist.
     """
     for _ in attempts():
         collection = yield from state.catalogue.current(namespace)

@@ -152,7 +152,11 @@ def sorted_entries(values: frozenset[bytes]) -> Iterable[bytes]:
 
 
 def has_same_entries(index: Index, before: Document, after: Document) -> bool:
-    """Whether a change surely leaves the entries as they are: no indexed field differs, and none is an array."""
+    """Whether a change surely leaves the entries as they are, because no indexed field differs.
+
+    False only means that they may differ. It is also the answer for a partial index, for one that can read any field,
+    and if an indexed path begins with an array or an object.
+    """
     paths = KINDS[index.kind].paths(index) if index.kind else [path for path, _ in index.fields]
     if paths is None or index.partial_filter is not None:
         return False

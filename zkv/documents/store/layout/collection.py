@@ -36,7 +36,7 @@ class Index(NamedTuple):
     - `fields`: the pairs (path, descending) of the key.
     - `options`: what `createIndexes` was given beside the name.
     - `is_ready`: all documents have their entries, so queries may use the index.
-    - `is_multikey`: a document may have several entries.
+    - `is_multikey`: a document may have several entries, or values that are too long to keep their order.
     - `build`: a number that the unready indexes of one command share. They become ready together, or are dropped
       together.
     - `has_progress_rows`: the build has had a progress row in each bucket from its start. A build of release 0.2.0 has

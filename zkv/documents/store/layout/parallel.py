@@ -35,7 +35,10 @@ def one_by_one(operations: Sequence[Steps[T]]) -> Steps[list[T]]:
 
 
 def together(operations: Sequence[Steps[T]]) -> Steps[list[T]]:
-    """Run operations at once, and return their results in order. Each round sends their next requests together."""
+    """Run operations at once, and return their results in order. Each round sends their next requests together.
+
+    An error that one operation does not catch ends the run, and leaves the others unfinished.
+    """
     if len(operations) == 1:
         return [(yield from operations[0])]
     results: dict[int, T] = {}

@@ -261,7 +261,10 @@ class RetryableWrite:
             _keep(self._sessions.former_numbers, self._former_of, max(row.number for row in rows))
 
     def has_row(self, key: bytes) -> bool:
-        """Whether the session is known to have a row under this key. If not, a commit first needs a placeholder."""
+        """Whether the session is known to have a row under this key. If not, a commit first needs a placeholder.
+
+        The key must have been passed to `outcome` or `learn` before, as for `row_with`.
+        """
         return self._rows[key].version != 0
 
     def row_with(self, key: bytes, outcomes: Mapping[int, Outcome]) -> SessionRow:

@@ -61,7 +61,7 @@ class Stored:
 
     @property
     def document(self) -> Document:
-        """The decoded document, for filters and indexes. It must not be changed."""
+        """The decoded document, for filters and indexes. It needs `is_complete`, and must not be changed."""
         if self._document is None:
             if len(self.row.value) > _SHORT_BYTES:
                 tick()

@@ -88,7 +88,10 @@ def replace_collection(state: StoreState, target: Namespace, results: Iterator[D
 
 
 def drop_abandoned_outputs(state: StoreState) -> Steps[None]:
-    """Drop the temporary collections whose lease has expired, because their client has stopped."""
+    """Drop the temporary collections of `$out` and of restores whose lease has expired.
+
+    Those of release 0.2.0 have no lease, and are dropped when they are a day old.
+    """
     yield from each([_drop_abandoned(state, one.namespace) for one in (yield from state.catalogue.all_names())])
 
 

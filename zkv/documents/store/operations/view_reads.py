@@ -83,7 +83,10 @@ class Aggregation(NamedTuple):
         return CursorOrView(namespace, cursor, self.on_view)
 
     def on_view(self, view: View) -> Steps[Cursor]:
-        """Run the pipeline after the stages of the view. The user needs rights on all that the pipeline names."""
+        """Run the pipeline after the stages of the view. The user needs rights on all that the pipeline names.
+
+        Raises DocumentError for `min` and `max`, and for a first stage such as `$collStats`, which needs a collection.
+        """
         if isinstance(self.hint, Bounds):
             raise DocumentError("min and max are not supported on a view", Code.OptionNotSupportedOnView)
         pipeline = compile_pipeline(self.stages, self.let, variables_of(self.state.environment()))

@@ -64,7 +64,10 @@ _ALL_IDS: Final = KeyRange()
 def make_plans(
     collection: Collection, spec: Spec, sort: Spec, hint: Hint, collation: Collation | None, *, has_limit: bool
 ) -> list[Plan]:
-    """List the plans that could be the cheapest, the best ranked first. Raises DocumentError for an unknown hint."""
+    """List the plans that could be the cheapest, the best ranked first. There is at least one.
+
+    Raises DocumentError for an unknown or unusable hint, and for `$text` or `$near` without a suitable index.
+    """
     for own_plan in OWN_PLANS:
         if (own := own_plan(collection, spec, sort, hint, collation)) is not None:
             return [own]
@@ -211,16 +214,19 @@ def _unions(
 
 
 def _is_known(plan: Plan, known: Sequence[Plan]) -> bool:
-    """Whether a plan for a branch reads as much as one for the whole filter. A union with it would read more.
+    """Whether a plan for a branch reads the same rows as a plan in `known`, so that a union would only read more.
 
-    A union of covered plans is still of use, because it counts without documents.
+    The answer for a covered plan is False, because a union of covered plans can still count without documents.
     """
     rows = plan.scans, plan.ids, plan.of_ids
     return not plan.is_covered and any(rows == (one.scans, one.ids, one.of_ids) for one in known)
 
 
 def _alternatives(spec: Spec) -> Iterator[list[tuple[Spec, Spec]]]:
-    """Yield the branches of each `$or` that must hold, as pairs: the branch with the other conditions, and alone."""
+    """Yield the branches of each `$or` that must hold, as pairs: the branch with the other conditions, and alone.
+
+    Only the first few `$or`s are considered, and one with more than BRANCHES_MAX branches is left out.
+    """
     conditions = list(conjuncts(spec))
     for place in [place for place, (name, _) in enumerate(conditions) if name == "$or"][:_ALTERNATIVES_MAX]:
         branches = list(_branches(conditions[place][1]))
@@ -286,7 +292,10 @@ def _uses(
     *,
     is_hinted: bool = False,
 ) -> Sequence[IndexUse]:
-    """List the ways in which the index serves the query, the best ranked first. See `use_index` for the arguments."""
+    """List the ways in which the index serves the query. See `use_index` for the arguments.
+
+    A multikey or wildcard index can have several. There are none if this process lacks the index's library version.
+    """
     if not is_readable(index):
         return ()
     if index.kind:
@@ -335,7 +344,11 @@ def _within_bounds(collection: Collection, spec: Spec, sort: Spec, bounds: Bound
 
 
 def single_id(spec: Mapping[str, Any]) -> bytes | None:
-    """The encoded `_id` if the filter requires one exact value of `_id`, and otherwise None."""
+    """Return the encoded `_id` if the filter requires one exact value of `_id`, and otherwise None.
+
+    The filter can have further conditions, which the caller must still test. The result is also None for an array, a
+    regular expression, a value that is too long for a key, and a filter with `$text`.
+    """
     value = spec.get("_id")
     if len(spec) > 1 and search_of(spec) is not None:
         return None  # it needs the plan of its text index

@@ -32,7 +32,8 @@ _PREFIXES_MAX: Final = 64
 def offer_region(index: Index, spec: Spec, collation: Collation | None) -> IndexUse | None:
     """Find the index ranges of the cells around the region of `$geoWithin` or `$geoIntersects`.
 
-    Returns None if the index cannot serve the filter.
+    The range is the whole index unless the filter limits all fields before the location to a few values. Returns None
+    if the index cannot serve the filter.
     """
     paths = location_paths(index)
     usable = ((path, one) for path, one in _regions(spec, paths) if not one.is_flat or index.kind == FLAT.name)

@@ -106,7 +106,7 @@ def use_index(
 
 
 def has_all(index: Index, spec: Mapping[str, Any]) -> bool:
-    """Whether the index has every document that can match the filter."""
+    """Whether the index surely has every document that can match the filter. A sparse or partial one may not."""
     return _has_all(index, spec, intervals(spec))
 
 
@@ -247,7 +247,10 @@ def _single_conditions(spec: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
 
 
 def _implies(given: tuple[str, Any], path: str, condition: Any) -> bool:
-    """Whether each document that satisfies a condition of the query satisfies this condition of a partial index."""
+    """Whether the query's condition `given` surely implies a partial index's `condition` on `path`.
+
+    False can also mean that the implication holds but is not recognized.
+    """
     if given[0] == path and sort_key(given[1]) == sort_key(condition):  # `==` takes True for 1, and any order of fields
         return not _names_lost_type(condition)
     if condition == {"$exists": True} and given[0] == path and requires_field(*given):

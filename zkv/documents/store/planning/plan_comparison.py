@@ -151,7 +151,8 @@ class Contest:
     def _decide(self, depth: int, stake: int) -> Steps[None]:
         """Probe all plans `depth` steps ahead, and change the leader if another plan is cheaper.
 
-        A rival also wins if it surely costs no more than `stake`, and the leader may cost more than the rival.
+        A rival also wins if it surely costs no more than `stake`, and the leader may cost more than the rival. If the
+        collection turns out to have changed, the leader stays, and no further review becomes due.
         """
         self._begin()
         try:

@@ -27,9 +27,10 @@ _SCORE_PREFIX: Final = b"\x01%b\0" % SCORE_FIELD.encode()  # of BSON: the type d
 
 
 def text_plan(collection: Collection, spec: Spec, sort: Spec, hint: Hint, collation: Collation | None) -> Plan | None:
-    """Plan a query with `$text`, or return None for any other query. Raises DocumentError without a text index.
+    """Plan a query with `$text`, or return None for any other query. Raises DocumentError if no text index serves.
 
-    It also tells the search which fields and weights the index has.
+    The plan scans all documents if a match need not satisfy `$text`, or if this process lacks the index's library
+    version. The call also tells the search which fields and weights the index has.
     """
     search = search_of(spec)
     if search is None:

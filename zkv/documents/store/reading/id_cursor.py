@@ -34,7 +34,10 @@ class IdCursor:
         self._rest: FindCursor | None = None  # of the documents that match, if there can be several
 
     def next_batch(self, count: int, byte_limit: int = BATCH_BYTES_MAX) -> Steps[list[bytes]]:
-        """Return the document with the `_id` as a batch, which is empty if there is no such document."""
+        """Return the document with the `_id` as a batch, which is empty if there is none, or if `count` is 0.
+
+        With an approximate index of `_id`, the batch can have several documents, and further batches can follow.
+        """
         if not count or self.is_exhausted:
             return []
         if self._rest is not None:

@@ -288,7 +288,10 @@ class Matches:
         return self.is_finished or self._opened is not None
 
     def at_one_moment(self, consume: Callable[[], Steps[T]]) -> Steps[T]:
-        """Run `consume`, which takes pages from the start of the query. Repeat it until these pages show one moment."""
+        """Run `consume`, which takes pages from the start of the query. Repeat it until these pages show one moment.
+
+        Returns the result of `consume`. A read that exceeds the limits of a snapshot can still mix several moments.
+        """
         return self._from_beginning(consume, (DOCUMENT, PIECE))
 
     def next_page(self, wanted: int | None = None) -> Steps[Sequence[Stored]]:
@@ -402,7 +405,10 @@ class Matches:
         return self._query.limit == 1 and not self._query.skip
 
     def _needs_moment(self, _: object) -> bool:
-        """Whether the read needs a consistency check. If one document was wanted and was found, it needs none."""
+        """Whether the read needs a consistency check.
+
+        It needs none for the draws of `$sample`, or if one document was wanted and was found without a sort in memory.
+        """
         assert self._opened is not None
         return self._opened.needs_moment and not (self._found and self._wants_one and self._sorted is None)
 

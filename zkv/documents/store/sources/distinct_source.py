@@ -99,7 +99,7 @@ class DistinctSource:
         return found
 
     def _has(self, stored: Stored | None, entry: _Entry) -> bool:
-        """Whether the document still has the entry.
+        """Whether the document surely still has the entry. For a large document that may have changed, this is False.
 
         A document is written before its entries. So within one shard, a document that is no newer than the entry is
         unchanged.

@@ -18,7 +18,8 @@ from zkv.errors import TooLarge
 def complete_some(opened: OpenCollection, page: Sequence[Stored]) -> Steps[tuple[Sequence[Stored], Sequence[Stored]]]:
     """Fetch the pieces of large documents from the start of a page, up to PAGE_BYTES but for at least one.
 
-    Returns the complete documents, and the rest of the page.
+    Returns the complete documents, without large ones that were deleted meanwhile, and the rest of the page. A page
+    without large documents is returned whole.
     """
     if not has_header(as_page(page).contents):
         return page, ()
@@ -85,7 +86,11 @@ def complete_content(key: bytes, value: bytes | None) -> Steps[bytes | None]:
 
 
 def _complete(opened: OpenCollection, stored: Stored) -> Steps[Stored | None]:
-    """Fetch the pieces of a large document, or return None if it was deleted meanwhile. Raises ChangedCollection."""
+    """Return the document with its pieces fetched, or None if it was deleted meanwhile.
+
+    If it was replaced meanwhile, the result is the new document. Raises ChangedCollection, and DocumentError if the
+    pieces of an unchanged document are missing.
+    """
     bucket, encoded = stored.bucket, stored.encoded_id
     while not stored.is_complete:
         content = yield from read_pieces(document_key(opened.collection, bucket, encoded), stored.header)

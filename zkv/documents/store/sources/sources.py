@@ -181,7 +181,7 @@ class IndexSource:
 
     @property
     def lookup(self) -> tuple[bytes, bytes]:
-        """The first range of keys to read, which identifies this lookup in the cache `RecentEntries`."""
+        """The first range of keys, which identifies this lookup in `RecentEntries`. Ask before the first page."""
         scan, (low, high) = self._ranges[0]
         return self._prefix + scan.by.prefix + low, high
 

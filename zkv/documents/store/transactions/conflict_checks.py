@@ -129,7 +129,8 @@ class Reads:
 
         If a range has changed but its searches still have the same matches, `batches` is called again for another
         attempt. A lock also leads to another attempt, because transactions without a common document still share counts
-        and descriptions. `before` is called with each request before it is sent.
+        and descriptions. After COMMIT_ATTEMPTS attempts, this raises Conflict too. `before` is called with each request
+        before it is sent.
         """
         pause_s, has_searched = _PAUSE_S, False
         for _ in range(limits.COMMIT_ATTEMPTS):

@@ -139,7 +139,11 @@ class RepeatedAttempt:
             yield from self._snapshot.close()
 
     def _from_snapshot(self, snapshot: DocumentSnapshot, request: KeyRequest[Any]) -> Steps[Any]:
-        """Answer a read from the snapshot. If even the first read fails, give up the snapshot and return None."""
+        """Answer a read from the snapshot. If even the first read fails, give up the snapshot and return None.
+
+        A later failure is raised: as Conflict if the snapshot is gone or too costly. Each failure delays further
+        snapshots.
+        """
         try:
             return (yield from snapshot.within(result_of(request)))
         except (TooCostly, ZkvError) as error:

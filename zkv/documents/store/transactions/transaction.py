@@ -116,6 +116,9 @@ class DocumentTransaction:
 
         Raises WriteConflict if something that was read has changed, or if another transaction has reserved what this
         one writes. Then nothing was written, and the caller repeats the transaction with all of its operations.
+
+        If `retry` already has a stored outcome, nothing is written: a stored commit counts as success, and a stored
+        abort raises DocumentError. A transaction that is too large raises DocumentError, too.
         """
         if self.conflict:
             raise WriteConflict(self.conflict)

@@ -395,7 +395,7 @@ def _in_pieces(
     """Write the pieces of the large values in a batch, and replace these values by headers. Raises Interfered.
 
     Returns the new batch, which also makes the pieces of documents permanent, and the marks of `pending_pieces` that it
-    deletes.
+    deletes. In a transaction, which cannot write pieces, this raises DocumentError.
     """
     if state.is_in_transaction:
         what = "documents above 960 KiB cannot be written in a transaction"

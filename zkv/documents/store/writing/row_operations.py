@@ -31,9 +31,10 @@ EntryOperation = Put | PutIf | Delete
 
 
 class NewMultikey(Exception):
-    """Raised for the first document with several entries in an index.
+    """Raised for a document that needs a multikey mark which an index lacks. `index` is the index with that mark.
 
-    The index must be marked as multikey before the document is stored, because queries plan by that mark.
+    The document has several entries, a value that is too long to keep its order, or an array in a further field. The
+    index must be marked before the document is stored, because queries plan by that mark.
     """
 
     def __init__(self, index: Index) -> None:

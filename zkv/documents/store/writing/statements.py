@@ -178,7 +178,10 @@ def _run(
 def _jobs_by_id(
     state: StoreState, parse: Parse, statements: Sequence[Mapping[str, Any]], start: int, retry: RetryableWrite | None
 ) -> list[Job]:
-    """Make jobs of the statements from `start` on, up to the first one that does not name a single `_id`."""
+    """Make jobs of up to BATCHED_STATEMENTS statements from `start` on.
+
+    The list ends before the first statement that is invalid, applies to all matches, or does not name a single `_id`.
+    """
     jobs: list[Job] = []
     for place in range(start, min(len(statements), start + limits.BATCHED_STATEMENTS)):
         tick()

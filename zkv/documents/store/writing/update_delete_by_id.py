@@ -95,9 +95,9 @@ class Job:
     def run(
         self, state: StoreState, collection: Collection, bucket: int, stored: Stored | None
     ) -> tuple[Answer, Change | None]:
-        """Apply the job to `stored` in memory, and return the answer and the change.
+        """Apply the job to `stored` in memory, and return the answer and the change, or None if nothing changes.
 
-        Raises DocumentError or NewMultikey.
+        `stored` is None if no document has the `_id`. Raises DocumentError or NewMultikey.
         """
         query = self.modification.query
         matches = EVERYTHING if len(query.filter) == 1 and is_plain(query.filter) else query.compile_filter()

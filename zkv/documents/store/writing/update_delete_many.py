@@ -67,7 +67,11 @@ class _Writer:
                     raise matches.source_gone()
 
     def _attempt(self, collection: Collection) -> Steps[int]:
-        """Change as many pending documents as fit into one log entry, and return their number. Raises Interfered."""
+        """Commit the changes of the first pending documents of one bucket, as many as fit into one log entry.
+
+        Removes them from `_pending`, and returns their number, including those that need no change or no longer match.
+        Raises Interfered, or DocumentError if the first document is refused.
+        """
         yield from self._matches.require_source(collection)
         bucket = self._pending[0].bucket
         some = list(takewhile(lambda stored: stored.bucket == bucket, islice(self._pending, self._most)))

@@ -99,9 +99,10 @@ def unless_deleted(location: Location, name: str) -> Iterator[None]:
 
 @contextmanager
 def streamed_archive(name: str, file: BinaryIO, keys: Keys, named_s: int = 0) -> Iterator[Archive]:
-    """Make an Archive of an open file. A pipe cannot be read twice, so it is first copied to a temporary file.
+    """Make an Archive of an open file, from its present position on.
 
-    The copy stays encrypted, and has no name in the file system.
+    A pipe, or a file that is not at its start, is first copied to a temporary file, which can be read twice. The copy
+    stays encrypted, and has no name in the file system.
     """
     if file.seekable() and not file.tell():
         yield FileArchive(name, file, keys, named_s)

@@ -31,8 +31,9 @@ def check_interruption() -> None:
 def call_interruptibly(call: Callable[[], T], waiting: Callable[[float], None] = lambda waited_s: None) -> T:
     """Run a blocking call in another thread, so that the caller can be interrupted. Returns the call's result.
 
-    An OSError of the call is raised here. Several times a second, `waiting` is called with the seconds so far. After a
-    KeyboardInterrupt, the call continues in its thread, which does not delay the exit of the process.
+    An OSError of the call is raised here, and any other exception becomes an OSError. Several times a second, `waiting`
+    is called with the seconds so far. After a KeyboardInterrupt, the call continues in its thread, which does not delay
+    the exit of the process.
     """
     results: list[T] = []
     errors: list[OSError] = []

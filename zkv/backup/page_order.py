@@ -18,8 +18,8 @@ _NAMED_MAX: Final = 100_000  # the pages of earlier metadata rows count as late
 class PageOrder:
     """Divides the rows of a backup into early rows, which can be written at once, and late pages, which must wait.
 
-    A page is late unless the metadata row of its key came shortly before. A new instance divides the same backup in the
-    same way, so a second read finds exactly the pages that the first read has left out.
+    A page is late unless the metadata row of its key came shortly before, and is in the same hash slot. A new instance
+    divides the same backup in the same way, so a second read finds exactly the pages that the first read has left out.
 
     `owners` collects by table the late owner rows, whose key is the prefix of a key's pages. The caller writes them
     after all early rows, and before the late pages. `has_late` says whether the second read is needed.

@@ -137,11 +137,10 @@ class Restore:
         restore_access(self._client, self._checked.access, replace=self._replace)
 
     def prepare_tables(self) -> None:
-        """Make the empty tables for the restored rows: create the missing ones, and drop and recreate the replaced
-        ones.
+        """Create the missing tables for the restored rows, and drop and recreate the replaced ones.
 
-        This also lifts the limits of the quotas to be restored, writes the clocks of queues, and raises each table's
-        versions above all versions of the saved cluster.
+        Without `replace`, an existing empty table is used as it is. This also lifts the limits of the quotas to be
+        restored, writes the clocks of queues, and raises each table's versions above all versions of the saved cluster.
         """
         floor = restored_version_floor(self._checked.header, int(time.time()))
         replaced = [table for table in self._checked.tables.values() if table.name in self._dropped]
@@ -165,8 +164,9 @@ class Restore:
     def write(self, archive: Archive, writer: RowWriter, report: Report) -> int:
         """Write the selected rows of the backup, and return their number. `report` gets the number so far.
 
-        Unless the writer has stopped early, this then completes the restore: it writes the catalogue of documents,
-        gives the collections their final names, and sets the quotas.
+        This then completes the restore: it writes the catalogue of documents, gives the collections their final names,
+        and sets the quotas. A failed write raises its ZkvError. After an interruption, this returns the number of rows
+        read so far, and leaves the restore incomplete.
         """
         rows, order = 0, PageOrder()
         last: list[SavedRow] = []
@@ -243,7 +243,10 @@ class Restore:
 
     @contextmanager
     def begun(self) -> Iterator[None]:
-        """Add to each error of the block what state the restore leaves, and how to complete it."""
+        """Make each ZkvError or OSError of the block say what state the restore leaves, and how to complete it.
+
+        That text replaces the advice of a ZkvError, whose effect becomes "unknown" once a drop or a write has begun.
+        """
         try:
             yield
         except ZkvError as error:
@@ -255,7 +258,7 @@ class Restore:
             raise
 
     def _create(self, table: ArchivedTable) -> None:
-        """Create a table, or accept an empty table with the same options.
+        """Create a table, or accept an empty table with the same partitioner and delimiter.
 
         A gateway may have created the table meanwhile, and a new cluster creates its default table after some seconds.
         With `replace`, such a table is dropped if it cannot be used.
@@ -288,7 +291,10 @@ class Restore:
             raise
 
     def _is_usable(self, table: ArchivedTable) -> bool:
-        """Return whether the existing table can take the saved rows: it is empty, and has the saved options."""
+        """Return whether the existing table is empty and has the saved partitioner and delimiter.
+
+        The reports of gateways do not count as rows. The numbers of replicas and shards are not compared.
+        """
         rows = self._client.scan(table=table.name, limit=None if table.name == gateways.TABLE else 1)
         if any(not gateways.is_report(table.name, key) for key, _ in rows):  # waits until the map has the table
             return False

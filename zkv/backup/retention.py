@@ -21,7 +21,8 @@ class Policy(NamedTuple):
     """Which backups retention keeps.
 
     A backup stays if it is among the `keep` newest of its series. It also stays if it, or a point in its log, is at
-    most `keep_for_s` seconds old.
+    most `keep_for_s` seconds old. Three more backups stay in any case: the newest, the newest with a log, and the last
+    with a log that began before the period of `keep_for_s`.
     """
 
     keep: int | None = None

@@ -90,7 +90,7 @@ class RowWriter:
             self._submit(ops.put(row.key, value, table=table, ttl_s=row.ttl_ms / 1_000 or None), _OUTSTANDING)
 
     def keep_up(self) -> None:
-        """Handle pending requests and replies without waiting.
+        """Let the client send pending requests and read the replies that have arrived, without waiting.
 
         The caller does this while it skips a long part of the backup, during which the requests would otherwise time
         out.

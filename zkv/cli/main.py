@@ -1,4 +1,4 @@
-"""The `zkv` command: the table of subcommands, and the only place that turns an error into a line and an exit code."""
+"""The `zkv` command: the table of subcommands, and `run`, which turns an error into a line and an exit code."""
 
 import os
 import sys

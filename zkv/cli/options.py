@@ -179,7 +179,10 @@ def _ask_password(user: str) -> str:
 
 
 def access_problems(addresses: Iterable[str]) -> list[str]:
-    """Return a warning if the cluster accepts connections without keys at an address that other hosts can reach."""
+    """Return a list with one warning if this process uses no keys and some of `addresses` are not on loopback.
+
+    Otherwise the list is empty. `addresses` are those of a cluster that has accepted this process.
+    """
     from zkv.net.keys import PROCESS_KEYS
     from zkv.server.exposure import open_access
 

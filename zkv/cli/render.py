@@ -35,8 +35,9 @@ def show_table(
 ) -> None:
     """Print an aligned table on stdout. Numbers are aligned to the right and have thousands separators.
 
-    Cells are never truncated. On a narrow terminal, columns in `spare` are dropped: empty ones first, then in the
-    order of `spare`. The names of dropped columns are printed. If that is not enough, the lines stay too long.
+    Cells are never truncated. On a narrow terminal, columns in `spare` are dropped: empty ones first, then in the order
+    of `spare`. If that is not enough, the lines stay too long. The names of the dropped columns that have values are
+    printed.
     """
     lines = list(rows)
     available = [_Column(name, [line[number] for line in lines]) for number, name in enumerate(columns)]
@@ -85,7 +86,8 @@ def _width_of(text: str) -> int:
 def show_rows(rows: Sequence[Mapping[str, object]], *, as_json: bool, spare: Sequence[str] = ()) -> None:
     """Print rows with equal fields as a JSON array of objects, or as a table with a column for each field.
 
-    `spare` has the fields that may be dropped on a narrow terminal, see `show_table`.
+    `spare` has the fields that may be dropped on a narrow terminal, see `show_table`. Without rows, no table is
+    printed.
     """
     if as_json:
         print_json(rows)

@@ -96,7 +96,8 @@ def _check_spaces(head: str, delimiter: str, *, is_whole: bool) -> None:
 def _check_pairs(rows: Rows, head: str, reading: Reading) -> None:
     """Raise InvalidRequest if the file has more columns than key and value, or seems to have a header.
 
-    The header is not checked if `reading.header` says whether there is one.
+    Further columns count only if all rows have the same number of them. The header is not checked if `reading.header`
+    says whether there is one.
     """
     if _is_regular(rows) and any(any(row[2:]) for row in rows):
         raise InvalidRequest(
@@ -119,7 +120,10 @@ def _check_header(rows: Rows) -> None:
 
 
 def _is_header(rows: Rows, head: str) -> bool:
-    """Whether the first row names the columns: by common titles, or because all other keys are numbers."""
+    """Whether the first row has common titles of columns, or has a word as its key while the others have numbers.
+
+    A first row that begins with a quote is no header, unless the second line does too.
+    """
     first, _, second = head.partition("\n")
     if first.startswith('"') and not second.startswith('"'):  # `zkv export` quotes a data row that looks like titles
         return False

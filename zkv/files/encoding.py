@@ -20,8 +20,8 @@ _MARKS = (
 def utf8_source(source: BinaryIO, encoding: str | None) -> io.BufferedReader:
     """Return the file as a UTF-8 stream without a byte order mark. Its `peek` returns the beginning of the file.
 
-    Without an encoding, the byte order mark decides, and bytes that are invalid UTF-8 are kept. Raises InvalidRequest
-    if the encoding is unknown or does not fit.
+    Without an encoding, the byte order mark decides, and bytes that are invalid UTF-8 are kept. With BINARY, all bytes
+    are kept, also a mark. Raises InvalidRequest if the encoding is unknown or does not fit.
     """
     head = _head(source)
     if encoding == BINARY:

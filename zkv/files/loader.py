@@ -43,9 +43,9 @@ class Loader:
 
     Invariant: no key is in two batches in flight, so the last line with a key determines its value.
 
-    `stored` counts the acknowledged rows, and `errors` has the line and the reason of each rejected row. `failure` is
-    set if the cluster does not answer, and `refusal` if the file as a whole cannot be read. Loading stops in both
-    cases, and after Ctrl-C.
+    `stored` counts the acknowledged rows, and `errors` has the line and the reason of the first _ERRORS_KEPT rejected
+    rows. `failure` is set if the cluster does not answer, and `refusal` if the file as a whole cannot be read. Loading
+    stops in both cases, and after Ctrl-C.
     """
 
     def __init__(self, driver: CallbackClient, table: str, is_interrupted: Callable[[], bool]) -> None:
@@ -131,7 +131,8 @@ class Loader:
     def send(self) -> None:
         """Send the rows collected so far as one batch, once no earlier write of their keys is in flight.
 
-        Raises InputStopped if Ctrl-C ends that wait; `finish` then sends the batch.
+        Raises InputStopped if Ctrl-C ends that wait; `finish` then sends the batch. This also waits while _OUTSTANDING
+        requests are in flight.
         """
         self._send(may_stop=True)
 

@@ -81,7 +81,7 @@ def long_line(number: int, key: bytes, parts: Iterator[bytes]) -> Line:
 
 
 def check_title(head: bytes, delimiters: bytes, advice: str) -> None:
-    """Raises InvalidRequest if the first row has only one field and an empty row follows, as below a title."""
+    """Raise InvalidRequest if the file begins with a title: one field and empty columns, and then an empty row."""
     title = re.match(rb'"?([^%b"\n]+)"?[%b]+\r?\n[%b]*\r?\n' % (delimiters, delimiters, delimiters), head)
     if title is not None:
         text = title[1].decode(errors="backslashreplace")

@@ -79,7 +79,7 @@ def read_tsv(source: BufferedReader, reading: Reading) -> Iterator[Line]:
 
 
 def _row(number: int, text: bytes, *, is_windows: bool, is_exact: bool) -> Line | None:
-    """Decode one line into key and value, or into a `fault`. Returns None for an empty line.
+    """Decode one line into key and value, or into a `fault`. Returns None for a blank line, or one of TABs alone.
 
     With `is_windows`, a final carriage return is removed. Raises InvalidRequest if a field looks quoted by a
     spreadsheet, unless `is_exact` or the line's mark says to keep the bytes.

@@ -97,7 +97,7 @@ class ClusterState:
         return [self._table_row(info) for _, info in sorted(self.map.tables_by_name.items())]
 
     def key_count(self, shard: ShardDescriptor) -> int | None:
-        """Return the row count of the shard's leader, or None without a leader or before the first count."""
+        """Return the row count of the shard's leader, or None if no leader has answered or it has not counted yet."""
         leader = self.live.leader(shard)
         status = self.statuses.get(leader) if leader is not None else None
         replica = status.shards.get(str(shard.shard)) if status is not None else None
@@ -118,15 +118,18 @@ class ClusterState:
         return [self._operator_row(operator) for operator in self.coordinator.operators]
 
     def node_load(self, node: str) -> NodeLoad | None:
-        """Return the load of the node from range tables, or None before the first run of the balancer."""
+        """Return the node's load at the balancer's last run, or None if no leading coordinator has reported it."""
         return self.coordinator.node_loads.get(node)
 
     def shard_load(self, shard: ShardId) -> ShardLoad | None:
-        """Return the load of a shard of a range table, or None if no coordinator has reported it."""
+        """Return the request rates of a shard, or None if no leading coordinator has reported them."""
         return self.coordinator.shard_loads.get(str(shard))
 
     def threshold(self, name: str) -> int | None:
-        """Return a split or merge threshold by its name in the coordinator's status, or None if none was reported."""
+        """Return a setting by its name in the leading coordinator's status, or None if it was not reported.
+
+        Most are thresholds of splits and merges. A switch, such as `gathers`, gives a bool.
+        """
         value = self.coordinator.tuning.get(name)
         return value if isinstance(value, int) else None
 

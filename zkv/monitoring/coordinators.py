@@ -36,7 +36,7 @@ class Coordinator(NamedTuple):
 
 
 def coordinators_of(statuses: Mapping[str, CoordinatorStatus], addresses: Iterable[str]) -> list[Coordinator]:
-    """Return the members of the coordinator group, sorted by name.
+    """Return the members of the coordinator group, sorted by name, without those that are leaving.
 
     `statuses` has the answers of the coordinators that have answered. The leader's answer says which members are up;
     without a leader, those that have answered count as up. If none has answered, the names are unknown, and the

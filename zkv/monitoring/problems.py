@@ -56,7 +56,8 @@ def absent_node_lines(state: ClusterState) -> Iterator[str]:
 def missing_parts(state: ClusterState) -> Iterator[str]:
     """Yield a line for each shard without a leader, and for each with too few or lagging copies.
 
-    Shards that only lack the copy on a node that is not up share one line for that node.
+    Shards that only lack the copy on a node that is not up share one line for that node. Shards that are being dropped
+    give no line. A cluster without shards gives one line if no node is up.
     """
     if not state.map.shards and all(state.live.state(node) != "up" for node in state.map.nodes):
         yield "no node is up"
@@ -77,7 +78,11 @@ def missing_parts(state: ClusterState) -> Iterator[str]:
 
 
 def problems(state: ClusterState) -> Iterator[str]:
-    """Yield a line for each fault in the cluster, the most severe first."""
+    """Yield lines that name the cluster's faults: first of shards, then of coordinators, nodes and gateways.
+
+    Shards with the same fault share a line. Unlike `all_missing`, this names slow nodes and disks that fill up, but no
+    lagging copies.
+    """
     leaderless = [id for id, shard in sorted(state.map.shards.items()) if state.live.leader(shard) is None]
     if leaderless:
         yield f"no leader: {_shards(leaderless)}"

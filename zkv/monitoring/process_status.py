@@ -47,10 +47,11 @@ class Operator(msgspec.Struct, frozen=True):
 
 
 class NodeLoad(msgspec.Struct, frozen=True):
-    """A node's load from range tables, as the balancer last computed it.
+    """A node's load, as the balancer last computed it.
 
-    The fields `..._in_shares` are 1.0 if the node has exactly its fair share. The fields `..._off` say that the
-    balancer wants to correct the load.
+    `bytes` counts range tables. `requests` is the rate per second of the shards that the node leads, in range tables
+    and busy ones of hash tables. The fields `..._in_shares` are 1.0 if the node has exactly its fair share. The fields
+    `..._off` say that the balancer wants to correct the load.
     """
 
     bytes: int
@@ -62,7 +63,7 @@ class NodeLoad(msgspec.Struct, frozen=True):
 
 
 class ShardLoad(msgspec.Struct, frozen=True):
-    """The requests per second to a shard of a range table.
+    """The requests per second to a shard, as the balancer averages them.
 
     `requests` is a short-term average, and `steady` a long-term average. `stays_ms` is the time until the balancer may
     move the shard again.

@@ -28,7 +28,8 @@ def reminder(state: ClusterState) -> str | None:
 def require_release(state: ClusterState, release: str) -> None:
     """Raise NotPossible if a known process is older than `release` or than another process.
 
-    Raises Unavailable if the release of a process cannot be found out.
+    Only the major and minor numbers count. Raises Unavailable if no coordinator leads, or if the release of a process
+    cannot be found out.
     """
     if not state.has_coordinator:
         raise Unavailable("no leading coordinator has answered", advice="see `zkv coordinators`")

@@ -142,8 +142,8 @@ class Move(Protocol):
 def run_move(move: Move, run: Run) -> None:
     """Run the steps of an import that the options ask for: check, copy, follow the changes, and verify.
 
-    A dry run only checks, and `--verify` without `--follow` only compares. `run.report` has the result, also after a
-    ZkvError.
+    A dry run only checks, and `--verify` without `--follow` only compares. With both options, the comparison comes
+    last, and only if the import has become complete. `run.report` has the result, also after a ZkvError.
     """
     if not run.options.only_verifies:
         move.check()

@@ -97,8 +97,7 @@ class _Table:
         self._large: ArchivedRow | None = None  # the first part of the present large value, if it counts
 
     def take(self, content: Content, *, is_last: bool) -> Content | None:
-        """Return the rows of a piece that are valid at the restored point, with their remaining TTLs, or None if none
-        is.
+        """Return a piece's rows that are valid at the restored point, with their remaining TTLs, or None if none is.
 
         The keys of the piece are remembered, so that their rows in older files are skipped, unless `is_last` says that
         no older file follows. The piece must be of the point that `ages` has visited last.

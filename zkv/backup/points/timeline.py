@@ -103,7 +103,8 @@ class Timeline:
     def choose(self, time_ms: int | None) -> PointName:
         """Return the last restorable point at or before `time_ms`, or the latest point if `time_ms` is None.
 
-        Raises InvalidRequest if the time is in a gap, or if a file of its point is missing.
+        Raises InvalidRequest if there is no point, or if the time is in a gap or outside the covered times. A missing
+        file of the point raises it too, unless another writer has saved a point shortly before.
         """
         if not self.points:
             raise InvalidRequest("no continuous backup is there", advice="`zkv backups follow` writes one")

@@ -78,7 +78,7 @@ def backup(
 
 
 def saved_access(client: zkv.Client) -> ArchivedAccess:
-    """Read the users and roles to save. If this client may not read them, print a note and return an empty set."""
+    """Read the users and roles to save. If this client may not read them, print a note; the result is empty."""
     access = archived_access(client)
     if access is None:
         note("zkv: users and roles are not saved: only a client with admin.keys can read them")
@@ -117,7 +117,8 @@ def _stdout(keys: Keys) -> Iterator[BinaryIO]:
 def _prune(location: Location, policy: Policy, name: str, tables: Sequence[str]) -> list[str]:
     """Delete the older backups of the same `tables` that the policy does not keep, and return their names.
 
-    `name` is the new backup, which always stays. Raises InvalidRequest if it cannot be read back.
+    `name` is the new backup, which always stays. It is read back only if some backup is to be deleted, and
+    InvalidRequest is raised if that fails.
     """
     try:
         pruned = prune(location, policy, time.time(), series=series_of(tables), spared=[name])

@@ -97,7 +97,10 @@ def point_archive(path: str, keys: Keys, to: str) -> PointArchive:
 
 
 def note_later_points(path: str, keys: Keys, archive: Archive) -> None:
-    """Warn if a restore without `--to` leaves out the later points of a continuous backup."""
+    """Warn if a restore without `--to` leaves out the later points of a continuous backup.
+
+    There is no warning if `path` names one file instead of a location.
+    """
     location, name = (None, path) if path == "-" else locate(path, keys)
     if location is None or name:
         return

@@ -15,8 +15,8 @@ def ring(
 ) -> None:
     """Show the share of each node on the hash ring.
 
-    The fair share is the weight of the node over the sum of all weights. `zkv course vnodes` shows what the number
-    of points changes.
+    The fair share is the weight of the node over the sum of the weights of all nodes that are up. `zkv course vnodes`
+    shows what the number of points changes.
 
     Example: zkv ring
     """

@@ -130,7 +130,10 @@ def table_named(shard_map: ShardMap, name: str) -> TableInfo:
 
 
 def show_nodes(state: ClusterState) -> None:
-    """Print a table of the nodes, and one of the under-replicated shards that `problems` does not sum up."""
+    """Print a table of the nodes, and one of the under-replicated shards, if there are any.
+
+    The second table leaves out the shards that have a leader and a copy on a node that is not up.
+    """
     show_rows([_node_cells(row) for row in state.node_rows()], as_json=False, spare=_NODES_SPARE)
     if listed := set(state.under_replicated).difference(*shards_of_absent_nodes(state).values()):
         print()

@@ -103,7 +103,7 @@ def _apply(requests: list[AdminRequest[None]], address: str, timeout: float, *, 
 
 
 def _tuning_of(client: zkv.Client) -> dict[str, object]:
-    """Return the settings as a row. The thresholds for splits and merges are None if no coordinator answers."""
+    """Return the settings as a row. Thresholds, `gather` and `spread` are None without a leading coordinator."""
     tuning, state = client.shard_map().tuning, load_cluster_state(client)
     return {
         "balance": "on" if tuning.balance else "off",

@@ -92,7 +92,8 @@ class Supervisor:
     def run(self, command: list[str]) -> None:
         """Run the command until it exits or must be ended because of the lock, and send the outcome to `zkv lock`.
 
-        The command is not started if the lock is already lost or near its expiry, or if a signal has come first.
+        The command is not started if the lock is already lost or near its expiry, or if a signal has come first. If a
+        signal was passed on to the command, its remaining children are ended after it has exited.
         """
         self._watch_children()
         self._receive(0)

@@ -36,8 +36,8 @@ def import_documents(
 ) -> None:
     """Insert the documents in batches into `target`, a database and collection, and print how many are stored.
 
-    Refused documents are reported with their line numbers. Then, and after Ctrl-C, this raises typer.Exit with an error
-    code. With `dry_run`, it only prints the first documents.
+    Refused documents are reported with their line numbers. If a line was refused, or after Ctrl-C, this raises
+    typer.Exit with an error code. With `dry_run`, it only prints the first documents.
     """
     if dry_run:
         _show(islice(lines, _DRY_RUN_ROWS))

@@ -216,7 +216,7 @@ def _check_options(form: Format, reading: Reading) -> None:
 def _show_first_rows(path: str, form: Format, reading: Reading, *, as_json: bool) -> None:
     """Print the first rows of a file for a dry run, in the form of `zkv scan`.
 
-    Invalid lines among them go to stderr, and make the exit code 1.
+    A very large value is shown as a placeholder. Invalid lines among the rows go to stderr, and make the exit code 1.
     """
     write = write_row(Format.jsonl) if as_json else write_tsv
     with _reading(path) as source:

@@ -34,7 +34,8 @@ def enforce(processes: list[Process], confirm: Callable[[list[str]], None]) -> N
     """Make all processes end and refuse connections without keys, by taking them through the steps of `KeyStep`.
 
     Raises NotPossible if a process cannot follow. If hosts are still connected without keys, `confirm` gets them first.
-    If it raises, nothing has changed.
+    If `confirm` raises, the processes go back to the first step, unless an earlier run has already made one of them
+    refuse connections without keys.
     """
     answers = _ask(processes, None)
     _require(answers, KeyStep.PLAIN, "accept no keys, or do not answer")

@@ -108,10 +108,11 @@ def _run_cluster(
     with_gateway: bool = True,
     secure: bool = False,
 ) -> int:
-    """Run the local cluster with its files in `data` until SIGINT or SIGTERM, and return the exit status.
+    """Run the local cluster with its files in `data` until SIGINT, SIGTERM or SIGHUP, and return the exit status 0.
 
     With `procfile`, its commands run instead of the built-in ones, and must start the same processes. `secure` makes
-    keys if there are none. A data directory with keys is always secured. Raises StartError if the cluster cannot start.
+    keys if there are none. A data directory with keys is always secured. Raises StartError if the cluster cannot start,
+    or if it stops without such a signal.
     """
     lock = lock_data_dir(data)
     try:

@@ -204,7 +204,10 @@ class Members:
 
 
 async def _in_time(moves: Awaitable[None]) -> bool:
-    """Wait for the moves, and return whether they ended in time. If not, they continue in the background."""
+    """Wait for the moves, and return whether they ended in time. If not, they continue in the background.
+
+    The result is also False if the cluster does not answer during the wait.
+    """
     try:
         await asyncio.wait_for(moves, limits.COURSE_MOVES_WAIT_S_MAX)
     except (TimeoutError, Timeout, Unavailable):

@@ -167,7 +167,8 @@ class Console:
     async def events(self, call: Call) -> Response:
         """List the recent events of the cluster that the user may see, the latest first.
 
-        The request looks at the cluster first, so an open page gets events without delay.
+        The request looks at the cluster first, so an open page gets events without delay. Requests within _LOOK_AGE_S
+        share one look.
         """
         await self._look_for_events.get()
         return _json(self._events.shown(partial(call.may, Right.READ), machine.monotonic_s()))

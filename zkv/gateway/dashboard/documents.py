@@ -42,7 +42,9 @@ class Documents:
     async def page(self, search: str, cursor: str | None) -> Shown:
         """List the next documents that match the filter in `search`, with the `cursor` for further ones.
 
-        If no index helps, the search reads the collection in the order of `_id`, a part for each request.
+        If no index helps, the search reads the collection in the order of `_id`, a part for each request. Other
+        searches, and all in a view or in a collection with a collation, repeat the query and skip the documents of
+        earlier pages.
         """
         spec = await _converted(parsed, search) if search.strip() else {}
         if cursor is None:

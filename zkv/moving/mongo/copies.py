@@ -118,7 +118,8 @@ class Copies:
         """Drop, rename, create and change collections and indexes in zkv, so that they match the definitions `wanted`.
 
         If a collection that this import does not own has a wanted name, `--replace` drops it. Otherwise this raises
-        NotPossible.
+        NotPossible. A copy whose change `collMod` cannot make is dropped and created again. An index that zkv refuses
+        is noted in `Copy.blocked`, and is skipped while it is there.
         """
         foreign = self.foreign(wanted)
         self._run.add_existing([str(name) for name in foreign if str(name) not in self._run.report.existing])

@@ -100,7 +100,11 @@ class MongoMove:
         self._source.set_goal()
 
     def advance(self) -> bool:
-        """Copy one page, or apply one batch of changes. Return whether all is copied and the goal is reached."""
+        """Copy one page, or apply one batch of changes. Return whether all is copied and the goal is reached.
+
+        If the definitions in zkv are outdated, this first changes them to match the source. A capped collection is
+        copied whole, in one call.
+        """
         try:
             if self._is_outdated:
                 self._follow_definitions()
@@ -235,7 +239,7 @@ class MongoMove:
         """Copy the present state of the documents that the events name.
 
         A capped collection must keep the order of inserts. So inserted documents are deleted first, and written again
-        in the order of their last inserts.
+        in the order of their last inserts. The events of a capped collection that is not yet copied are ignored.
         """
         ids = list(dict.fromkeys(event.identity for event in events))
         if not copy.applied.is_capped:

@@ -129,7 +129,8 @@ class Server:
     def set_goal(self) -> None:
         """Take the source's present cluster time as the goal. Raises NotPossible if the source is not a primary.
 
-        The time comes from `listDatabases`, because a `mongos` asks all shards for it, and so learns their times.
+        The time comes from `listDatabases`, because a `mongos` asks all shards for it, and so learns their times. A
+        source without a change stream gets no goal.
         """
         self._require_primary()
         if self._has_stream:

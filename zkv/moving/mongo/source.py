@@ -116,7 +116,10 @@ def definition_of(database: str, listed: Mapping[str, Any], indexes: Sequence[Do
 
 
 def _in_any_version(options: Mapping[str, Any]) -> Document:
-    """The options without the version of ICU in their collation. It describes stored keys, which no import copies."""
+    """Return the options without the version of ICU in their collation.
+
+    That version describes stored keys, which no import copies.
+    """
     if "collation" not in options:
         return dict(options)
     return {**options, "collation": {name: value for name, value in options["collation"].items() if name != "version"}}

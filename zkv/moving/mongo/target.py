@@ -109,7 +109,7 @@ class Target:
         """Insert or replace documents, and return the reason for each one that zkv refuses.
 
         The old version of a refused document is deleted. Otherwise it could block a value of a unique index that
-        another document needs.
+        another document needs. Documents that share an id are all refused.
         """
         wanted, shared = {only_id(one): one for one in documents}, dict.fromkeys(shared_ids(documents), SHARED_ID)
         found = self.digests(namespace, wanted)
@@ -131,7 +131,7 @@ class Target:
 
 
 def shared_ids(documents: Iterable[bytes]) -> list[Id]:
-    """The ids that several of the documents have."""
+    """Return each id that more than one of the documents has."""
     return [identity for identity, count in Counter(map(only_id, documents)).items() if count > 1]
 
 

@@ -52,5 +52,5 @@ def _is_same_string(one: Content, other: Content) -> bool:
 
 
 def different_libraries(source: Mapping[bytes, bytes], copies: Mapping[bytes, bytes]) -> list[bytes]:
-    """The names of the libraries of the source that zkv lacks, or has with another text."""
+    """Return the names of the source's libraries that zkv lacks, or has with another text."""
     return [name for name, text in source.items() if copies.get(name) != text]

@@ -85,7 +85,8 @@ class FileMove:
     def check(self) -> None:
         """Read the whole file, and report the unsupported data and the keys and libraries that would be overwritten.
 
-        A damaged file raises InvalidRequest here, before anything is written.
+        A damaged file raises InvalidRequest here, before anything is written. The keys that an interrupted run may have
+        written do not count as overwritten. Raises NotPossible unless the options allow what is found.
         """
         report, existing, count = self._run.report, list[str](), 0
         for batch in self._file.batches():

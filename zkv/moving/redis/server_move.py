@@ -131,7 +131,9 @@ class ServerMove:
     def set_goal(self) -> None:
         """Plan the work for `advance`: a pass over each database that had none, and the keys reported as changed.
 
-        It first waits for replicas to catch up. If reports can be missing, every database gets a new pass.
+        It first waits for replicas to catch up. If reports can be missing, every database gets a new pass. Changes are
+        read only with `--follow`. Without `--replace`, this raises NotPossible if a database that is new to the import
+        has keys in zkv.
         """
         self._wait_for_replicas(is_following=self._run.options.follows)
         changed = self._source.changed_keys() if self._run.options.follows else set()
@@ -191,7 +193,10 @@ class ServerMove:
             self._source.collect()
 
     def _copy(self, database: int, keys: Sequence[bytes]) -> int:
-        """Copy keys from the source, and return how many zkv has stored."""
+        """Make these keys in zkv equal to those of the source, and return how many zkv has stored.
+
+        A key that the source lacks, or that is skipped as unsupported, is deleted in zkv and not counted.
+        """
         streams, copied = self._streams.setdefault(database, {}), 0
         for dumps in self._dumps(database, [*dict.fromkeys(keys)]):
             records = [_record(database, one) for one in dumps]

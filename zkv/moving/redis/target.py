@@ -97,10 +97,9 @@ class Target:
         gc.set_threshold(_YOUNG_OBJECTS)
 
     def close(self) -> None:
-        """Close the target's own connections, Lua workers and event loop, and restore the garbage collector's
-        thresholds.
+        """Close the target's own connections, Lua workers and event loop.
 
-        The client that was passed in stays open.
+        This also restores the garbage collector's thresholds. The client that was passed in stays open.
         """
         gc.set_threshold(*self._thresholds)
         self._server.lua.pool.close()

@@ -20,7 +20,10 @@ _Commit = Callable[..., Awaitable[Sequence[int] | None]]  # ClusterRows.commit
 
 
 async def flush(client: AsyncClient, commit: _Commit, databases: Sequence[int]) -> None:
-    """Delete all keys of these databases: few and small rows by one transaction, else by dropping tables."""
+    """Delete all keys of these databases: few and small rows by one transaction, else by dropping tables.
+
+    It also drops the tables if that transaction has failed FLUSH_CONFLICTS_MAX times.
+    """
     try:
         for _ in range(limits.FLUSH_CONFLICTS_MAX):
             if await commit({}, [], databases, flushed_bytes_max=limits.FLUSH_BYTES_MAX) is not None:
@@ -44,10 +47,10 @@ async def emptying(client: AsyncClient, databases: Sequence[int], bytes_max: flo
 
 
 async def _emptying_one(client: AsyncClient, database: int, bytes_max: float) -> list[Placed]:
-    """Return the operations that delete all rows of a database, and require that only markers are left.
+    """Return the operations that delete a database's rows except markers, and require that no other row is left.
 
     The deletions have no versions, so a concurrent change of a key is no conflict, but a new row is. The result is
-    empty only if the database has no table.
+    empty only if the database has no table. Raises TooLarge as `emptying` does.
     """
     operations: list[Placed] = []
     start, rows, size = b"", 0, 0

@@ -45,7 +45,10 @@ class OtherSubscribers:
         self._gateways: dict[str, _Gateway] = {}
 
     def add(self, report: Report, now_s: float) -> None:
-        """Apply a report, unless a later one has arrived before."""
+        """Store the counts of a report, unless it or a later one of its sender has arrived before.
+
+        A report with `is_first` discards the sender's earlier counts.
+        """
         self._forget_ended(now_s)
         gateway = self._gateways.setdefault(report.sender, _Gateway())
         if report.number <= gateway.number:

@@ -48,7 +48,10 @@ class MessageReader:
         self._parts: dict[str, tuple[float, list[bytes]]] = {}  # by id, with the time of the first one
 
     def read(self, value: bytes, now_s: float) -> Sequence[Message] | None:
-        """Return the messages that this value publishes, or None if it is malformed or an earlier part is missing."""
+        """Return the messages that this value publishes, or None if it is malformed or an earlier part is missing.
+
+        The result is empty for a report, which goes to `on_report`, and for each part but the last.
+        """
         if self._parts:
             self._parts = {name: one for name, one in self._parts.items() if now_s - one[0] < _PARTS_S}
         try:

@@ -42,7 +42,7 @@ class SubscriberReports:
         await self._write([], is_first=True)
 
     def receive(self, report: Report) -> None:
-        """Apply another gateway's report. If that gateway has just joined, report all counts to it."""
+        """Store the counts of another gateway's report. If it has just joined, report all own counts again."""
         if report.sender == self._name:
             return
         self._channels.others.add(report, machine.monotonic_s())
@@ -51,7 +51,11 @@ class SubscriberReports:
             self._channels.report_all_again()
 
     async def run(self, on_progress: Callable[[], None], retry_s: float) -> None:
-        """Report changes until the task is cancelled. `on_progress` is called when `reported` has risen."""
+        """Report changes until the task is cancelled, and send heartbeats while there are subscribers and other
+        gateways.
+
+        `on_progress` is called after each success. A temporary ZkvError is retried after `retry_s`; others are raised.
+        """
         is_heard = False
         while True:
             with suppress(TimeoutError):

@@ -105,7 +105,10 @@ def _unit_bits(words: Sequence[bytes]) -> int:
 
 
 def _bit_range(value: bytes, start: int, stop: int, unit: int) -> tuple[int, int]:
-    """Convert an inclusive range, in units of `unit` bits, to the indexes of its first and last bit."""
+    """Convert an inclusive range, in units of `unit` bits, to the indexes of its first and last bit.
+
+    Negative ends count from the end of the string. If the range is empty, the first index is above the last.
+    """
     length = len(value) * 8 // unit
     start, stop = [max(one + length, 0) if one < 0 else one for one in (start, stop)]
     return start * unit, min(stop + 1, length) * unit - 1

@@ -111,7 +111,10 @@ def lrange(c: Context, key: bytes, start: bytes, stop: bytes) -> Reply:
 
 
 def bounds(first: int, last: int, length: int) -> tuple[int, int]:
-    """Convert the inclusive indexes of Redis to [start, stop). Negative indexes count from the end."""
+    """Convert the inclusive indexes of Redis to [start, stop). Negative indexes count from the end.
+
+    For an empty range, `start` can exceed `stop` and `length`.
+    """
     first = max(first + length, 0) if first < 0 else first
     last = last + length if last < 0 else last
     return first, max(min(last + 1, length), 0)

@@ -33,7 +33,7 @@ class Options:
         return self._words[self._at - count : self._at]
 
     def peek(self) -> str:
-        """Return the next word in upper case, without consuming it."""
+        """Return the next word in upper case, without consuming it. The caller must check that one is left."""
         return self._words[self._at].decode("latin-1").upper()
 
     def integer(self) -> int:
@@ -47,7 +47,10 @@ class Options:
 
 
 def expiry_ms(name: str, unit: str, value: bytes, now_ms: int) -> int:
-    """Convert EX, PX, EXAT or PXAT to a time in ms since the epoch. `name` is the command, for the error."""
+    """Convert the `value` of the option `unit` (EX, PX, EXAT or PXAT) to a time in ms since the epoch.
+
+    Raises RedisError, which names the command `name`, if the value is not positive or the time overflows.
+    """
     number = integer(value)
     expires_ms = number * (1 if unit.startswith("P") else 1_000) + (0 if unit.endswith("AT") else now_ms)
     if number <= 0 or expires_ms > INT_MAX:

@@ -90,9 +90,10 @@ def scan_page(
     words: Sequence[bytes],
     shown: Callable[[Any], Sequence[bytes]],
 ) -> Reply:
-    """Return one reply of HSCAN, SSCAN or ZSCAN: whole leaves with at least COUNT items, filtered by MATCH.
+    """Return one reply of HSCAN, SSCAN or ZSCAN: the next cursor, and the items read that are live and fit MATCH.
 
-    `shown` converts an item to its part of the reply, which begins with the member.
+    It reads whole leaves with at least COUNT items, or up to the end. A small collection is read whole, whatever the
+    cursor. `shown` converts an item to its part of the reply, which begins with the member.
     """
     start, pattern, count, _ = scan_options(cursor, words)
     if value is None:

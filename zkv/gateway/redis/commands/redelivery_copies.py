@@ -84,8 +84,9 @@ def _hold(c: Context, key: bytes, end: bytes, elements: Sequence[bytes]) -> Held
 
 
 def _return_due(c: Context, key: bytes) -> bool:
-    """Put due elements back at the end from which they were taken. Returns whether there were any.
+    """Put due elements back at the end from which they were taken. Returns whether it has put any back.
 
+    It takes at most RETURNED_ELEMENTS_MAX and about RETURNED_BYTES_MAX, and none if the key now has another type.
     Raises RedisError before any change.
     """
     copies = c.read(held_key(key), HashValue)

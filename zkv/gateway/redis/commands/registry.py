@@ -310,7 +310,7 @@ def check_channel(name: bytes) -> None:
 
 
 def wrong_arity(name: str) -> str:
-    """The error for a wrong number of arguments."""
+    """Return the text of the error for a wrong number of arguments of the command `name`."""
     return f"ERR wrong number of arguments for '{name}' command"
 
 

@@ -200,7 +200,7 @@ def _library_name(source: bytes) -> bytes:
 
 
 async def _check_new(c: ScriptContext, name: bytes, source: bytes) -> None:
-    """Refuse a new library with options that would have no effect.
+    """Load a new library, and raise RedisError if it has an empty name or options that would have no effect.
 
     Release 0.2.0 accepted such options, so stored and restored libraries skip this check. Names can have any
     characters, because programs that were written against that release use them.

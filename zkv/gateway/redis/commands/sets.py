@@ -129,7 +129,10 @@ def scores_of(value: SetValue | SortedSet, members: Collection[bytes]) -> dict[b
 
 
 def common_members(values: Sequence[SetValue | SortedSet], limit: int = 0) -> list[bytes]:
-    """Return the intersection in byte order, by going through the smallest value. It can stop after `limit`."""
+    """Return the intersection in byte order, by going through the smallest value.
+
+    With a `limit`, it stops once it has at least so many members, so the result can be longer than `limit`.
+    """
     first, *others = sorted(values, key=len)
     common: list[bytes] = []
     start, count = 0, limit or len(first)

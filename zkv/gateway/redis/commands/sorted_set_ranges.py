@@ -33,7 +33,10 @@ class Range(NamedTuple):
 
 
 def _ranks_in(value: SortedSet | None, wanted: Range) -> tuple[int, int]:
-    """Return the ranks [start, stop) of a range."""
+    """Return the ranks [start, stop) of a range, after its LIMIT. For an empty range, `start` can exceed `stop`.
+
+    Raises RedisError for invalid ends, also if `value` is None.
+    """
     if wanted.how == "RANK":
         first, last = n.integer(wanted.first), n.integer(wanted.last)
         length = len(value or ())
@@ -87,7 +90,7 @@ def _after(score: float) -> Item | None:
 
 
 def _member_limits(low: bytes, high: bytes, value: SortedSet | None) -> tuple[Item | None, Item | None]:
-    """Return the first item of a range by name, and the first item after it. None stands for the end of the set."""
+    """Parse a range by name into two search keys: its start, and the first key after it. None means the end."""
     for text in (low, high):
         if text not in (b"-", b"+") and text[:1] not in (b"[", b"("):
             raise RedisError(_NOT_MEMBER)

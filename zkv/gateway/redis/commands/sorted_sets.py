@@ -48,7 +48,7 @@ def zadd(c: Context, key: bytes, *words: bytes) -> Reply:
 
 
 def _add(value: SortedSet, flags: set[str], pair: tuple[float, bytes]) -> tuple[float | None, float] | None:
-    """Apply one (score, member) pair of ZADD. Returns the old score (None if new) and the new one.
+    """Set a member's score for ZADD, or add to it with INCR. Returns the old score (None if new) and the new one.
 
     Returns None, and changes nothing, if NX, XX, GT or LT excludes the member.
     """

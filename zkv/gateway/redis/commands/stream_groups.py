@@ -219,7 +219,7 @@ def _advance(stream: StreamValue, group: Group, delivered: EntryId) -> None:
 
 
 def _has_gaps(stream: StreamValue, start: EntryId) -> bool:
-    """Whether an entry from this id on was deleted."""
+    """Whether XDEL has deleted an entry from this id on. Trims do not count."""
     return deleted_id(stream) != FIRST_ID and start <= deleted_id(stream)
 
 

@@ -67,7 +67,7 @@ def first_id(stream: StreamValue) -> EntryId:
 
 
 def deleted_id(stream: StreamValue) -> EntryId:
-    """The highest id that XDEL has deleted."""
+    """Return the highest id that XDEL has deleted, or that XSETID has set as such; 0-0 if none. Trims do not count."""
     return EntryId(*state_of(stream)["deleted"])
 
 
@@ -151,7 +151,7 @@ def _new_id(ms: int | None, number: int | None, last: EntryId, now_ms: int) -> E
 class Trim(NamedTuple):
     """A trim that keeps `length` entries, or those from `lowest` on. It removes at most `limit`; 0 means no limit.
 
-    An approximate trim removes only whole blocks of 100 added entries, as in Redis.
+    An approximate trim removes only whole blocks of 100 added entries, as in Redis, unless it empties the stream.
     """
 
     length: int
@@ -188,7 +188,7 @@ def parse_trim(how: str, options: Options, earlier: Trim | None) -> Trim:
 
 
 def trim_stream(stream: StreamValue, trim: Trim) -> int:
-    """Remove the oldest entries. Returns their number."""
+    """Remove the oldest entries as far as `trim` asks, and return their number. Pending entries stay."""
     items = stream.lists[0]
     count = len(items) - trim.length if trim.lowest is None else _index_of(stream, trim.lowest)
     count = max(min(count, trim.limit or count), 0)
@@ -285,7 +285,11 @@ def stream_keys(words: Sequence[bytes]) -> Sequence[bytes]:
 
 
 class ReadOptions(NamedTuple):
-    """The words of XREAD and XREADGROUP. `block_s` None: do not wait; 0: without a limit."""
+    """The parsed arguments of XREAD and XREADGROUP.
+
+    `limit` is COUNT, or -1 for all entries. `block_s` is None without BLOCK, and 0 for a wait without a limit.
+    `acknowledges` is False with NOACK; otherwise the delivered entries stay pending until XACK.
+    """
 
     keys: Sequence[bytes]
     ids: Sequence[bytes]

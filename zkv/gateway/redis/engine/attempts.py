@@ -271,7 +271,11 @@ class Attempts(Generic[T]):
             return await in_slices(self._run_commands, working_set)
 
     async def _want(self, working_set: WorkingSet, missing: Missing | MissingNames) -> None:
-        """Fetch what a run has missed, or note the rows for the next load."""
+        """Provide what a run has missed, so that the next run gets further.
+
+        Missing rows are noted for the next load. Content, names of keys and the state of the upgrade are fetched now.
+        For expired fields, it commits the record of their expiry.
+        """
         used = self._used
         used.wanted = [*working_set.guessed]
         if isinstance(missing, MissingContent | MissingDigest):
@@ -398,7 +402,10 @@ class Attempts(Generic[T]):
         return True
 
     async def _holds(self, working_set: WorkingSet) -> bool:
-        """Whether the rows of a run without writes were all current at one moment."""
+        """Whether the rows of a run without writes were all current at one moment.
+
+        It also returns False if they are too many to check, and then asks for a snapshot as the next load.
+        """
         try:
             return self._used.is_one_moment or await self._rows.hold(working_set.required)
         except (TooLarge, NotPossible):  # only a snapshot helps
@@ -481,10 +488,11 @@ class Attempts(Generic[T]):
 
 
 async def expire_fields(rows: Rows, recent: RecentRows, address: RowAddress, until_ms: int, count: int = 0) -> bool:
-    """Record in the metadata row of a hash that its fields have expired up to `until_ms`.
+    """Record in the metadata row of a hash that its fields have expired up to `until_ms`, and delete some of them.
 
-    Returns whether it has written; it does not if the row has that record already. With `count`, it deletes so many
-    expired fields, also if their expiry was recorded before. It raises the errors of `Attempts.result`.
+    Returns whether it has written; it does not if the key is no hash or the row has that record already. With `count`,
+    it deletes up to about so many expired fields, also if their expiry was recorded before. It raises the errors of
+    `Attempts.result`.
     """
 
     def run(working_set: WorkingSet) -> bool:
@@ -518,7 +526,7 @@ def _reused(write: LargeWrite, before: LargeWrite, row: LargeValue) -> LargeValu
 
 
 def _refusal(error: Exception) -> RedisError:
-    """Return the error reply for an exception of a run whose rows were current."""
+    """Return the error reply for an exception of a run whose rows were current. An unexpected one is also logged."""
     if isinstance(error, RedisError | Abandoned):
         return RedisError(str(error))
     if isinstance(error, MissingPage):

@@ -88,7 +88,10 @@ class BlockedClients:
             command.ended.set()
 
     def changed(self, written: Mapping[RowAddress, StoredRow | None], batches: Sequence[CommandBatch]) -> None:
-        """Wake the oldest waiting pop of each row that `batches` have written. Pops among `batches` are skipped."""
+        """Wake the oldest waiting pop of each row that `batches` have written and not deleted, and mark it as `ready`.
+
+        Pops among `batches` are skipped, and so are XREAD and XREADGROUP.
+        """
         for key in [key for key in written if key in self.by_key and written[key] is not None]:
             pops = (one for one in self.by_key[key] if one.batch not in batches and not one.name.startswith("xread"))
             if (first := next(pops, None)) is not None:

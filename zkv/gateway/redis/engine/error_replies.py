@@ -25,7 +25,7 @@ def is_outage(error: ZkvError) -> bool:
 
 
 def is_full_disk(error: object) -> bool:
-    """Whether the error says that a disk has no space for a write."""
+    """Whether the error counts as a full disk: any StorageError, or an Overloaded whose text names the disk."""
     return isinstance(error, StorageError) or (isinstance(error, Overloaded) and "disk" in error.what)
 
 

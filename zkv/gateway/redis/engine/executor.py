@@ -190,9 +190,10 @@ class Executor:
             locks.release(batches[-1].outage)
 
     async def _commit(self, batches: Sequence[CommandBatch], locks: ScriptLocks | None = None) -> list[list[Reply]]:
-        """Execute batches with one commit. If that commit is refused, execute smaller parts one after the other.
+        """Execute batches with one commit, publish their messages, and return the replies of each batch.
 
-        `locks` is given if the batches have scripts.
+        If that commit is refused, it executes smaller parts one after the other where that can help. A write on a busy
+        key can first pause; see KeyBackoff. `locks` is given if the batches have scripts.
         """
         is_divisible = len(batches) == 1 and batches[0].is_divisible
         key = next(iter(batches[0].keys), None) if batches[0].writes else None

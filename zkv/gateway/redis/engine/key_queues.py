@@ -46,7 +46,10 @@ class KeyQueues:
         self._tasks: set[asyncio.Task[None]] = set()
 
     def join(self, key: Hashable, batch: CommandBatch | None) -> asyncio.Future[list[Reply]]:
-        """Queue a batch for a key that is in use. The future has its replies, or raises Unavailable."""
+        """Queue a batch for a key that is in use. The future has its replies, or raises Unavailable.
+
+        With `batch` None, the future ends with no replies when the caller has got the key as a lock.
+        """
         result: asyncio.Future[list[Reply]] = asyncio.get_running_loop().create_future()
         self.waiting[key].append(_Waiter(batch, result, machine.monotonic_s()))
         return result

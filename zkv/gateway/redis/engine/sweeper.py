@@ -74,7 +74,10 @@ class Sweeper:
         return min(limits.SWEEP_INTERVAL_S, limits.SWEEP_FULL_DISK_S) if is_full else limits.SWEEP_INTERVAL_S
 
     async def sweep_keys(self) -> None:
-        """Visit the keys in `to_sweep` whose time has come, and delete what they have left. This scans no database."""
+        """Visit the keys in `to_sweep` whose time has come, and delete their expired or abandoned rows and fields.
+
+        This scans no whole database. It stops at the first ZkvError, and leaves that key to the next `sweep`.
+        """
         now_ms, to_sweep = r.now_ms(), self._rows.to_sweep
         for pages in [one for one, at_ms in to_sweep.items() if at_ms <= now_ms]:
             del to_sweep[pages]

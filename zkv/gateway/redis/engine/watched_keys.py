@@ -20,7 +20,10 @@ from zkv.gateway.redis.protocol import limits
 async def versions_to_watch(
     store: Rows, recent: RecentRows, relay: Relay, rights: Rights, database: int, addresses: Sequence[RowAddress]
 ) -> dict[RowAddress, int]:
-    """Read the versions of keys to watch. A key that does not exist gets a marker, if the client may write."""
+    """Return the versions of the metadata rows of keys to watch, after writing a marker for each absent key.
+
+    An absent key gets the version 0 instead if the client may not write, or a gateway cannot read markers.
+    """
     versions = dict[RowAddress, int]()
     while addresses:
         rows, now_ms = (await store.load(addresses)).rows, r.now_ms()
@@ -41,7 +44,7 @@ async def versions_to_watch(
 
 
 def has_changed(working_set: WorkingSet, watched: Versions) -> bool:
-    """Whether a watched key has another version than at WATCH, so that EXEC must fail."""
+    """Whether a watched key has expired or has another version than at WATCH, so that EXEC must fail."""
     return any(working_set.version(address) != version for address, version in watched.items())
 
 

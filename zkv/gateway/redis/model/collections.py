@@ -41,7 +41,7 @@ class Collection:
 
     @property
     def is_changed(self) -> bool:
-        """Whether the value differs from the stored one."""
+        """Whether a command has edited the items or `extra`, even if a later edit has undone that."""
         return self.has_new_extra or any(one.is_changed for one in self.lists)
 
     @property
@@ -56,7 +56,7 @@ class Collection:
 
     @property
     def unloaded_bytes(self) -> int:
-        """The bytes of the large elements, whose content is not in memory, in the leaves that were read or made."""
+        """The bytes of the large elements, whose content is not in memory, in the first list's leaves in memory."""
         return sum([leaf.unloaded_bytes for leaf in self.lists[0].leaves.values()])
 
     @property
@@ -226,7 +226,8 @@ class HashValue(Collection):
         """Prepare the write of a hash with TTLs: record which fields have expired, and delete some of them.
 
         It deletes `to_delete` fields and one more for each change of a TTL, so that expired fields cannot pile up in a
-        busy hash. `key_ms` is the expiry time of the key itself.
+        busy hash. A hash that fits into its metadata row loses all of them. `key_ms` is the expiry time of the key
+        itself. It also sets `extra` and `header_ms`.
         """
         self.count_expired()
         (fields, expiries), (_, expired, expired_ms, _) = self.lists, self.times

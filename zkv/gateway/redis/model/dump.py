@@ -58,9 +58,10 @@ def dump_functions(sources: list[bytes]) -> bytes:
 
 
 def open_payload(payload: bytes, room: float = inf) -> tuple[Reader, int]:
-    """Return a reader of the payload's body, and its RDB version. Raises Damaged if the checksum is wrong.
+    """Return a reader of the payload's body, and its RDB version.
 
-    `room` limits the bytes to which compressed strings may expand.
+    Raises Damaged if the payload is too short or its checksum is wrong; a checksum of 0 is not checked. `room` limits
+    the bytes to which compressed strings may expand.
     """
     version, crc = int.from_bytes(payload[-10:-8], "little"), int.from_bytes(payload[-8:], "little")
     if len(payload) < _FOOTER_BYTES or (crc and crc != checksum(payload[:-8])):

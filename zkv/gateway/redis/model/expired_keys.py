@@ -9,7 +9,10 @@ from zkv.gateway.redis.protocol import limits
 
 
 async def delete_expired(rows: Rows, versions: Versions) -> None:
-    """Delete each of these metadata rows that still has its version, with the event `expired`. Raises ZkvError."""
+    """Delete each of these metadata rows that still has its version. Raises ZkvError.
+
+    If the setting for keyspace events asks for it, each deletion also stores the event `expired`.
+    """
     flags = rows.events.for_writes()
     if "x" not in flags:
         await rows.delete(versions)

@@ -67,7 +67,7 @@ class Places:
             self._places.popitem(last=False)
 
     def returned(self, database: int, page: "KeyPage") -> None:
-        """Remember the place of a cursor that a reply has returned, if it points into a slot."""
+        """Remember the place of a cursor that a reply has returned, unless the cursor names the start of a slot."""
         if page.cursor >= r.SLOTS:
             self.add(database, page.cursor % r.SLOTS, page.cursor, page.following)
             self.add(database, page.cursor % r.SLOTS, _LATEST, page.following)
@@ -103,9 +103,10 @@ def _reply_keys(place: Place, count: int) -> int:
 
 
 def cut_page(listed: Sequence[ListedKey], place: Place, names: Names, count: int) -> KeyPage:
-    """Cut one reply from the listed keys, and compute its cursor.
+    """Cut one reply from the listed keys, and compute its cursor, which is 0 if no keys follow.
 
-    The reply gets a few more keys than `count` if it then ends with the last key of a slot.
+    The reply normally has `count` keys, at most SCAN_KEYS, but `place` can demand more. It gets a few further keys if
+    it then ends with the last key of a slot.
     """
     least = _reply_keys(place, count)
     ends = (
@@ -131,7 +132,7 @@ def _digest(row_key: bytes) -> int:
 
 
 def slot_place(cursor: int) -> Place | None:
-    """Return the start of the hash slot that a cursor names, or None if the cursor points into a slot."""
+    """Return the place of a cursor that names the start of a hash slot, or None if it names a key within a slot."""
     return Place(r.slot_prefix(cursor)) if cursor < r.SLOTS else None
 
 

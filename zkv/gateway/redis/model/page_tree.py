@@ -105,7 +105,10 @@ class PageTree(Generic[T]):
         return branch.numbers[at], index - offset, index - offset + branch.counts[at]
 
     def index_of_leaf(self, number: int) -> int | None:
-        """Return the index of the first item of a leaf in a sorted list, or None if the leaf no longer exists."""
+        """Return the index of the first item of a leaf in a sorted list, or None if the leaf has no row or no items.
+
+        A removed leaf can still have its row. The result is then the index at which its first item would be.
+        """
         items = self.leaves[number].items if number in self.leaves else self.source and self.source.read(0, number)
         return self.find(self._key_of(items[0]))[0] if items else None
 

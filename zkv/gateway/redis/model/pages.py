@@ -122,9 +122,9 @@ def cut(key: Any, length: int) -> Any:
 
 
 def separator_of(lower: Any, upper: Any, length: int) -> Any:
-    """Return the shortest prefix of the sort key `upper` that is above `lower`, with at most `length` bytes of text.
+    """Return the shortest prefix of the sort key `upper` that is above `lower`, cut to `length` bytes of text.
 
-    A key without a text is returned whole.
+    After that cut, the result need not be above `lower`. A key without a text is returned whole.
     """
     below, above = text_of(lower), text_of(upper)
     if below is None or above is None:

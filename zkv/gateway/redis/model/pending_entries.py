@@ -81,7 +81,7 @@ class PendingEntries:
         return found
 
     def put(self, entry: Id, consumer: bytes, delivered_ms: int, deliveries: int) -> None:
-        """Add a pending entry, or replace the one with this id."""
+        """Add or replace a pending entry. With `may_index`, it builds the index by consumer once there are many."""
         old = self._by_id.put((self._group, *entry, consumer, delivered_ms, deliveries))
         if self._by_consumer:
             self._by_consumer.put((self._group, consumer, *entry))

@@ -57,11 +57,14 @@ class RecentRows:
         return self._entries[address].row
 
     def has_seen(self, address: RowAddress) -> bool:
-        """Whether the row is known, even if another gateway has changed it."""
+        """Whether the cache has an entry for the row, even one that says it is absent or was changed elsewhere."""
         return address in self._entries
 
     def loaded(self, rows: Mapping[RowAddress, StoredRow | None]) -> None:
-        """Cache rows that were read from the cluster, and note those that another gateway has changed."""
+        """Cache rows that were read from the cluster, except those above CACHED_ROW_BYTES_MAX.
+
+        A row whose version differs from the cached one counts as changed by another gateway, and is not used yet.
+        """
         for address, row in each(rows.items()):
             entry = self._entries.get(address)
             is_changed = entry is not None and entry.version != (0 if row is None else row.version)

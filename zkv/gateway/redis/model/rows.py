@@ -94,7 +94,7 @@ def slot_of(key: bytes) -> int:
 
 
 def hash_tag(key: bytes) -> bytes | None:
-    """Return the text in the first pair of braces, unless it is empty."""
+    """Return the text between the first `{` and the next `}`, or None if there is no such text or it is empty."""
     start = key.find(b"{")
     end = key.find(b"}", start + 1) if start >= 0 else -1
     return key[start + 1 : end] if end > start + 1 else None
@@ -178,7 +178,7 @@ def is_metadata(row_key: bytes) -> bool:
 
 
 def generation_of_page(row_key: bytes) -> bytes | None:
-    """Return the generation in the row key of a page; None for a metadata row."""
+    """Return the generation in the key of a page, a garbage row or an owner row; None for any other row."""
     return row_key[SLOT_BYTES + 1 : SLOT_BYTES + 9] if row_key[SLOT_BYTES : SLOT_BYTES + 1] == b"p" else None
 
 
@@ -303,7 +303,7 @@ def encode_collection(value: Collection, expires_ms: int, generation: bytes) -> 
 
 
 def encode_branch(branch: Branch) -> bytes:
-    """Return the row of a branch. The first separator only matters if it has no text."""
+    """Return the row of a branch. The text of its first separator is left out, because no search uses it."""
     return _pack(_columns(branch))
 
 

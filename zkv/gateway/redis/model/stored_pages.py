@@ -115,7 +115,7 @@ class PageWrites:
             self._put(r.page_key(self._prefix, part, 0, number), LargeString(r.encode_in_parts(page.items)))
 
     def _put(self, key: bytes, row: LargeString) -> None:
-        """Add the write of a leaf.
+        """Add the write of a leaf to `operations`, or to `large` if it needs pieces. Raises RedisError if too large.
 
         A large leaf stays in parts, without a copy: the shorter an attempt is, the less often another gateway
         interferes.

@@ -189,10 +189,10 @@ class PagedList(PageTree[T]):
         self._split_branches(path)
 
     def _split_leaf(self, path: Path, leaf: Leaf, offset: int) -> None:
-        """Split a leaf that has become too large through its item at `offset`.
+        """Split a leaf that has become too large through its item at `offset`, and then the branches above if needed.
 
-        Usually it is halved. At either end of the list, only that item is split off, so that pushes leave full leaves
-        behind.
+        Usually it is halved. A large item gets a leaf of its own. At either end of the list, only that item is split
+        off, so that pushes leave full leaves behind.
         """
         items, (branch, at) = leaf.items, path[-1]
         if item_bytes(items[offset]) > limits.VALUE_BYTES_MAX or leaf.size > limits.PIECE_BYTES:

@@ -74,7 +74,10 @@ class UsedRows:
         self.count(0)
 
     def expect(self, spans: Iterable[Span]) -> None:
-        """Count the memory of pieces of large strings before they are loaded. Raises Overloaded."""
+        """Count the memory of pieces of large strings before they are loaded. Raises Overloaded.
+
+        Each piece gets an empty placeholder in `content`, which the caller must replace before the next run.
+        """
         self.content |= dict.fromkeys(spans, b"")
         self._measure()
 
@@ -160,7 +163,11 @@ class UsedRows:
         ]
 
     def add(self, load: Loaded) -> bool:
-        """Add the rows of a load. Returns False if a metadata row has changed; the earlier loads are then dropped."""
+        """Add the rows of a load. Returns False if a metadata row has changed; the earlier loads are then dropped.
+
+        If the first load does not show one moment, only its metadata rows are kept, and its pages are `wanted` again.
+        The kept rows also go into the gateway's cache, if the execution uses it. Raises Overloaded.
+        """
         rows, known = load.rows, _metadata_among(self.loaded)
         has_changed = any(
             address in rows and version_of(rows[address]) != version_of(self.loaded[address]) for address in each(known)

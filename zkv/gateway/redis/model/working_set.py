@@ -378,10 +378,10 @@ class WorkingSet:
         return row.version
 
     def writes(self) -> list[Placed]:
-        """Convert the changes to the writes of the commit. Can raise Missing.
+        """Return the writes of the commit, and put those that need an upload into `large_writes`. Can raise Missing.
 
-        Raises RedisError if a client that has opened a changed database may not write it. The executor then separates
-        the commands of different clients.
+        Raises RedisError above a limit, and if a client that has opened a changed database may not write it. The
+        executor then separates the commands of different clients.
         """
         if self._refusal:
             raise RedisError(self._refusal)
@@ -429,7 +429,10 @@ class WorkingSet:
             value.expire(entry.expires_ms)
 
     def _old_pages(self, replaced: Sequence[Collection], room: int) -> list[Placed]:
-        """Return deletions for at most `room` pages of replaced values, and note the values for the sweeper."""
+        """Return deletions for the owner rows and at most `room` pages of replaced values.
+
+        It notes the values with pages in `left_pages`, so that the sweeper deletes the rest.
+        """
         kept = {one.value.origin for one in self._entries.values() if isinstance(one.value, Collection)}
         writes: list[Placed] = []
         for value in each([one for one in replaced if one.origin not in kept]):

@@ -98,7 +98,10 @@ class CommandParser:
         return max(before + size + WORD_BYTES * self._added_words - self.unfinished_bytes, 0)
 
     def only_command(self, data: bytes) -> Words | None:
-        """Return the words if the data is exactly one short command. With None, the caller must `feed` the data."""
+        """Return the words if the data is exactly one short command and no earlier one is incomplete, or else None.
+
+        It queues nothing. After None, the caller must `feed` the data.
+        """
         lines = data.split(b"\r\n")
         if (
             self.unfinished_bytes
@@ -150,7 +153,8 @@ class CommandParser:
     def _read(self, data: bytes, at: int) -> int:
         """Parse from `at` to the end of one command, queue it, and return the position after it.
 
-        If the data ends first, keep the incomplete command for the next call, and return the length of the data.
+        If the data ends first, or a large argument sets `value`, it keeps the incomplete command and returns the length
+        of the data.
         """
         if not self._missing:
             if not data.startswith(b"*", at):

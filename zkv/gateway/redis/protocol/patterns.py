@@ -104,7 +104,7 @@ def compile_glob(pattern: bytes) -> Glob:
 
 
 def _character_class(pattern: bytes, at: int) -> tuple[str, int]:
-    """Convert the `[...]` at `at` to a regular expression, and return that with the position after the class.
+    """Convert the class whose `[` is just before `at` to a regular expression. Also return the position after it.
 
     Without a `]`, the class ends with the pattern.
     """

@@ -108,7 +108,10 @@ class CommandQueue:
             self.size -= sizes.popleft()[1]
 
     def take_shortcut(self) -> bool:
-        """Offer the pending commands to the shortcut. Returns False if the first one needs an execution."""
+        """Offer the pending commands to the shortcut, and return whether it has started or answered any.
+
+        It offers none while the client does not read its replies, or while commands that were given back wait.
+        """
         if self._shortcut is None or self._to_execute or not self._client.can_write:
             return False
         self._began_s = machine.monotonic_s()
@@ -166,7 +169,7 @@ class CommandQueue:
     # Replies --------------------------------------------------------------------------------------------------------
 
     def _tallies(self, replies: list[bytes]) -> list[Tally]:
-        """Return (name, reply, 1) for each pending command that these replies answer, for the statistics."""
+        """Return (name, reply, 1) for each pending command that these replies answer, except parser errors."""
         tallies: list[Tally] = []
         for words, reply in zip(self.pending, replies, strict=False):
             if not isinstance(words, RedisError):
@@ -212,7 +215,7 @@ class CommandQueue:
             self._together_max = 2 * self._together_max if self._together_max < _COMMANDS_MAX else _UNLIMITED
 
     def _add_slow(self, count: int, seconds: float) -> None:
-        """Add the first `count` pending commands to SLOWLOG, except those with an unknown name."""
+        """Add the first `count` pending commands to SLOWLOG, except unknown ones and those before a required login."""
         session = self._session
         for words in islice(self.pending, count if session.rights.is_admitted else 0):
             if not isinstance(words, RedisError) and (command := find_command(words)[0]) is not None:

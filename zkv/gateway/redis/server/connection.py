@@ -237,7 +237,7 @@ class RedisConnection(Connection):
             self.answered_all()
 
     async def _run(self) -> None:
-        """Execute commands until none is pending, or until some take the shortcut."""
+        """Execute commands until none is pending, some take the shortcut, or the connection must close."""
         session = self._session
         was_offered = True  # the shortcut has declined the first command
         while self._pending and not session.is_closing:

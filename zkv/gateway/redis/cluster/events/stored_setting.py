@@ -60,7 +60,10 @@ class StoredSetting:
         self._is_needed.set()
 
     async def read(self) -> str:
-        """Read the row into `known`, and return its text."""
+        """Read the row into `known`, and return its text, which begins with `?` while a change is pending.
+
+        Without the row, the text is empty. A missing table is created.
+        """
         until_s, row = machine.monotonic_s() + limits.EVENT_SETTING_S, None
         try:
             # Not from the read cache: the renewals of its lease would be more frequent than these reads.

@@ -142,9 +142,11 @@ class Runner:
         *,
         write_error: str | None,
     ) -> Reply:
-        """Run a script, or a function of a library. Raises RedisError only if the source has an error.
+        """Run a script, or the function `name` of a library, and return its result as a reply.
 
-        `write_error` is the reply to each of its commands that writes. With None, such commands run.
+        An error while it runs is such a reply. It raises RedisError if the source does not load or lupa is missing, and
+        Missing if a command needs rows. `write_error` is the reply to each of its commands that writes. With None, such
+        commands run.
         """
         self._runs += 1
         request = m.Run(self.user, code.digest, name, [*keys], [*arguments], self._first_seed + self._runs)

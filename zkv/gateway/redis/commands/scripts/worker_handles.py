@@ -139,7 +139,10 @@ class WorkerProcess(asyncio.Protocol):
             self._outcome.set_result(None)
 
     def data_received(self, data: bytes) -> None:
-        """Handle the messages that are complete. Questions are answered here, which saves a pass of the loop."""
+        """Answer the worker's complete questions, or pass its outcome to `run`. Any exception kills the worker.
+
+        Answering here, and not in `run`, saves a pass of the loop.
+        """
         self._input += data
         time_slice = TimeSlice()
         try:
@@ -151,7 +154,10 @@ class WorkerProcess(asyncio.Protocol):
             self.interrupt(error)
 
     def _handle_next(self) -> bool:
-        """Handle the next message of the worker. Returns False if none is complete. Raises WorkerFailed."""
+        """Answer the worker's next question, or pass its outcome to `run`. Returns False if no message is complete.
+
+        Once the commands have used up their CPU time, a question ends the request with Exceeded. Raises WorkerFailed.
+        """
         if len(self._input) < m.HEADER.size:
             return False
         size, reported_s = m.HEADER.unpack_from(self._input)

@@ -100,7 +100,10 @@ def _confine(settings: m.Settings) -> None:
 
 
 def main() -> None:
-    """Handle requests until the gateway ends. The only argument has the settings."""
+    """Run the gateway's requests and send their outcomes, until the gateway ends or a request exceeds a limit.
+
+    The only argument of the process has the settings, as JSON. The limits that end it are CPU time and memory.
+    """
     settings = msgspec.json.decode(sys.argv[1], type=m.Settings)
     _confine(settings)
     gateway = _Gateway()

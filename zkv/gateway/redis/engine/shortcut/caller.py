@@ -76,7 +76,8 @@ class Caller(Protocol):
 def reply_after(error: ZkvError) -> bytes | None:
     """Return the error reply for a failed request, or None if the command should be executed instead.
 
-    A write that may have had an effect never runs again (rule 40).
+    That is so after a missing table, a conflict or NotPossible, if the request has had no effect. A write that may have
+    had an effect never runs again (rule 40).
     """
     if isinstance(error, NoSuchTable | Conflict | NotPossible) and error.effect == "none":
         return None

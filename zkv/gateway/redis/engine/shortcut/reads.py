@@ -196,7 +196,7 @@ class Reads:
 
 
 def is_get(words: Words | RedisError) -> bool:
-    """Whether a command is a GET that the shortcut can take."""
+    """Whether a command is GET or get with exactly one argument, as the shortcut requires."""
     return isinstance(words, list) and len(words) == 2 and words[0] in GET
 
 

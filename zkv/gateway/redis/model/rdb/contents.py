@@ -32,7 +32,7 @@ Content = bytes | Items
 
 
 def items_of(value: Collection) -> Items:
-    """Read all items of a collection. Can raise Missing."""
+    """Read the items of a collection, without its indexes and expired hash fields. Can raise Missing."""
     if isinstance(value, HashValue):
         return Items(HashValue, [value.live(_all_items(value.lists[0]))])
     lists: list[list[Any]] = [*together(_all_items, value.lists[:2])]

@@ -130,10 +130,10 @@ def _skip(reader: Reader, code: int, version: int) -> None:
 
 
 def write_file(file: BinaryIO, libraries: Iterable[bytes], records: Iterable[Record]) -> FirstKeys:
-    """Write an RDB file in the oldest version that suits all its values. `file` must be new, and able to seek.
+    """Write an RDB file in the version of Redis 7.2, or a later one if a value needs it.
 
-    That version is known only after the last record, so a checksum is computed for each possible version. Returns the
-    first key that needs each version above the usual one.
+    `file` must be new, and able to seek. The version is known only after the last record, so a checksum is computed for
+    each possible version. Returns the first key that needs each later version.
     """
     headers = {one: b"REDIS%04d" % one for one in (v.VERSION, v.FIELD_TTL_VERSION, v.BORDER_VERSION)}
     crcs = {one: checksum(header) for one, header in headers.items()}

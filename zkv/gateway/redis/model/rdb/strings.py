@@ -116,9 +116,9 @@ class Reader:
         return _decompress(self.take(packed), size)
 
     def repeat(self, size: int) -> None:
-        """Count bytes that the data has once and the value repeats.
+        """Count `size` bytes that the data stores once and the value repeats, such as field names of a stream.
 
-        Raises TooMuch above a separate budget of `room`.
+        Raises TooMuch once the counted bytes exceed `room`. Compressed strings have a separate count.
         """
         self._room_to_repeat -= size
         if self._room_to_repeat < 0:

@@ -46,7 +46,10 @@ _OLD_HYPERLOGLOG, _HYPERLOGLOG_BYTES = b"HYLL" + bytes(12), 12_304
 
 
 def read_value(reader: Reader, code: int, version: int) -> Content | None:
-    """Read a value whose type has this code. Returns None if it has no items. Raises Damaged, Unsupported, TooMuch."""
+    """Read a value whose type has this code. Raises Damaged, Unsupported and TooMuch.
+
+    Returns None for a list, hash, set or sorted set without items.
+    """
     if code == _STRING:
         return reader.string()
     if code in _PACKED:

@@ -30,7 +30,10 @@ def is_deferred(command: Command) -> bool:
 
 
 async def all_replies(session: "Session", calls: Sequence[Call], committed: Sequence[Reply]) -> list[Reply]:
-    """Run the deferred commands among `calls`, and merge their replies with the `committed` replies of the others."""
+    """Run the deferred commands among `calls`, and merge their replies with the `committed` replies of the others.
+
+    Once the deferred replies exceed PIPELINE_REPLY_BYTES, further deferred commands except SELECT get an error.
+    """
     replies: list[Reply] = []
     others, room = iter(committed), limits.PIPELINE_REPLY_BYTES
     async for call in in_time_slices(calls):

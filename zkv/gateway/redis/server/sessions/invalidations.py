@@ -42,7 +42,10 @@ class Tracking:
         self._reads: dict[RowAddress, KeyRead] = {}  # of that command
 
     async def before(self, batch: CommandBatch) -> None:
-        """Prepare to track the reads of a batch that is about to be executed. The caller calls `take` afterwards."""
+        """Hold back invalidations until `take`, and let a batch record its reads if the option and CACHING say so.
+
+        Call it before the batch is executed. It can wait a short time for the changefeeds of the batch's databases.
+        """
         if not self.option or (self.option == "optin") == bool(self.caching):
             batch.reads = self._reads
             for command, arguments, database in batch.calls:
@@ -133,7 +136,8 @@ class Tracking:
     def _messages(self) -> bytes:
         """Return the bytes of the due invalidations, or pass them to the target of the redirection.
 
-        If the target cannot get them, this connection is closed, so that the client drops its cache.
+        If the target cannot get them, this connection is closed, so that the client drops its cache. But if the target
+        is gone and this connection has version 3 of the protocol, the result is `tracking-redir-broken`.
         """
         due, self._due, session = self._due, [], self._session
         if due == []:
@@ -158,7 +162,7 @@ class Tracking:
         return b""
 
     def _reaches(self, target: "Session") -> bool:
-        """Whether the target can get invalidations.
+        """Whether the target can get invalidations. Without a redirection, that needs version 3 of the protocol.
 
         The target of a redirection must be a subscriber of the same user. A subscriber streams no replies, which a
         message would interrupt.

@@ -241,7 +241,11 @@ class Session:
         return data
 
     async def handle(self, words: Words) -> bytes:
-        """Execute a command and return the bytes of its reply. The messages that it has published follow them."""
+        """Run a command, or queue it after MULTI, and return the bytes of its reply or error.
+
+        The messages that it has published follow them. The result lacks the reply if CLIENT REPLY suppresses it, or if
+        it was written to the connection already, as for SUBSCRIBE and streamed strings.
+        """
         try:
             reply = await self._dispatch(words)
         except RedisError as error:
@@ -264,7 +268,8 @@ class Session:
     def calls_together(self, pipeline: Iterable[Words | RedisError]) -> list[Call]:
         """Return the commands at the front of a pipeline that can share a commit.
 
-        None of them blocks, and either all or none of them are scripts.
+        None of them blocks or needs the session, and either all or none of them are scripts. The result is empty if the
+        first command must run by itself, as during MULTI or MONITOR.
         """
         calls: list[Call] = []
         if (

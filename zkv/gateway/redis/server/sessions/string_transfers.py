@@ -79,7 +79,7 @@ async def stream(session: "Session", replies: Sequence[Reply], charge: Charge) -
     """Send replies with large strings to the client, and release their `charge` and their copies.
 
     Returns what is left to write of each: normally nothing. If streaming cannot begin, it returns the encoded replies,
-    with an error in place of each that has a large string.
+    with an error in place of each that has a large string. A later error closes the connection.
     """
     try:
         await _send(session, replies)

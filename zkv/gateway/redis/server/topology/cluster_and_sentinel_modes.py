@@ -152,7 +152,7 @@ class SentinelMode(Mode):
             self._switch(old, self.master)
 
     def hand_over(self) -> None:
-        """Publish a switch to another master, before this gateway closes its connections.
+        """Publish a switch to another master, if there is one, before this gateway closes its connections.
 
         The other Sentinels would publish it only later, while the clients are connecting again. ioredis gives up for
         good if it gets the first message of a switch at that moment.

@@ -192,12 +192,12 @@ class CoordinatorProcess:
         return self._now_ms
 
     def reply(self, peer: bytes, message: Message) -> None:
-        """Send a message to a node or client."""
+        """Send a message to a node or client. It is dropped if the receiver's send buffer is full."""
         self._poller.sent(self.router)
         self.receivers.send(peer, codec.encode(message))
 
     def send_to_peers(self, messages: Mapping[PeerAddress, list[PeerMessage]], link: int) -> None:
-        """Send one frame to each of these coordinators."""
+        """Send each of these coordinators its messages. For the Raft link, first update their addresses."""
         if link == RAFT_LINK:  # the first call of a turn
             self.peers.learn(self.core.addresses())
         for peer, batch in messages.items():

@@ -103,7 +103,7 @@ class CoordinatorLink:
             self._connect(self._subscribers, sockets.subscriber, address)
 
     def unconnected(self) -> list[str]:
-        """The addresses of coordinators to which there is no connection."""
+        """Return the addresses of the coordinators that have a socket, but no connection."""
         return [address for address, dealer in self._dealers.items() if not sockets.is_connected(dealer)]
 
     def close(self) -> None:

@@ -87,7 +87,8 @@ class DiskSpace:
     def maintain(self, now_ms: int) -> None:
         """Check the free space if that is due, and start the engine's next job that frees space, if it has one.
 
-        Raises the error of a job that has failed.
+        During a job, and while space is short, it makes each memtable go to the engine as one batch. Raises the error
+        of a job that has failed.
         """
         if now_ms >= self._check_at_ms or self._rows.applied_bytes >= self._check_at_bytes:
             self._check_at_ms = now_ms + CHECK_MS

@@ -60,7 +60,7 @@ class KeyMigration:
 
     @property
     def step(self) -> KeyStep:
-        """The present step. ENFORCED also for a process that started with keys only."""
+        """The present step. It is ENFORCED for each process without `--accept-plain`, even one without keys."""
         return sockets.key_step(self._context)
 
     def serving(self) -> None:

@@ -361,7 +361,10 @@ class NodeProcess:
                 self.gauges.bad_frames += 1
 
     def reply(self, client: bytes, message: Message) -> None:
-        """Send a message to a client, in several frames if it is too large."""
+        """Send a message to a client. A ReplyFrame that is too large is divided into several.
+
+        A frame is dropped if the client's send buffer is full.
+        """
         body = codec.encode(message)
         if len(body) > _REPLY_BYTES_MAX and isinstance(message, ReplyFrame) and len(message.replies) > 1:
             middle = len(message.replies) // 2
@@ -374,7 +377,7 @@ class NodeProcess:
         self.gauges.answered_bytes += len(body)
 
     def send_to_peers(self, messages: Mapping[PeerAddress, list[PeerMessage]], link: int) -> None:
-        """Send one frame to each of these nodes."""
+        """Send each of these nodes its messages over `link`, in one frame unless that would be too large."""
         for peer, batch in messages.items():
             self.peers.send(self.node.cluster, peer, batch, self.node.host.now_ms, kind=link)
 

@@ -102,7 +102,10 @@ class PeerLinks:
                 self._replace_if_blocked(node, kind, now_ms)
 
     def send_group_message(self, node: NodeId, body: bytes) -> None:
-        """Send a message about the coordinator group over the Raft link, without a PeerFrame or an acknowledgement."""
+        """Send a message about the coordinator group over the Raft link, without a PeerFrame or an acknowledgement.
+
+        It is lost if the peer's address is unknown, or the link cannot take it now.
+        """
         known = self._addresses.get(node)
         link = self._link(node, known[0], RAFT_LINK) if known is not None else None
         if link is not None:
@@ -114,7 +117,10 @@ class PeerLinks:
             self.send(cluster, (node, 0), (), now_ms)
 
     def maintain(self, cluster: int, now_ms: int) -> list[str]:
-        """Close silent links, which then reconnect, and send outstanding acknowledgements. Returns log lines."""
+        """Close silent links, which then reconnect, send outstanding acknowledgements, and return log lines.
+
+        It also lets each link follow a changed address of its host name. It acts at most every _MAINTAIN_MS.
+        """
         if now_ms < self._maintain_at_ms:
             return []
         self._maintain_at_ms = now_ms + _MAINTAIN_MS

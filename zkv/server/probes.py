@@ -34,7 +34,7 @@ class Probes:
     def ask(self, timeout_s: float) -> str | None:
         """Wake the event loop, and wait for its answer: why the process is not ready, or "" if it is ready.
 
-        None: the loop has not answered within `timeout_s`.
+        None: the loop has not answered within `timeout_s`. Before `begin`, it returns STARTING at once.
         """
         if self._wake is None:
             return STARTING

@@ -215,7 +215,10 @@ class DataDir:
             (self.path / _PID).unlink(missing_ok=True)  # it names an earlier process
 
     def mark_failed(self, reason: str) -> None:
-        """Record a failed flush, so that `open` refuses these files from now on (rule 4). Best effort."""
+        """Record a failed flush or other lost data, so that `open` refuses these files from now on (rule 4).
+
+        If the record cannot be written, nothing is raised.
+        """
         try:
             (self.path / _FAILED).write_text(reason + "\n")
             Disk().sync_directory(self.path)

@@ -63,7 +63,7 @@ class Disk:
             raise storage_error(error, f"cannot open {path}", otherwise=StorageError) from error
 
     def allocate(self, file: int, size: int) -> None:
-        """Allocate `size` bytes, which read as zeros until written. Raises DiskFull, FlushFailed.
+        """Allocate the first `size` bytes of the file. New ones read as zeros. Raises DiskFull, FlushFailed.
 
         On a system or file system without fallocate, zeros are written instead, which allocates the space too.
         """
@@ -101,9 +101,9 @@ class Disk:
             raise FlushFailed(f"a flush failed: {error.strerror}") from error
 
     def sync_directory(self, folder: Path) -> None:
-        """Returns once the directory entries are on stable storage. Raises FlushFailed.
+        """Return once the directory's entries are on stable storage. Raises FlushFailed.
 
-        Raises OutOfFiles if the directory is not kept open by `keep_directory_open`.
+        Raises OutOfFiles if no descriptor is free, unless `keep_directory_open` has opened the directory.
         """
         is_kept_open = self._open_directory is not None and self._open_directory[0] == folder
         file = self._open_directory[1] if self._open_directory is not None and is_kept_open else _open_to_sync(folder)

@@ -77,9 +77,10 @@ class Log:
     def open(
         cls, directory: Path, *, segment_bytes: int = limits.LOG_SEGMENT_BYTES, disk: Disk | None = None
     ) -> tuple["Log", Recovered]:
-        """Open or create the log in `directory`, and return its content, which is flushed before it is used (rule 3).
+        """Open or create the log in `directory`, and return it with its content, which is flushed first (rule 3).
 
-        Raises CorruptionError if durable records are missing, DiskFull, FlushFailed.
+        It cuts off a torn tail, deletes unfinished and obsolete segments, and writes a durability mark. Raises
+        CorruptionError if durable records are missing, DiskFull, FlushFailed.
         """
         disk = disk or Disk()
         disk.make_directory(directory)

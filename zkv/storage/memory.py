@@ -67,7 +67,7 @@ class MemoryEngine:
         return next((replaced[key] for replaced in self._undo if key in replaced), self._rows.get(key))
 
     def crash(self, survivors: int) -> None:
-        """Undo unflushed calls of `apply` and `delete_range`, except for the first `survivors` ones."""
+        """Undo the unflushed calls of `apply` and `delete_range`. The first `survivors` stay, as if flushed."""
         assert 0 <= survivors <= len(self._undo)
         while len(self._undo) > survivors:
             self._set(self._undo.pop())

@@ -74,7 +74,7 @@ class Memtable:
         piece_rows: int = WRITE_STEP_ROWS,
         unflushed_bytes: int = UNFLUSHED_BYTES,
     ) -> None:
-        """`executor` runs the engine's flush. Rows are written during a flush only if it runs in this thread.
+        """`executor` runs the engine's background flushes. No rows go to the engine while one of them runs.
 
         Raises CorruptionError if the engine has a part of a memtable.
         """
@@ -220,7 +220,7 @@ class Memtable:
 
     @property
     def busy(self) -> bool:
-        """Whether rows still have to be written to the engine, or a flush is running."""
+        """Whether rows or range deletions still have to go to the engine, or a flush is running."""
         return bool(self._active.rows or self._queue or self._range_deletes) or self._flushing is not None
 
     @property

@@ -56,8 +56,8 @@ Scan = Generator[tuple[bytes, bytes], None, None]
 class RocksEngine:
     """Rows in one column family. Implements `zkv.storage.engine.Engine`.
 
-    There is no write-ahead log. A crash leaves the state of the last `flush`, because the write buffer is never full
-    before.
+    There is no write-ahead log, so a crash leaves the state of the last flush. The write buffer is never full, but
+    RocksDB also flushes for a job that frees space, and when it recovers from a full disk.
     """
 
     def __init__(self, directory: Path, level_bytes: int = LEVEL_BYTES_MAX) -> None:

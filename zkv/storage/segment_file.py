@@ -74,7 +74,10 @@ class SegmentFile:
         return self.end + segment_format.record_bytes(payload) <= self.size
 
     def append(self, payload: bytes) -> None:
-        """Append one record and flush it. Raises FlushFailed, or DiskFull, after which the same call may be retried."""
+        """Append one record and flush it. The caller has checked `has_room`.
+
+        Raises FlushFailed, or DiskFull, after which the same call may be retried.
+        """
         self._write([segment_format.prefix(payload, self.position, self.header.salt), payload])
 
     def close(self) -> None:

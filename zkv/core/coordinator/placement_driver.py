@@ -225,7 +225,11 @@ class PlacementDriver:
             self._handle(source, message)
 
     def tick(self, now_ms: int) -> None:
-        """Advance the clock: detect silent nodes, retry commands, and broadcast the map version when it is due."""
+        """Begin a turn: set the clock, continue the delayed replies, and broadcast the map version when it is due.
+
+        A leader also resends the access policy and the quotas, orders leader transfers, and checks whether silent
+        nodes, retries or deadlines need a new decision in `propose`.
+        """
         self.liveness.tick(now_ms)
         self._outbox += self.maps.begin_turn() + self._statuses.advance() + self._plans.advance()
         if self.state.map.version and now_ms >= self._beacon_at_ms:
@@ -262,6 +266,7 @@ class PlacementDriver:
         """Decide the next map command, and return it encoded for the coordinator group's log.
 
         The list is empty if this coordinator does not lead, nothing changes, or the last command is not applied yet.
+        Before a decision, the replies and node commands that are due are queued for `outbox`.
         """
         if not self._leading or self._proposed is not None or not self._has_changes:
             return []
@@ -299,7 +304,10 @@ class PlacementDriver:
         self._send_due()
 
     def broadcast_version(self) -> None:
-        """Broadcast the map version, because a subscriber has connected or BEACON_MS have passed."""
+        """Queue the map version for `broadcasts`, with the coordinators' addresses if there are several.
+
+        Without a map, it does nothing.
+        """
         if self.state.map.version:
             current = self.state.map
             self._broadcasts.append(MapVersion(current.incarnation, current.version))

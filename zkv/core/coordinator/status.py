@@ -24,7 +24,10 @@ Figure = int | float | str | bool | None | Mapping[str, "Figure"] | Iterable["Fi
 
 
 def below_replica_count(shard_map: ShardMap, among: Iterable[ShardId] | None = None) -> list[ShardId]:
-    """Return the shards with fewer live voters than the replica count of their table. `among`: check only these."""
+    """Return the shards with fewer live voters than their table's replica count, except those being dropped.
+
+    With `among`, only these shards are checked.
+    """
     shards = (shard_map.shards[shard] for shard in sorted(shard_map.shards if among is None else among))
     return [
         info.shard

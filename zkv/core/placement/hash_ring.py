@@ -122,7 +122,10 @@ class Ring:
         return (points[bisect_left(points, token) % len(points)] - token) % TOKENS
 
     def fair_parts(self, replicas: int) -> dict[str, float]:
-        """Return the part of a table with so many replicas that each node should hold. The parts sum to `replicas`."""
+        """Return the part of a table with so many replicas that each node should hold, at most 1.
+
+        The parts sum to `replicas`, which must not exceed the number of nodes.
+        """
         return self._parts_of(replicas)[0]
 
     def largest_part(self, replicas: int) -> float:

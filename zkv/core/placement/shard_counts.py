@@ -19,7 +19,10 @@ SPREAD_PARTS: Final = 8  # a range table with too few shards splits at this frac
 
 
 def default_shards(nodes: int) -> int:
-    """Return the shard count of a new table: DEFAULT_SHARDS, doubled until there are enough for the nodes."""
+    """Return the shard count of a new hash table: DEFAULT_SHARDS, doubled until there are enough for the nodes.
+
+    It is at most NODE_SHARDS_MAX.
+    """
     shards = DEFAULT_SHARDS
     while shards < _shards_min(nodes):
         shards *= 2

@@ -51,7 +51,10 @@ class KeyStepAnswer(Message, tag=105, frozen=True, gc=False):
 
 
 def secured_address(address: str) -> str:
-    """Return the address at which a process with `--accept-plain` accepts keys: 500 above its port."""
+    """Return the address at which a process with `--accept-plain` accepts keys: 500 above its port.
+
+    It is 500 below the port if the sum would exceed 65,535.
+    """
     host, _, port = address.rpartition(":")
     number = int(port)
     return f"{host}:{number + SECURED_DISTANCE if number + SECURED_DISTANCE <= PORT_MAX else number - SECURED_DISTANCE}"

@@ -105,7 +105,7 @@ class DropTableById(DropTable, tag=108, frozen=True, gc=False):
 
 
 class AdminOk(Message, tag=46, frozen=True, gc=False):
-    """An admin request succeeded. The map shows the change from `version` on."""
+    """An admin request succeeded. `version` is the coordinator's map version, which shows any committed change."""
 
     id: int
     version: int
@@ -170,10 +170,10 @@ class RecoverShard(Message, tag=92, frozen=True, gc=False):
 
 
 class CancelOperator(Message, tag=52, frozen=True, gc=False):
-    """Client to coordinator: cancel the operator and undo its changes.
+    """Client to coordinator: cancel the operator and undo its changes. A repair cannot be cancelled.
 
-    The shard decides splits and merges. Their cancellation is done once the shard confirms it, and it may come too
-    late.
+    The reply follows once the cancellation is recorded. The shard decides splits and merges, so their cancellation may
+    still come too late.
     """
 
     id: int
@@ -309,9 +309,10 @@ class RegisteredAgain(Message, tag=124, frozen=True, gc=False):
 
 
 class RegisterRefused(Message, tag=62, frozen=True, gc=False):
-    """Coordinator to node: wrong cluster, wrong version, or the id is in use. The node stops with the text `what`.
+    """Coordinator to node: the registration is refused. The node stops with the text `what`.
 
-    This message never changes, so that nodes of all versions understand it.
+    Reasons include a wrong cluster or version, an id in use, a removed node and an invalid address. This message never
+    changes, so that nodes of all versions understand it.
     """
 
     what: str
@@ -414,7 +415,10 @@ class CreateReplica(Message, tag=65, frozen=True, gc=False):
 
 
 class DropShard(Message, tag=66, frozen=True, gc=False):
-    """Coordinator to node: the table was dropped. Delete the replica and its rows."""
+    """Coordinator to node: delete the replica and its rows.
+
+    Its table is being dropped, or its shard has left the map, as after a merge.
+    """
 
     incarnation: int
     shard: ShardId

@@ -145,7 +145,10 @@ _OF_A_TABLE: Final = (m.CreateTable, m.DropTable, m.SplitTable, m.MergeTable)
 
 
 def table_of(message: Message) -> str:
-    """Return the table on which the message needs its right. For a message about no single table, return CLUSTER."""
+    """Return the table on which the message needs its right.
+
+    It is CLUSTER for a message about no single table, and for a forced drop.
+    """
     if isinstance(message, SetQuota) and len(message.names) == 1:
         return message.names[0]
     return message.name if isinstance(message, _OF_A_TABLE) else CLUSTER

@@ -8,7 +8,7 @@ from zkv.core.shardmap.partitioner import after_prefix
 
 
 def group_start(key: bytes, delimiter: bytes) -> bytes:
-    """Return the lowest possible key of the key group that has this key."""
+    """Return the lowest possible key of the key group that has this key. The delimiter must not be empty."""
     position = key.find(delimiter)
     return key[: position + 1] if position >= 0 else key
 

@@ -23,7 +23,10 @@ class RateLimiter:
         self._now_ms = 0
 
     def tick(self, now_ms: int, *, bytes_per_s: int = 0, paused: bool = False) -> None:
-        """Start a turn and refill the buckets. `bytes_per_s`: 0 for no limit. `paused`: send nothing in this turn."""
+        """Start a turn and refill the buckets. `bytes_per_s` is the rate limit, or 0 for none.
+
+        With `paused`, no snapshot chunk may be sent in this turn, but rows of a merge may.
+        """
         self.bytes_per_s, self.paused = bytes_per_s, paused
         self._turn_left = self._turn_bytes
         refill, burst = self.bytes_per_s * (now_ms - self._now_ms) / 1_000, self.bytes_per_s * _BURST_MS / 1_000

@@ -223,9 +223,10 @@ class SnapshotSender:
         return _PendingChunk(rows, size, digest, digest)
 
     def _take_rows(self, partial_end: bytes | None) -> tuple[tuple[SnapshotRow, ...], int]:
-        """Take the rows of the next chunk: up to SNAPSHOT_CHUNK_BYTES and SNAPSHOT_CHUNK_ROWS, but at least one.
+        """Take the rows of the next chunk, up to SNAPSHOT_CHUNK_BYTES and SNAPSHOT_CHUNK_ROWS, with their size.
 
-        With `partial_end`, take only rows up to that key. Also return the size of the rows.
+        A first row above the byte limit is taken alone. It stops at a PAUSE, at the end of the stream, and after the
+        key `partial_end` if one is given, so the result may have no rows.
         """
         rows: list[SnapshotRow] = []
         size, bytes_max, rows_max = 0, limits.SNAPSHOT_CHUNK_BYTES, limits.SNAPSHOT_CHUNK_ROWS

@@ -52,10 +52,12 @@ class CoordinatorAccess:
     def receive(self, source: bytes, message: AccessMessage, leader: str | None) -> Admission:
         """Handle a login or a request for the policy, or check the rights for a user's request.
 
-        The result has the replies to send, or else the admitted request, which the caller must handle.
+        The result has the replies to send, or the admitted request, which the caller must handle. It has neither if the
+        message is ignored or needs no reply.
 
         `leader` is None if this coordinator answers requests itself. Otherwise it is the leader's address, or "" if
-        that is unknown. A follower names the leader, because only the leader knows that its policy is the newest one.
+        that is unknown. Except for a Hello or StatsRequest, a follower names the leader, because only the leader knows
+        that its policy is the newest one.
         """
         policy = self._state.access
         self.clients.adopt(policy)

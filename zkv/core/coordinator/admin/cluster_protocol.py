@@ -32,7 +32,10 @@ class ClusterProtocol:
         return not self._state.protocol and bool(self._wanted(self._state.map.nodes))
 
     def apply_to(self, changeset: Changeset) -> None:
-        """Record the protocol. If an older node joins, the record is withdrawn until that node is upgraded."""
+        """Record protocol 5 in the changeset once all nodes and coordinators have stated it or a later one.
+
+        If an older node joins, the record is withdrawn until that node is upgraded.
+        """
         changeset.put_protocol(self._wanted([info.node for info in changeset.nodes()]))
 
     def of_coordinators(self) -> dict[str, int]:

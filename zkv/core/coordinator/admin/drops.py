@@ -52,7 +52,11 @@ class DropRequests(PendingRequests[DropTable | ForceDrop]):
         self._protocol = protocol
 
     def apply_to(self, changeset: Changeset) -> None:
-        """Begin the requested drops, and take each drop to its next step if it can go on."""
+        """Begin the requested drops, and write the next step of each running drop into the changeset.
+
+        The shards of a closed table, or of a forced drop, are marked DROPPING. A table whose replicas are gone leaves
+        the map. A drop that was lost with the map begins again.
+        """
         for pending in self._pending.values():
             table = TableId(pending.plan)
             if table not in self._state.map.tables:
@@ -93,7 +97,10 @@ class DropRequests(PendingRequests[DropTable | ForceDrop]):
                 changeset.put_shard(structs.replace(info, state=ShardState.DROPPING))
 
     def _remove_deleted_tables(self, changeset: Changeset) -> None:
-        """Remove dropped tables without remaining shards. The last DROPPED_SETTINGS_MAX creation requests are kept."""
+        """Remove the tables whose replicas are gone from the map, with their shards, and raise the version floor.
+
+        The creation requests of the last DROPPED_SETTINGS_MAX dropped tables are kept.
+        """
         state, deletions = self._state, self._deletions
         dropped = [settings.table for settings in state.settings.values() if settings.dropped]
         for table in sorted(dropping_tables(state.map)):
@@ -142,7 +149,10 @@ class DropRequests(PendingRequests[DropTable | ForceDrop]):
         return None
 
     def _result_before_beginning(self, pending: _Pending, table: TableInfo) -> AdminReply | None:
-        """Accept the request, unless it is not known yet with which step the drop must begin."""
+        """Accept the request by setting its `plan`, and return None.
+
+        Return Unavailable instead if the first step of the drop depends on the unknown protocol of a coordinator.
+        """
         protocols = self._protocol.of_coordinators()
         unknown = sorted(name for name, protocol in protocols.items() if not protocol)
         if unknown and not any(0 < protocol < features.CLOSED_SHARDS.since for protocol in protocols.values()):

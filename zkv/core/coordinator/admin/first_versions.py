@@ -37,7 +37,7 @@ class FirstVersions:
         self._has_reported: set[NodeId] = set()
 
     def record(self, message: NodeHeartbeat | ReplicaDeleted) -> None:
-        """Note the highest version of a deleted replica that a node reports.
+        """Keep the highest version of a deleted replica that a node reports, and which nodes have sent a heartbeat.
 
         The first heartbeats of a node carry that version, unless it is 0.
         """
@@ -64,7 +64,7 @@ class FirstVersions:
             changeset.put_version_floor(max(self._reported, lost_floor) + UNKNOWN_VERSIONS if had_drops else 0)
 
     def table_dropped(self, changeset: Changeset, shards: Sequence[ShardDescriptor], *, is_known: bool) -> None:
-        """Raise the version floor above the row versions of a dropped table, which had these shards.
+        """Raise the version floor, if there is one, above the row versions of a dropped table with these shards.
 
         Without `is_known`, nodes have not reported all of those versions, so the floor skips UNKNOWN_VERSIONS more.
         """
@@ -73,10 +73,11 @@ class FirstVersions:
             changeset.put_version_floor(max(changeset.version_floor, highest + (0 if is_known else UNKNOWN_VERSIONS)))
 
     def of_new_table(self, changeset: Changeset, name: str, nodes: Sequence[NodeInfo]) -> int | None:
-        """Return the first row version of a new table: 1, or above the floor if the name may have been used.
+        """Return the first row version of a new table: above the floor if the name may have been used, and else 1.
 
-        None: the caller must wait, because one of `nodes` has not registered. If the map was ever recovered, each of
-        them must also have sent a heartbeat, which carries its highest version.
+        It is also 1 while the state has no floor. None: the caller must wait, because one of `nodes` has not
+        registered. If the map was ever recovered, each of them must also have sent a heartbeat, which carries its
+        highest version.
         """
         if changeset.version_floor is None or not self._may_have_existed(name):
             return 1

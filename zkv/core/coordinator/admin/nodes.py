@@ -114,7 +114,8 @@ class NodeRequests(PendingRequests[Change]):
     def _cancel(self, changeset: Changeset, number: int) -> None:
         """Cancel the plan with this number, and exclude its shards from new plans for a while.
 
-        A replica move is rolled back. A split or merge is marked as abandoned, because only its shard can abort it.
+        A replica move is rolled back, or ends if it has not begun. A split or merge is marked as abandoned, because
+        only its shard can abort it. A split that is applied already stays as it is.
         """
         merge = next((plan for plan in changeset.merges() if plan.id == number), None)
         split = next((plan for plan in changeset.splits() if plan.id == number), None)

@@ -27,9 +27,10 @@ class QuotaRequests(PendingRequests[SetQuota]):
         self.protocols: Callable[[], Mapping[str, int]] = dict
 
     def apply_to(self, changeset: Changeset) -> None:
-        """Write the quotas of the oldest pending request into the changeset, and remove the quotas of dropped tables.
+        """Write the quotas of the oldest pending request, if it is allowed, and remove the quotas of dropped tables.
 
-        A quota is also removed if the same changeset gives the name of its table to a new table.
+        The quota of a Redis database outlasts its table. Any other quota is also removed if the same changeset gives
+        the name of its table to a new table.
         """
         quotas = {quota.name: quota for quota in self._state.quotas.tables}
         request = next((pending.request for pending in self._pending.values()), None)
@@ -52,9 +53,9 @@ class QuotaRequests(PendingRequests[SetQuota]):
         return quotas
 
     def _is_supported(self) -> bool:
-        """Whether quotas can be stored: the cluster has had one, or all processes are known to support them.
+        """Whether quotas can be stored. The first one needs a version floor, and the support of all processes.
 
-        After the first quota, a process that is down therefore does not matter.
+        After the first quota it is always True, so a process that is down does not matter.
         """
         if self._state.quotas.version:
             return True

@@ -38,6 +38,10 @@ def all_support(protocols: Mapping[str, int], feature: features.Feature) -> bool
 
 
 def unsupported_reason(protocols: Mapping[str, int], waited_ms: int, feature: features.Feature) -> str:
-    """Return why a request for the feature is refused. Empty: it goes on waiting for the unknown versions."""
+    """Return the refusal of a request for the feature, which names the processes with an unknown version.
+
+    Empty: the request has waited for less than STATED_MS, and goes on waiting. The caller has checked that
+    `all_support` is False.
+    """
     unknown = sorted(name for name, protocol in protocols.items() if not protocol)
     return features.unknown_version(feature, unknown) if waited_ms >= STATED_MS else ""

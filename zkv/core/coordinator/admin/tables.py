@@ -50,9 +50,9 @@ def replicas_needed(request: CreateTable) -> int:
 
 
 def is_serving(shard_map: ShardMap, table: TableId) -> bool:
-    """Whether each shard of the table is active with a leader on a live node.
+    """Whether each shard of the table is active with a leader on a node that is up.
 
-    A shard in creation counts as well if it waits only for nodes that are down.
+    A shard in creation counts as well if it has such a leader, and the node of one of its voters is down.
     """
     return all(_serves(shard_map, info) for info in shard_map.shards_of(table))
 
@@ -80,7 +80,7 @@ def is_being_dropped(state: CoordinatorState, table: TableId) -> bool:
 
 
 def count_replicas(changeset: Changeset) -> dict[NodeId, ReplicaCounts]:
-    """Return the number of replicas and of committed leaders on each node."""
+    """Return the number of voters and of committed leaders on each node that has a voter."""
     leaders = changeset.committed.leader_counts
     return {node: ReplicaCounts(count, leaders[node]) for node, count in changeset.voter_counts().items() if count}
 

@@ -54,5 +54,5 @@ def new_id(membership: Membership) -> ReplicaId:
 
 
 def is_complete(membership: Membership, wanted: Wanted) -> bool:
-    """Whether the voters are exactly the wanted coordinators."""
+    """Whether the voters are exactly the wanted coordinators, and there is no learner."""
     return not membership.learners and sorted(voter.node for voter in membership.voters) == sorted(wanted)

@@ -82,7 +82,10 @@ class Liveness:
         return latest_ms
 
     def is_up(self, node: NodeId) -> bool:
-        """Whether the node has sent a message within limits.NODE_DOWN_MS."""
+        """Whether the node's last accepted registration or heartbeat is at most NODE_DOWN_MS old.
+
+        Unlike `state_of`, it ignores whether the node's peers can reach it.
+        """
         connection = self.connections.get(node)
         return connection is not None and self.now_ms - connection.last_heard_ms <= limits.NODE_DOWN_MS
 
@@ -104,7 +107,7 @@ class Liveness:
         return {node for node, connection in self.connections.items() if connection.protocol < newest}
 
     def silent_ms(self, node: NodeId) -> int:
-        """Return how long the node has been silent while this coordinator was listening."""
+        """Return how long the node has been silent, or unreachable for its peers, while this coordinator listened."""
         connection = self.connections.get(node)
         last_heard_ms = connection.last_heard_ms if connection is not None else self.listening_since_ms
         last_heard_ms = min(last_heard_ms, self.unreachable_since_ms.get(node, last_heard_ms))

@@ -62,7 +62,7 @@ class NodeEligibility:
         return node is None or node.admin_state == NodeAdminState.REMOVED or node.incarnation != member.incarnation
 
     def is_dead(self, node: NodeId) -> bool:
-        """Whether the node was removed or declared dead."""
+        """Whether the node is unknown, was removed, or is down and was declared dead."""
         info = self.changeset.node(node)
         return info is None or info.admin_state == NodeAdminState.REMOVED or self._is_declared_dead(info)
 

@@ -89,7 +89,10 @@ class Reachability:
         return node in self._reports and peer in self._reports[node][1].peers
 
     def _senders(self, node: NodeId, shards: Iterable[ShardDescriptor]) -> set[NodeId]:
-        """Return the live peers that send to the node: the leaders of its shards, or the other voters without one."""
+        """Return the live peers that send to the node: the leaders of its shards, or the other voters without one.
+
+        A voter that receives nothing itself appears as _UNKNOWN, so that the node is not declared unreachable.
+        """
         found: set[NodeId] = set()
         for info in shards:
             leader = info.leader_member()

@@ -89,9 +89,10 @@ class TableClosings:
         return next(self._awaited_of(table), None) is None
 
     def orders(self) -> Iterator[tuple[Member, CloseShard]]:
-        """Yield a CloseShard command for each shard that has not reported, with the replica that must get it.
+        """Yield a CloseShard command, with its receiver, for each awaited shard that `can_close` and has not reported.
 
-        That is the leader. If the shard has lost its majority, it is each remaining voter that may have commit records.
+        The receiver is the leader, if one is known. If the shard has lost its majority, it is each remaining voter that
+        may have commit records.
         """
         shard_map = self._state.map
         for info in filter(self.can_close, chain.from_iterable(map(self._awaited_of, self.tables()))):

@@ -81,9 +81,10 @@ class TableDrops:
         return [info for info in self.shards() if info.table == table]
 
     def is_gone(self, table: TableId) -> bool:
-        """Whether all replicas on live nodes are deleted, and the others cannot serve.
+        """Whether all replicas of the table on live nodes are deleted, and the others cannot serve.
 
-        The other replicas are deleted as orphans when their nodes return.
+        The others must have been a minority of their shard for LEASE_WAIT_MS, counted from the first call that saw
+        this. They are deleted as orphans when their nodes return.
         """
         shards = self._unfinished_of(table)
         if sum(1 for _ in islice(filter(self._awaits_report, shards), DELETIONS_MAX)) == DELETIONS_MAX:

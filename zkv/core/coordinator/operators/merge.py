@@ -17,7 +17,10 @@ MERGE_MS_MAX: Final = 60_000  # a merge plan older than this is aborted
 def plan_merge(
     changeset: Changeset, left: ShardDescriptor, right: ShardDescriptor, why: str, map_version: int
 ) -> MergePlan | None:
-    """Add a plan that merges two neighbours. Return None if another change of either shard is in progress."""
+    """Add and return a plan that merges the shard `right` into its neighbour `left`.
+
+    Return None if either shard is not active, lacks its table's exact replica count, or has another change in progress.
+    """
     if not (_is_stable(changeset, left) and _is_stable(changeset, right)):
         return None
     entry = Merge(
@@ -49,7 +52,10 @@ def _is_stable(changeset: Changeset, info: ShardDescriptor) -> bool:
 
 
 class MergeTimeouts:
-    """Aborts merge plans that take too long. The age of a plan is counted from when this coordinator first saw it."""
+    """Ends the merge plans that have an outcome or a dropped shard, and abandons those that take too long.
+
+    The age of a plan is counted from when this coordinator first saw it.
+    """
 
     def __init__(self) -> None:
         self._since_ms: dict[int, int] = {}

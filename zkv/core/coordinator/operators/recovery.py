@@ -27,7 +27,7 @@ def lost_voters(shard_map: ShardMap, info: ShardDescriptor) -> list[Member]:
 
 
 def needs_recovery(shard_map: ShardMap, info: ShardDescriptor) -> bool:
-    """Whether the remaining disks of the shard can never form a majority again."""
+    """Whether the shard is ACTIVE, and the remaining disks of its voters can never form a majority again."""
     voters = info.membership.voters
     remaining = len(voters) - len(lost_voters(shard_map, info))
     return info.state == ShardState.ACTIVE and remaining < majority(len(voters))

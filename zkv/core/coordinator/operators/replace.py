@@ -1,4 +1,7 @@
-"""Advances, rolls back and finishes replica plans, and creates those for lost disks (rule 1)."""
+"""Adapts replica plans to the state of shards and nodes, and creates the plans for lost disks (rule 1).
+
+It also activates or recreates the shards in state CREATING. The commands for the steps come from `dispatcher`.
+"""
 
 from collections.abc import Callable
 from operator import attrgetter
@@ -29,7 +32,10 @@ _replica_of = attrgetter("replica")
 
 
 def update_replace_plans(changeset: Changeset, eligibility: NodeEligibility) -> None:
-    """Advance all replica plans, and add one for each lost voter and each extra member that no plan covers."""
+    """Keep, retarget, roll back or finish each replica plan, and add plans for members that no plan covers.
+
+    An active shard gets a plan to remove an extra member, or to rebuild a lost voter on a node that stays.
+    """
     for plan in changeset.operators():
         _update_plan(changeset, plan, eligibility)
     covered = {member for plan in changeset.operators() for member in plan.old_replicas}
@@ -49,7 +55,7 @@ def update_replace_plans(changeset: Changeset, eligibility: NodeEligibility) -> 
 
 
 def _update_plan(changeset: Changeset, plan: ReplacePlan, eligibility: NodeEligibility) -> None:
-    """Advance, replace or finish one plan."""
+    """Keep, retarget, roll back or finish one plan, by the state of its shard and nodes. It performs no step."""
     info = changeset.shard(plan.shard)
     if info is None or info.state != ShardState.ACTIVE:
         changeset.finish(plan)
@@ -72,7 +78,10 @@ def _update_plan(changeset: Changeset, plan: ReplacePlan, eligibility: NodeEligi
 
 
 def _is_achieved(plan: ReplacePlan, info: ShardDescriptor, wanted: int) -> bool:
-    """Whether the plan has nothing left to achieve: no old replica is a voter, or a growing shard has enough."""
+    """Whether the plan has nothing left to achieve: no old replica is a voter, or a growing shard has enough.
+
+    The first case does not count for a rollback, which may still have to remove a learner.
+    """
     voters = info.membership.voters
     if plan.cause == Cause.GROW:
         return len(voters) >= wanted
@@ -107,7 +116,11 @@ def _advance(
 def _advance_rollback(
     changeset: Changeset, plan: ReplacePlan, info: ShardDescriptor, eligibility: NodeEligibility
 ) -> ReplacePlan | None:
-    """Advance a plan that is being rolled back. If the old replica has failed meanwhile, keep the new one instead."""
+    """Return the plan that continues a rollback: normally the same plan.
+
+    If a voter has failed meanwhile and the added replica is usable, the returned plan keeps that replica in place of
+    the failed voter.
+    """
     target = plan.target
     removal = eligibility.removal_cause(target)  # a replica on a draining node is usable until it is replaced
     is_usable = find(info.membership, target.replica) is not None and (removal is None or not removal.cause.is_repair)
@@ -120,9 +133,9 @@ def _advance_rollback(
 
 
 def _keep_recovered_voter(plan: ReplacePlan, members: Membership, eligibility: NodeEligibility) -> ReplacePlan:
-    """Keep a voter that was wrongly reported as lost by a late message, and drop its replacement.
+    """Return the plan changed to keep a voter that a late message wrongly reported as lost, or else as it is.
 
-    A node cannot hold two replicas of a shard, so the replacement would never catch up.
+    The replacement is dropped. A node cannot hold two replicas of a shard, so it would never catch up.
     """
     if plan.cause != Cause.LOST or plan.new_replica in members.voters:
         return plan
@@ -220,8 +233,9 @@ def _pick_other_target(
 ) -> ReplacePlan | None:
     """Return the plan that follows when its target node is unusable. None: the plan ends.
 
-    A started repair gets another node if there is one, and other started plans are rolled back. A plan that has not
-    started ends, unless it is a repair whose node may still return.
+    A started repair gets another node. If there is none, the repair ends, unless its new replica is a voter already.
+    Other started plans are rolled back. A plan that has not started ends, unless it is a repair whose node may still
+    return.
     """
     if not started:
         # A node that came back empty and failed again gets its replica if it returns within the grace period.

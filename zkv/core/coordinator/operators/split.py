@@ -13,9 +13,10 @@ from zkv.core.shard.split import Split, right_of
 
 
 def plan_split(changeset: Changeset, info: ShardDescriptor, at: bytes, why: str) -> SplitPlan | None:
-    """Add a plan that splits the shard at this partition key.
+    """Add and return a plan that splits the shard at this partition key.
 
-    Return None if the shard is changing or the map is full.
+    Return None if `can_split` is False, the shard is in a merge, or the map is full. The caller has checked that the
+    key lies inside the shard, and that no other split of the shard is planned.
     """
     if not can_split(changeset, info) or info.shard in shards_in_merge(changeset.merges()) or not changeset.has_room():
         return None
@@ -77,7 +78,7 @@ def _is_complete(child: ShardDescriptor | None, has_reported: Callable[[Member],
 
 
 def can_split(changeset: Changeset, info: ShardDescriptor) -> bool:
-    """Whether the shard is active and has exactly the replicas that its table wants."""
+    """Whether the shard is active, and has no learner and exactly as many voters as its table wants."""
     members = info.membership
     return (
         info.state == ShardState.ACTIVE and not members.learners and len(members.voters) == changeset.replicas_of(info)

@@ -12,7 +12,11 @@ from zkv.ids import NodeId, ShardId
 
 
 def runnable_plans(state: CoordinatorState) -> list[ReplacePlan]:
-    """Return the plans that may take a step. Started plans continue; repairs start first and have a higher limit."""
+    """Return the replica plans that may take a step now, at most one for each shard.
+
+    Started plans continue. Others start within the limit of each node, repairs first and with a higher limit. A move
+    that is no repair also waits for a split or merge of its shard.
+    """
     steps: list[tuple[ReplacePlan, ReplaceStep]] = []
     for plan in state.operators.values():
         info = state.map.shards.get(plan.shard)

@@ -84,7 +84,7 @@ class Gathering:
 
     @property
     def is_on(self) -> bool:
-        """Whether leaders may gather. They wait until all coordinators can store the setting that turns it off."""
+        """Whether leaders may gather: gathering and balancing are on, and all coordinators can store the setting."""
         state = self._state
         return state.gathers and state.map.tuning.balance and state.version_floor is not None
 

@@ -31,10 +31,11 @@ Transfer = tuple[ShardDescriptor, Member]  # a shard and its next leader
 
 @dataclass(slots=True)
 class LeaderScheduler:
-    """Chooses the next leader transfer. `enabled` False turns it off.
+    """Chooses the next leader transfer, by count or from the range balancer's queue. `enabled` False turns it off.
 
-    A node gives a leader away only if it leads more than one above its fair share by weight. The target must lead at
-    least two fewer. Leaders therefore never move back and forth.
+    By count, a node gives a leader away only if it leads more than one above its fair share by weight. The target must
+    lead at least two fewer, relative to its own share. Leaders therefore never move back and forth. A node that leads
+    nothing may get a shard from any node that leads several.
     """
 
     enabled: bool = True
@@ -49,7 +50,7 @@ class LeaderScheduler:
     _found: list[Transfer] = field(default_factory=list)
 
     def nodes_changed(self, now_ms: int) -> None:
-        """Wait STABLE_MS before the next transfer, because a node joined, left or returned."""
+        """Wait STABLE_MS before the next transfer: a node or table has changed, or leadership has begun."""
         self._stable_from_ms = now_ms + STABLE_MS
         self._basis, self._search.steps = (), None
 
@@ -140,7 +141,10 @@ def _first_leaders(shard_map: ShardMap) -> Steps[list[Transfer]]:
 
 
 def _transfers_by_count(shard_map: ShardMap, by_requests: Collection[ShardId], homes: Homes) -> Steps[list[Transfer]]:
-    """Return the transfers from the nodes with most leaders to voters that lead at least two fewer."""
+    """Return the transfers from the nodes with the highest `excess_leaders` to voters with at least two fewer.
+
+    The list is empty unless that excess is above one.
+    """
     excess = (yield from excess_leaders(shard_map, by_requests)) or {}
     most = max(excess.values(), default=0)
 

@@ -97,10 +97,10 @@ class RangeBalanceScheduler:
         *,
         may_plan: bool,
     ) -> None:
-        """Advance the balancing decision if one is due. At its end, plan its moves and queue its leader transfers.
+        """Compute one turn's share of a due balancing decision. At its end, plan its moves and queue its transfers.
 
-        `may_plan` says that all nodes that stay are up, and no repair is running. Otherwise the decision and the queued
-        transfers are dropped.
+        `may_plan` says that balancing is on, all nodes that stay are up, and no repair or drain is running. Otherwise
+        the decision and the queued leader transfers are dropped.
         """
         self._now_ms = now_ms
         if not self.is_due(now_ms):

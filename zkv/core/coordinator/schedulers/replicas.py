@@ -100,7 +100,10 @@ class ReplicaScheduler:
         )
 
     def schedule(self, changeset: Changeset, eligibility: NodeEligibility) -> None:
-        """Advance the plans, create and cancel moves, and drop removed nodes that hold no replicas."""
+        """Update the replica plans, create and cancel moves, and drop removed nodes that hold no replicas.
+
+        It also plans the splits of hash tables that need more shards for the nodes, and runs the range balancer.
+        """
         update_replace_plans(changeset, eligibility)
         moves = self.moves(changeset, eligibility)
         if moves is not None:
@@ -118,9 +121,10 @@ class ReplicaScheduler:
                 changeset.drop_node(node.node)
 
     def moves(self, changeset: Changeset, eligibility: NodeEligibility) -> list[Move] | None:
-        """Return the wanted moves. None: none are possible, or the last computation is too recent.
+        """Return the wanted replica moves. None: no move is urgent and balancing must wait, or no result is ready.
 
-        The result is cached until one of its inputs changes. Leaders change often and are no input.
+        In a large cluster, computations have pauses between them, and the index takes several calls to build. The
+        result is cached until one of its inputs changes. Leaders change often and are no input.
         """
         nodes = tuple(changeset.nodes())
         is_complete = self._index.update(changeset)
@@ -180,7 +184,11 @@ class ReplicaScheduler:
         return self._is_stable
 
     def exclude(self, *shards: ShardId) -> None:
-        """Start no new plans for these shards for EXCLUDE_MS, because an administrator cancelled one."""
+        """Keep the schedulers from planning moves, splits and merges of these shards for EXCLUDE_MS.
+
+        An administrator has cancelled a plan. Requested changes still start, and so does the rebuild of a lost replica
+        on its own node.
+        """
         until_ms = self._liveness.now_ms + EXCLUDE_MS
         self._excluded_until_ms.update(dict.fromkeys(shards, until_ms))
 
@@ -211,7 +219,7 @@ class ReplicaScheduler:
         return is_late and self._liveness.silent_ms(info.node) >= min(grace_ms, limits.NODE_DOWN_MS)
 
     def _may_balance(self, changeset: Changeset, eligibility: NodeEligibility) -> bool:
-        """Whether balancing may run: it is enabled, all nodes that stay are up, and no repair or drain is running.
+        """Whether balancing may run: it is on, the nodes are stable, all that stay are up, and no repair or drain runs.
 
         Plans of shards without a majority are ignored. They cannot finish and would keep new nodes empty forever.
         """

@@ -277,12 +277,15 @@ def _is_group_up(changeset: Changeset, info: ShardDescriptor) -> bool:
 
 
 def hot_above(split_requests: int, asked: float, nodes: int) -> float:
-    """Return the request rate above which a shard is hot, given the total rate and the number of nodes. 0: off."""
+    """Return the request rate above which a shard is hot, given the total rate `asked` and the number of nodes.
+
+    0: no shard is hot, because `split_requests` is 0 or there is at most one node.
+    """
     return max(float(split_requests), HOT_SHARE * asked / nodes) if split_requests and nodes > 1 else 0.0
 
 
 def is_valid_split_key(info: ShardDescriptor, size: ShardStats, at: bytes) -> bool:
-    """Whether the key lies inside the shard, and its range has not changed since the report."""
+    """Whether the key lies in the shard after its start, and the range has not changed since the report `size`."""
     return size.range_version == info.range_version and info.owns(at) and at != info.start and bool(at)
 
 

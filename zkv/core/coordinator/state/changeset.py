@@ -181,7 +181,7 @@ class Changeset:
 
     @property
     def never_had_tables(self) -> bool:
-        """Whether no table was ever created: the cluster is new."""
+        """Whether the committed state never had a table: the cluster is new. Pending tables do not count."""
         return self._state.counters.table == 1
 
     def has_table(self, name: str) -> bool:

@@ -42,7 +42,7 @@ def describe_merge(plan: MergePlan) -> str:
 
 
 def order_for_merge(plan: MergePlan, target: ShardDescriptor) -> MergeShard | None:
-    """Return the command for the target's leader. None: the outcome is known."""
+    """Return the command for the target's leader. None: the outcome is known, or the target is not active."""
     if target.state != ShardState.ACTIVE or target.range_version > plan.merge.target_version:
         return None
     return MergeShard(plan.merge, plan.abandon)

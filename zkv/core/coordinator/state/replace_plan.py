@@ -146,7 +146,10 @@ def keep_recovered(plan: ReplacePlan, recovered: Member) -> ReplacePlan:
 
 
 def roll_back(plan: ReplacePlan, membership: Membership) -> ReplacePlan | None:
-    """Return the plan in reverse: the new replica is removed again. None: no old replica is left to keep."""
+    """Return the plan in reverse: the new replica is removed again. None: no old replica is left as a voter.
+
+    A plan that is being rolled back already is returned as it is.
+    """
     if plan.rolling_back:
         return plan
     kept_replica = next((member for member in plan.old_replicas if member in membership.voters), None)

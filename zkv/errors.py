@@ -55,15 +55,20 @@ class Unavailable(ZkvError):
 
 
 class Timeout(ZkvError):
-    """The deadline passed before a reply arrived."""
+    """The deadline passed before a reply arrived, or before a lock was free.
+
+    With the effect "done", the change is committed, but was not confirmed in time, such as by all replicas that `w`
+    asks for.
+    """
 
     advice = "check `zkv status` and try again; if a write may have taken effect, read its key first"
 
 
 class ConditionFailed(ZkvError):
-    """`if_version` or `if_absent` did not hold, or the operation does not apply to the stored value.
+    """A condition did not hold, the operation does not apply to the stored value, or a lock or lease was lost.
 
-    `version` is the version of the row when the operation was applied. It is None if there was no row.
+    Conditions are `if_version` and `if_absent`. `version` is the version of the row when the operation was applied. It
+    is None if there was no row.
     """
 
     advice = "read the row and decide again"
@@ -80,7 +85,10 @@ class LeaseLost(ConditionFailed):
 
 
 class Conflict(ZkvError):
-    """Another write has changed what the transaction read. `client.transact` then repeats the transaction."""
+    """Another write has changed what the transaction read, or another transaction uses the same rows.
+
+    `client.transact` then repeats the transaction.
+    """
 
     advice = "repeat the transaction"
 
@@ -140,7 +148,7 @@ class AccessDeniedError(ZkvError):
 
 
 class Overloaded(ZkvError):
-    """A node cannot take the request now, because one of its queues or its disk is full.
+    """A node or gateway cannot take the request now, because one of its queues, its memory or its disk is full.
 
     For a full disk, the text begins with "disk full". `retry_ms` is the node's hint how long to wait before a retry.
     """

@@ -136,7 +136,11 @@ class AsyncIo:
         return AsyncIo(self._sockets.reopened())
 
     def close(self) -> None:
-        """Close the sockets and end all calls. Raises InvalidRequest while the event loop runs in another thread."""
+        """Close the sockets, and end the unfinished calls with Unavailable. In a forked child, only refuse further
+        calls.
+
+        Raises InvalidRequest while the event loop runs in another thread.
+        """
         if self._is_closed:
             return
         if self._process.is_forked_child:
@@ -176,7 +180,7 @@ class AsyncIo:
         self._receive()
 
     def _read(self) -> None:
-        """Handle a readable socket. While a shortcut call is open, try to end it without the router."""
+        """Read the sockets, which have become readable. Open shortcut calls end without the router if possible."""
         if not self._shortcuts.open or self._is_closed or self._process.is_forked_child:
             self._receive()
             return

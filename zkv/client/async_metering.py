@@ -130,7 +130,11 @@ class _LoopMeter(Meter):
         CURRENT.reset(token)
 
     def pause(self) -> None:
-        """In the greenlet: switch to the event loop until the next time slice begins."""
+        """In the greenlet: switch to the event loop until the next time slice begins.
+
+        Raises the error or cancellation that has ended the operation meanwhile. Raises NotBrief, without a pause, if
+        the operation must be brief.
+        """
         if self.is_brief:
             raise NotBrief
         self._worker = getcurrent()

@@ -76,7 +76,10 @@ class Scope(NamedTuple, Generic[A]):
         return self._replace(ask=guards.in_this_process(self.ask))
 
     def begin(self, attempts: Attempts, last: DocumentTransaction | None) -> tuple["Scope[A]", DocumentTransaction]:
-        """Begin the next attempt of a transaction, and return its scope and the attempt. `last` is the one before."""
+        """Begin the next attempt of a transaction, and return its scope and the attempt. `last` is the one before.
+
+        Raises DocumentError if this scope is already that of a transaction.
+        """
         if self.transaction is not None:
             raise DocumentError("a transaction cannot have another one within it", Code.IllegalOperation)
         repeats = None if last is None else Repetition(last.history(), attempts.reservation)

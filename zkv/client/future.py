@@ -121,7 +121,10 @@ class ResultFuture(Generic[T_co]):
         return now_ms() > max(self._deadline_ms, self._chain.extended_ms) + _LATE_MS
 
     def _withdraw(self) -> Effect:
-        """Cancel the request if it was not sent yet. Returns the effect that it may have."""
+        """Cancel the request if the router has not got it yet, and return the effect for the caller's error.
+
+        That is "unknown" for a write that could not be cancelled, and otherwise "none".
+        """
         withdraw = self._chain.withdraw
         was_sent = withdraw is None or not withdraw(self)
         return "unknown" if was_sent and self._is_write else "none"

@@ -106,7 +106,10 @@ class IoThread:
         return IoThread(self._sockets.reopened())
 
     def stop(self, *, wait: bool = True) -> None:
-        """Stop the thread. Unfinished calls raise Unavailable. `wait`: return when the sockets are closed."""
+        """Stop the thread, so that unfinished calls raise Unavailable. In a forked child, only refuse further calls.
+
+        With `wait`, this waits up to _CLOSE_S for the sockets to close, unless that would block the closing itself.
+        """
         self._stopping = True
         if self._process.is_forked_child:
             return

@@ -55,7 +55,10 @@ class _Line:
         self.poll = files.poll
 
     def receive(self, left_ms: int) -> ReplyFrame:
-        """Wait up to LOOK_MS, but at most `left_ms`, and return the next frame of replies, or an empty frame."""
+        """Wait up to LOOK_MS, but at most `left_ms`, and return the next frame of replies.
+
+        The frame is empty if nothing has arrived, or if the message is invalid or of another kind, and so is dropped.
+        """
         events: Any = self.dealer.get(_EVENTS)  # only after this does the descriptor signal a message
         if not (events & _IN or self.poll(LOOK_MS if left_ms > LOOK_MS else left_ms)):
             return _NO_REPLIES
@@ -213,7 +216,11 @@ class Lanes:
         return self._lines.keys().isdisjoint(places)
 
     def _line(self, lane: _Lane, address: str, now: int) -> _Line | None:
-        """Return a connection for the lane: its old one if that may still connect, else a new one, or None."""
+        """Return a connection for the lane: its old one if that may still connect, or else a new one.
+
+        Returns None if the lanes have their maximum of connections, the router has dropped the address, or no socket
+        can be used.
+        """
         if not hasattr(select, "poll"):  # eventlet removes it
             return None
         line, target = self._lines.get((lane, address)), self._loop.target_of(address)

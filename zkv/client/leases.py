@@ -55,7 +55,7 @@ class Lease(_LeaseAttributes, Renewed):
         self._run(self._keys.renew(), timeout_s)
 
     def revoke(self, *, timeout_s: Duration | None = None) -> None:
-        """End the lease now, and delete its keys together."""
+        """End the lease now, and delete its keys: in one transaction, or one by one if that fails."""
         self._run(self._keys.release(), timeout_s)
 
     def __enter__(self) -> Self:

@@ -74,7 +74,10 @@ class Pipeline:
     receipt = _request(calls.receipt)
 
     def wait(self) -> None:
-        """Return when all requests have ended. Raises Forked in a forked child, where none can end."""
+        """Return when all requests have ended. Their errors are not raised here, but stay in their futures.
+
+        Raises Forked in a forked child, where no request can end.
+        """
         while self._outstanding:
             self._finish_oldest()
 
@@ -105,7 +108,10 @@ class Pipeline:
         return future
 
     def _finish_oldest(self) -> None:
-        """Wait for the oldest request. It is removed last, so that after an interrupt `wait` still waits for it."""
+        """Wait for the oldest request, remember it if it has failed, and remove it from the outstanding ones.
+
+        It is removed last, so that after an interrupt `wait` still waits for it.
+        """
         oldest, failed = self._outstanding[0], self._failed
         if oldest.error() is not None:
             while failed and failed[0].retrieved:

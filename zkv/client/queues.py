@@ -67,7 +67,10 @@ class JobAttributes(Generic[T]):
         return self._job.left_ms / 1_000
 
     def _end_of_block(self, error: BaseException | None) -> bool:
-        """Log what has failed. Returns whether the exception of the block is handled."""
+        """Log the block's exception, and a failure to finish the job. Returns whether to suppress the exception.
+
+        Every Exception is suppressed, but no interrupt, such as KeyboardInterrupt or a cancellation.
+        """
         job = f"job {self.id} of queue {self._queue.name}"
         if isinstance(error, Exception):
             _LOG.error("%s has failed in attempt %d", job, self.attempt, exc_info=error)

@@ -215,7 +215,7 @@ class SocketLoop:
         return self.shortcuts.receive(link.address, message, now_ms(), finished)
 
     def close(self, *, clean: bool = True) -> None:
-        """Release the keys of the cache, and close every socket."""
+        """Release the keys of the read cache, and close every socket. With `clean`, queued messages may leave."""
         if self.router.cache.capacity:
             self._send_all(self.router.last_messages(), now_ms())
         self._collected.cancel()
@@ -246,9 +246,10 @@ class SocketLoop:
                 self.router.disconnected(link.address, now)
 
     def _handshake_failed(self, link: Link, reason: str, now: int) -> None:
-        """Handle a failed handshake: try the secured port, or tell the router that the process refuses the client.
+        """After a failed handshake, try the secured port, or tell the router that the process refuses the client.
 
-        `reason` says why it refuses. If that is "", it may accept the client later, and the failure is only noted.
+        `reason` says why it refuses. If that is "", it may accept the client later, and the failure is only recorded
+        for error texts.
         """
         if reason in (NO_KEYS, OTHER_KEYS) and not link.is_secured:
             self._ports.use(link.address, reason)
@@ -271,7 +272,10 @@ class SocketLoop:
         self._retry_ms = now
 
     def _update_connections(self) -> None:
-        """Match the sockets to the router's addresses, and replace silent connections."""
+        """Open and close sockets to match the router's addresses, and replace silent or refused connections.
+
+        A socket that cannot be created is tried again later, except that the constructor's call raises StartError.
+        """
         endpoints = self.router.endpoints
         wanted, publishers = endpoints.by_address, self._ports.with_secured(endpoints.publishers)
         for address in [*self._links]:

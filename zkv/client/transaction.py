@@ -66,8 +66,8 @@ class Transaction(TransactionWrites):
     def commit(self) -> None:
         """Apply all writes of the transaction, or raise an error.
 
-        Conflict means that a row that was read has changed. ConditionFailed means that a condition does not hold. After
-        either error, nothing was written.
+        Conflict means that a row that was read has changed, or that another transaction uses the same rows.
+        ConditionFailed means that a condition does not hold. After either error, nothing was written.
         """
         run(self._ask, self._buffer.run_commit(), self._timeout_s)
 

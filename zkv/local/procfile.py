@@ -61,7 +61,10 @@ class Processes:
         self._is_stdout_open = True
 
     def stop_reason(self) -> str:
-        """Return why the processes must stop: one has exited, or stdout is closed. Empty while all is well."""
+        """Return why all processes must stop, or "": stdout is closed, or a process that they need has exited.
+
+        Processes that are `optional`, or that `start` has added later, are not needed.
+        """
         if not self._is_stdout_open:
             return "stdout is closed"
         exited = [name for name, process in self._running.items() if process.poll() is not None]

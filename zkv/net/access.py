@@ -59,8 +59,8 @@ def access_control(context: zmq.Context[zmq.Socket[bytes]], poller: Poller) -> "
 class AccessControl:
     """Decides for all listening sockets of one context which keys may connect, and what each peer may send.
 
-    `refused` counts the frames that `check` has refused. The owner sets `has_users` to a function that tells whether
-    clients must log in.
+    `refused` counts the frames of clients with keys that `check` has refused. The owner sets `has_users` to a function
+    that tells whether clients must log in.
     """
 
     def __init__(
@@ -102,7 +102,9 @@ class AccessControl:
     def check(self, peer: bytes, frame: zmq.Frame) -> bytes | None:
         """Return the body of a frame if its sender's key allows that message, and otherwise None.
 
-        A request of a client that must log in is wrapped as `admitted_frame` describes.
+        A sender without a key may send anything while the cluster moves to keys and has no users, and nothing
+        afterwards. A request of a client that must log in is wrapped as `admitted_frame` describes. The host of a
+        client with a key is recorded for `host_of`.
         """
         proved = frame.get(_KEY_CLASS)
         if proved == KeyClass.SERVER:

@@ -73,7 +73,7 @@ class Connections:
         return [warning(f"refused a connection from {refused}: there are too many ({len(self.counts)} in total)")]
 
     def plain_hosts(self) -> list[str]:
-        """The hosts that are connected to a port which needs no keys."""
+        """Return the hosts that are connected to a port which needs no keys, and have had time for their handshake."""
         plain = [sockets.plain_endpoint(listening) for listening in self._monitors.values()]
         before_s = time.monotonic() - _HANDSHAKE_S
         return sorted({host for endpoint in plain if endpoint for host in self.counts.hosts_at(endpoint, before_s)})

@@ -191,7 +191,10 @@ class ProcessKeys:
         self.credentials: Credentials | None = None
 
     def use(self, path: KeyFile) -> None:
-        """Read the file, and use its keys from here on. None or "": connect without keys. Raises StartError."""
+        """Read the key file, and make its keys the default for this process and its children. Raises StartError.
+
+        With None or "", forget the default keys and the user instead.
+        """
         if not path:
             self.clear()
             return

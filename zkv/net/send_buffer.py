@@ -32,7 +32,7 @@ class SendBuffer:
         self._tracked: deque[tuple[zmq.MessageTracker, int]] = deque()
 
     def has_unsent(self) -> bool:
-        """Update `bytes`, and return whether a tracked message is still unsent."""
+        """Subtract the messages that have left from `bytes`, and return whether a tracked message is still unsent."""
         tracked = self._tracked
         while tracked and tracked[0][0].done:
             self.bytes -= tracked.popleft()[1]
@@ -120,7 +120,10 @@ class ClientSendBuffers:
         self.bytes += buffer.bytes - before
 
     def maintain(self, now_ms: int) -> None:
-        """Update the sizes, and remove idle buffers. The owner calls this between turns."""
+        """Recount the unsent bytes of the slow clients. Once a second, recount all, and remove the idle buffers.
+
+        The owner calls this between turns.
+        """
         for receiver in list(self.slow_clients):
             self._update(receiver)
         if now_ms < self._sweep_at_ms:
@@ -133,7 +136,10 @@ class ClientSendBuffers:
             buffer.touched = False
 
     def _update(self, receiver: bytes) -> bool:
-        """Update one buffer, and return whether messages are unsent."""
+        """Recount one client's unsent bytes, and return whether a tracked message is still unsent.
+
+        The client leaves `slow_clients` if it uses at most half of its limit.
+        """
         buffer = self._buffers[receiver]
         before, waits = buffer.bytes, buffer.has_unsent()
         self.bytes += buffer.bytes - before

@@ -253,10 +253,11 @@ class Cluster:
         self._paused.discard(name)
 
     def start(self, *names: str) -> None:
-        """Start processes that are not running, with their old data directories and ports. Returns when all serve.
+        """Start processes that are not running, with their old data directories and ports. Returns when all run.
 
-        An unknown node name ("node4") adds a node with an empty data directory. It has joined when the call returns.
-        An unknown gateway name ("gateway3") adds a gateway.
+        Their shards may still lack leaders; `wait_until_serving` waits for that. An unknown node name ("node4") adds a
+        node with an empty data directory. It has joined when the call returns. An unknown gateway name ("gateway3")
+        adds a gateway. Raises StartError if a process is already running, or ends during its start.
         """
         for name in names:
             if name in self.running():

@@ -18,7 +18,7 @@ _NO_TOKEN: Final = bytes((_ARRAY | 3, int(UserRequest.__struct_config__.tag or 0
 
 
 def admitted_frame(frame: bytes, *, must_log_in: bool) -> bytes | None:
-    """Return the frame of a client, or None if only coordinators and nodes may send such a message.
+    """Return the frame of a client, or None if its tag is unknown or only coordinators and nodes may send it.
 
     With `must_log_in`, a request without a login is wrapped in a UserRequest with an empty token.
     """

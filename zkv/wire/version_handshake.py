@@ -63,7 +63,7 @@ _decoder: msgspec.msgpack.Decoder[_Hello | _Welcome | _Register | _PeerFrame | _
 def decode_incompatible_hello(frame: bytes) -> AnyHello | None:
     """Return the hello message of an undecodable frame that states an incompatible version, or None.
 
-    Fields after the version are empty.
+    Only the version and the fields that identify the sender and its request are real. The others are placeholders.
     """
     try:
         stated = _decoder.decode(frame)

@@ -146,16 +146,19 @@ class AdminCalls:
                 call.next_ms = now_ms
 
     def end_unsent(self, error: ZkvError) -> None:
-        """End the requests that were never sent with this error, because no address can be used.
+        """End with this error each request that awaits no reply and cannot have taken effect.
 
-        Requests that were sent may still get a reply, and end at their deadlines.
+        The router calls this when no address can be used. The other requests end with a reply or at their deadlines.
         """
         for call in list(self._calls.values()):
             if call.version is None and not call.maybe_applied and not self._awaits_reply(call):
                 self._end(call, error)
 
     def done(self, answer: m.AdminOk, address: str, now_ms: int) -> None:
-        """The coordinator has executed the command. The request ends when the map shows the change."""
+        """Record that the coordinator has executed a command. The request ends once the map shows the change.
+
+        After the first step of a drop, which only looks up the table, the drop itself is sent then.
+        """
         call = self._in_flight.pop(answer.id, None)
         if call is not None:
             call.version = answer.version
@@ -163,7 +166,7 @@ class AdminCalls:
             self._map_cache.version_seen(answer.version, address, now_ms)
 
     def rejected(self, answer: m.AdminError, now_ms: int) -> None:
-        """Handle the coordinator's rejection of a command: retry after Unavailable, or else end with the error.
+        """End a rejected command with the coordinator's error, or retry it after an Unavailable that is not "done".
 
         NoSuchTable does not end a drop whose earlier attempt may have dropped the table, or which must look up the
         table's id again.
@@ -191,7 +194,7 @@ class AdminCalls:
             self._end(call, error)
 
     def redirected(self, answer: NotLeader, now_ms: int) -> bool:
-        """Handle the reply of a coordinator that is not the leader. Returns False if it belongs to no admin request.
+        """Schedule a command again after a NotLeader reply. Returns False if the reply is for no admin request.
 
         The command goes to the leader at once. Without a known leader, or after repeated redirects, it first pauses.
         """
@@ -308,7 +311,11 @@ class AdminCalls:
         call.next_ms = now_ms + ATTEMPT_MS
 
     def _drop_command(self, call: _Call, command: m.DropTable, now_ms: int) -> m.DropTable:
-        """Return the next attempt of a drop. The first attempt asks for the id of the table, and later ones name it."""
+        """Return the command for the next attempt of a drop, and record in `call` which step it is.
+
+        The first step asks for the id of the table, and the second names that id. If the caller has given the id, the
+        first step is skipped.
+        """
         if isinstance(command, m.DropTableById):  # the caller has named the id
             call.table = command.table_id
         is_first_step = not call.table and not call.maybe_applied

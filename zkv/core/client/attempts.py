@@ -74,7 +74,10 @@ class SubRequest:
         return self.maybe_applied or self.in_flight > 0
 
     def cut(self, position: int) -> "SubRequest":
-        """Keep the items before `position`. Returns a new part with the others; they keep their sequence numbers."""
+        """Keep the items before `position`, and return a new part with the others, under the same sequence numbers.
+
+        An attempt in flight then no longer belongs to either part, and counts as one that may have taken effect.
+        """
         count = len(self.items) - position
         rest = SubRequest(self.request, self.items[position:], self.size * count // len(self.items))
         rest.copy_history(self)

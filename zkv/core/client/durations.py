@@ -10,7 +10,10 @@ Duration: TypeAlias = float | timedelta
 
 
 def seconds(duration: Duration, name: str) -> float:
-    """Return the duration in seconds. Raises InvalidRequest, with the argument's `name`, if it is not a duration."""
+    """Return the duration in seconds. Negative and infinite numbers pass.
+
+    Raises InvalidRequest, with the argument's `name`, for NaN and for anything but a number or a timedelta.
+    """
     if isinstance(duration, timedelta):
         return duration.total_seconds()
     try:

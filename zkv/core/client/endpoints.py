@@ -81,7 +81,7 @@ class Endpoint:
 
     @property
     def usable(self) -> bool:
-        """Whether the process is connected, replies, and has this client's cluster and a compatible protocol."""
+        """Whether the process is connected, replies, and has not shown another cluster or an incompatible protocol."""
         return self.connected and self.silent_since_ms is None and not self.reject_reason
 
     @property
@@ -134,7 +134,8 @@ class Endpoints:
     ) -> set[str]:
         """Adopt the addresses of a new map. Returns those of nodes that it newly marks as down.
 
-        Addresses that are neither given nor in the map are removed.
+        Addresses that are not given, in the map or named by the last redirect are removed. Nodes are added here only in
+        a small cluster, and only with `direct`.
         """
         by_address = {info.address: info for info in nodes}
         redirect = [self._redirect] if self._redirect else []
@@ -154,7 +155,7 @@ class Endpoints:
         return self._down - before
 
     def add_nodes(self, addresses: Iterable[str], now_ms: int) -> None:
-        """Connect to some of these nodes too, as long as the client has no shard map that names all nodes."""
+        """Connect to the first few of these nodes too, if the client has no shard map yet and may use any node."""
         some = islice(addresses, max(limits.CONNECTED_NODES_MAX, limits.REPLICAS_MAX))
         new = {address: Endpoint(address, now_ms) for address in some if address not in self.by_address}
         if new and self.direct and not self.cluster:
@@ -230,7 +231,7 @@ class Endpoints:
             self._without_handshake.add(address)
 
     def suspect(self, address: str, now_ms: int) -> bool:
-        """Mark the address as silent, because it did not reply in time. Returns False if it was marked already."""
+        """Mark the address as silent after a missing reply. Returns False if it is unknown or already marked."""
         endpoint = self.by_address.get(address)
         if endpoint is None or endpoint.silent_since_ms is not None:
             return False
@@ -247,7 +248,7 @@ class Endpoints:
                 self.to_reconnect.add(endpoint.address)
 
     def next_ms(self) -> int | None:
-        """When the next silent connection must be replaced; None while all reply."""
+        """Return when the next silent connection must be replaced, or None if no connected process is silent."""
         silent = [
             one.silent_since_ms for one in self.by_address.values() if one.connected and one.silent_since_ms is not None
         ]
@@ -321,7 +322,11 @@ class Endpoints:
         return all(endpoint.reject_reason for endpoint in self.by_address.values())
 
     def rejection(self) -> ProtocolError | None:
-        """The error for requests if the addresses belong to another cluster or protocol version, or None."""
+        """Return the error for requests if the addresses lead to the wrong cluster or protocol version, or else None.
+
+        It is ClusterReplaced if a process has stated another cluster and no process of the client's cluster is usable.
+        Otherwise it is a ProtocolError if all addresses are rejected.
+        """
         endpoints = self.by_address.values()
         foreign = [f"{one.address} {FOREIGN}" for one in endpoints if one.reject_reason == FOREIGN]
         if foreign and not any(one.usable and self.is_own(one) for one in endpoints):

@@ -40,7 +40,10 @@ def keys_to_cut_at(table: str, delimiter: bytes) -> Steps[list[bytes]]:
 
 
 def _in_large_group(table: str, delimiter: bytes, info: ShardDescriptor, shard_bytes: int) -> Steps[bytes]:
-    """Return the second key of the shard's large key group, or b"". Small key groups can precede it."""
+    """Scan the shard for the first key group with over an eighth of `shard_bytes`, and return its second key.
+
+    Returns b"" if there is no such key group with at least two keys.
+    """
     group, second, size = b"", b"", 0
     position: bytes | None = None
     while True:

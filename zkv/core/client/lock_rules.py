@@ -66,7 +66,7 @@ class Renewable:
                 raise
 
     def keep_alive(self) -> Steps[None]:
-        """Renew in the background. After an error, schedule another attempt soon.
+        """Renew once, on behalf of the background renewal. After an error, schedule another attempt soon.
 
         A loss is not raised here, because the holder's own calls report it. Raises InvalidRequest if the client is
         closed.
@@ -117,10 +117,11 @@ class LockState(Renewable):
     def acquire(
         self, owner: bytes, wait_s: float | None, *, may_hold: bool = False, call: Acquisition | None = None
     ) -> Steps[bool]:
-        """Take the lock. Returns False if it is not free within `wait_s`; None waits without a limit.
+        """Take the lock, and return True. Returns False if it is not free within `wait_s`; None waits without a limit.
 
         `owner` becomes the value of the row, and no other caller may use it. `may_hold` means that an earlier call with
-        the same `owner` may have taken the lock already.
+        the same `owner` may have taken the lock already. If `call` is abandoned, the result is False in place of
+        another wait. After an error with the effect "unknown", the lock may be taken until its TTL ends.
         """
         deadline_ms = None if wait_s is None else self._clock() + wait_s * 1_000
         unanswered: ZkvError | None = None

@@ -24,8 +24,8 @@ _READ_GROWTH: Final = 8  # from one round to the next, at most
 def in_rounds(batch: LongBatch[Any], cached: Cached) -> Steps[object]:
     """Send the batch in rounds, until all rows are sent or a round has a failure.
 
-    Returns the results by key, or returns one error whose `results` has them. `cached` answers a read from the read
-    cache, or returns MISS.
+    Returns the results by key, or returns one error whose `results` has them. A batch that its caller has cancelled
+    returns Unavailable without results. `cached` answers a read from the read cache, or returns MISS.
     """
     results: dict[bytes, object] = {}
     failures: list[ZkvError] = []

@@ -79,9 +79,10 @@ class LoopShortcuts:
         self.batching_until_ms = now_ms + BATCHING_MS
 
     def receive(self, address: str, message: ToClient, now_ms: int, finished: list[Finished]) -> bool:
-        """Add the results of the calls that this message ends to `finished`.
+        """Add the results of the calls that this message ends to `finished`, and pass everything else to the router.
 
-        Returns False if the router has got a part of the message, and so needs a turn.
+        Returns False if the router has got a part of the message, and so needs a turn. A message that is no reply frame
+        makes the router adopt all open calls.
         """
         if type(message) is not ReplyFrame:
             self.hand_over(now_ms)
@@ -110,13 +111,14 @@ class LoopShortcuts:
         return next(iter(self.open.values()))[2] + LOOK_MS if self.open else NEVER
 
     def hand_over(self, now_ms: int) -> None:
-        """Let the router adopt all open calls. It waits for their replies, and returns their tokens."""
+        """Let the router adopt all open calls. The router then waits for their replies, and delivers their results."""
         calls, self.open = self.open, {}
         for path, token, _ in calls.values():
             self._submit(path, path.hand_over(None, None, is_lost=False), token, now_ms)
 
     def router_finished(self, finished: list[Finished], now_ms: int) -> None:
-        """Free the shortcuts of the adopted calls that the router has ended.
+        """Free the shortcuts of the adopted calls in `finished`, and pause all shortcuts if several requests have
+        ended.
 
         They were not free earlier, because a new write of a shortcut makes the shard refuse retries of its last one.
         """

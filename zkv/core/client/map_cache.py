@@ -43,7 +43,7 @@ class MapCache:
         return self.follower.map
 
     def on_broadcast(self, message: MapDelta | MapVersion | CoordinatorAddresses, now_ms: int) -> None:
-        """Apply a broadcast. After a gap, request the whole map."""
+        """Apply a broadcast to the map, and set `changed` if it was news. After a gap, schedule a map request."""
         before = (self._state(), self._publishers())
         self.follower.on_broadcast(message)
         if before != (self._state(), self._publishers()):

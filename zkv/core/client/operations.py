@@ -164,7 +164,10 @@ def put_keeping_ttl(key: Bytes, value: bytes, *, table: str, if_version: int) ->
 def expire(
     key: Bytes, ttl_s: Duration | None, *, table: str = "default", if_version: int | None = None
 ) -> KeyRequest[bool]:
-    """Let the row expire after `ttl_s`, or never with None. The result says whether the row exists."""
+    """Let the row expire after `ttl_s`, or never with None. The result says whether the row exists.
+
+    With `if_version`, a missing row or another version gives ConditionFailed.
+    """
     key = key_bytes(key)
     version = ANY_VERSION if if_version is None else _expected(if_version, least=1)
     operation = ExtendTtl(key, 0 if ttl_s is None else ttl_ms(ttl_s), version)
@@ -187,7 +190,10 @@ def ttl_ms(ttl_s: Duration) -> int:
 def delete(
     key: Bytes, *, table: str = "default", if_version: int | None = None, w: Level = "majority"
 ) -> KeyRequest[bool]:
-    """Remove the row. The result says whether it existed; it is also False if `w` is below the majority."""
+    """Remove the row. The result says whether it existed, or is ConditionFailed if `if_version` does not match.
+
+    If the reply precedes the commit, which needs a `w` below the majority, the result is False in any case.
+    """
     key = key_bytes(key)
     operation = Delete(key) if if_version is None else Delete(key, _expected(if_version, least=1))
     return KeyRequest(WRITE, table, copies_of(w), (operation,), _existed, len(key) + OPERATION_BYTES)
@@ -350,7 +356,10 @@ def item_bytes(item: object) -> int:
 
 
 def is_unconditional(item: object) -> bool:
-    """Whether the write has no condition, so that the reply may precede its commit (rule 18)."""
+    """Whether the write is a put without TTL or condition, or a delete without a condition.
+
+    Only the reply to such a write may precede its commit (rule 18).
+    """
     return isinstance(item, Put) or (isinstance(item, Delete) and item.version == -1)
 
 
@@ -381,13 +390,16 @@ def value_bytes(value: Value) -> bytes:
 
 
 def check_value_size(size: int) -> None:
-    """Raise TooLarge if no value can have so many bytes."""
+    """Raise TooLarge if `size` exceeds the maximum of a large value, limits.LARGE_VALUE_BYTES_MAX."""
     if size > limits.LARGE_VALUE_BYTES_MAX:
         raise TooLarge(f"the value has {size} bytes; the maximum is {limits.LARGE_VALUE_BYTES_MAX}")
 
 
 def plain_bytes(given: Bytes, what: str) -> bytes:
-    """Encode a str as UTF-8 and return bytes unchanged. Raises InvalidRequest for other types."""
+    """Encode a str as UTF-8, and return bytes unchanged.
+
+    Raises InvalidRequest, which names the argument as `what`, for other types and for a str that cannot be encoded.
+    """
     if type(given) is bytes:
         return given
     if isinstance(given, str):

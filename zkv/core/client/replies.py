@@ -71,7 +71,10 @@ class ReplyHandler:
         self.unexpected = 0
 
     def handle(self, address: str, message: ReplyFrame, now_ms: int) -> None:
-        """End or retry the attempts that a node's frame answers, and note the node's map version and round trip."""
+        """End or retry the attempts that a node's frame answers, and note the node's map version and round trip.
+
+        The frame's other replies go to the reservations, the read cache or the snapshots.
+        """
         self._map_cache.version_seen(message.map_version, address, now_ms)
         attempts = self._in_flight.attempts
         sent_ms, of_holder = now_ms, 0
@@ -99,7 +102,10 @@ class ReplyHandler:
             endpoint.record_round_trip(now_ms - sent_ms)
 
     def _handle_one(self, attempt: Attempt, reply: GroupReply, node: str, now_ms: int) -> bool:
-        """Handle the reply to one attempt. Returns False if it does not match the request."""
+        """End the parts of an attempt with the reply's results, or retry them. Returns False if it does not match.
+
+        A retry can follow a rejection, a wait without a change, or a read that has met a large value.
+        """
         if type(reply) is Rejected:
             self._rejected(attempt, reply, now_ms)
             return True
@@ -135,7 +141,10 @@ class ReplyHandler:
         return True
 
     def _need_pieces(self, attempt: Attempt, now_ms: int) -> bool:
-        """Load the large value that a cached read has met. Returns False if all callers accept its header instead."""
+        """Repeat the parts of a cached read that has met a large value, and return True.
+
+        Returns False, and does nothing, if all callers accept the value's header instead.
+        """
         live = attempt.live_parts()
         if all(part.request.keeps_headers for part in live):
             return False
@@ -146,7 +155,7 @@ class ReplyHandler:
         return True
 
     def _wait_again(self, attempt: Attempt, now_ms: int) -> bool:
-        """Send a wait again whose reply shows no change. Returns False instead if its deadline is near."""
+        """Send a wait again whose reply shows no change. Returns False if it has ended or its deadline is near."""
         live = attempt.live_parts()
         if not live or live[0].request.deadline_ms - now_ms < _LAST_WAIT_MS:
             return False
@@ -211,9 +220,10 @@ class ReplyHandler:
             self._follow(part, action, rule, rejection, now_ms, shared=shared)
 
     def _met_reservation(self, part: SubRequest, now_ms: int, *, shared: bool) -> None:
-        """Handle a write that has met a reservation: it fails with Conflict if it gives way, or else is sent alone.
+        """End a write that has met a reservation with Conflict if it gives way, or else send it again alone.
 
-        In a shared request group, another write may be the cause, so the part is first sent again alone.
+        It does not end while it may have taken effect, or if it shared its request group with another write, which may
+        be the cause.
         """
         token = part.request.token
         if isinstance(token, InnerToken) and token.gives_way and not (shared or part.outcome_unknown):
@@ -272,10 +282,10 @@ class ReplyHandler:
             self._routing.place(part, now_ms)
 
     def _renumber(self, part: SubRequest, rule: RetryRule, rejection: Rejected, now_ms: int) -> None:
-        """Handle a write whose session the shard has evicted: send it again in a new session, or end it.
+        """Send a write again in a new session, because the shard has evicted its session or refused its numbers.
 
-        It ends with an error if it may have taken effect (rule 13), or if it is part of a transaction over several
-        shards.
+        It ends with an error instead if it may have taken effect (rule 13), or if it is part of a transaction over
+        several shards.
         """
         if part.sequences is None or part.outcome_unknown or rejection.effect != EFFECT_NONE:
             self._results.part_done(part, rejection_error(part, rejection.effect, rule))
@@ -291,7 +301,7 @@ class ReplyHandler:
         self._redirect(part, now_ms)
 
     def _halve(self, part: SubRequest, rule: RetryRule, rejection: Rejected, now_ms: int, *, shared: bool) -> None:
-        """Handle a part whose request group was too large: send it alone, or cut it in two if it was alone.
+        """Resend a part whose request group was too large: alone if it was `shared`, or else cut in two.
 
         A part that was alone and cannot be cut ends with an error.
         """
@@ -318,7 +328,8 @@ class ReplyHandler:
 def _may_pass_alone(part: SubRequest, rejection: Rejected, rule: RetryRule) -> bool:
     """Whether a write that was refused in a shared request group may succeed alone.
 
-    A full disk accepts deletes and their bookkeeping, and a table above its quota accepts all writes that add no data.
+    That holds for every write after QuotaExceeded, because a table above its quota accepts writes that add no data.
+    After a full disk, which accepts deletes and their bookkeeping, it holds unless the part has only simple puts.
     """
     if rule.error is QuotaExceeded:
         return True

@@ -47,7 +47,10 @@ class Results:
                 self._add(request, part, converted)
 
     def part_done(self, part: SubRequest, result: object) -> None:
-        """End the part: each of its items has this result or error."""
+        """End the part with this result or error for each of its items, unless it has ended already.
+
+        The request ends too if this was its last part.
+        """
         if part.done:
             return
         part.done = True
@@ -82,7 +85,7 @@ class Results:
 
 
 def _batch_result(request: KeyRequest[object], *, in_order: bool) -> dict[bytes, object] | ZkvError:
-    """The results in the order of the caller's items, or one error for the batch."""
+    """Return the results by key in the order of the caller's items, or one error for the batch if a key failed."""
     results = request.results
     if not in_order:
         results = {key: results[key] for key in keys_of(request.kind, request.items)}

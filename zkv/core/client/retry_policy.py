@@ -116,7 +116,10 @@ def record_rejection(part: SubRequest, effect: int, rule: RetryRule, detail: str
 
 
 def rejection_error(part: SubRequest, effect: int, rule: RetryRule) -> ZkvError:
-    """The error for a part if its last attempt was rejected with `effect` and cannot be repeated."""
+    """Return the error for a part whose last attempt was rejected with `effect` and cannot be repeated.
+
+    It has the type of `rule`, but is a Timeout with the effect "done" if the write is committed on too few replicas.
+    """
     if effect == EFFECT_DONE:
         return Timeout(
             part.detail, effect="done", advice="the write is committed, but on fewer replicas than requested"
@@ -130,7 +133,11 @@ def rejection_error(part: SubRequest, effect: int, rule: RetryRule) -> ZkvError:
 
 
 def deadline_error(part: SubRequest, waited_ms: int, unreachable: str) -> ZkvError:
-    """The error for a part at its deadline. `unreachable`: why no address is usable, or ""."""
+    """Return the error for a part at its deadline. `unreachable` says why no address is usable, or is "".
+
+    It is Timeout if the effect is unknown or a reachable cluster has not replied. Otherwise it is ProtocolError or
+    Overloaded after such a rejection, or else Unavailable.
+    """
     seconds = f"{waited_ms / 1000:g} s"
     effect = effect_of(part)
     silent = part.in_flight > 0 or part.last_error is Timeout

@@ -166,7 +166,7 @@ class Router:
         return Shortcut(self._published, self.sessions, self._shortcuts_created * IDS_PER_SHORTCUT, holder)
 
     def shard_starts(self, table: str) -> tuple[bytes, ...]:
-        """The first keys of the shards of a table, as far as the client knows them. They can be outdated or missing."""
+        """Return the partition keys at which a table's shards begin. They can be outdated, or () if unknown."""
         routes = self._published.routes.tables.get(table)
         return () if routes is None else routes.starts
 
@@ -231,10 +231,10 @@ class Router:
     # Messages and connections -----------------------------------------------------------------------------------------
 
     def receive(self, address: str, message: ToClient, now_ms: int) -> None:
-        """Handle a reply or other message from `address`, and mark that address as replying.
+        """Pass a message from `address` to the handler of its kind, and mark that address as replying.
 
-        The results of the requests that it ends appear in `finished`. An unexpected message is dropped without an
-        exception.
+        The results of the requests that it ends appear in `finished`. An unexpected message, or one from an unknown
+        address, is dropped without an exception.
         """
         endpoint = self.endpoints.by_address.get(address)
         if endpoint is None:
@@ -321,7 +321,10 @@ class Router:
             self._end_if_all_rejected()
 
     def send_failed(self, address: str, message: Message, now_ms: int) -> None:
-        """Retry the requests of a message that could not be sent, after a pause. That attempt has had no effect."""
+        """Schedule a retry for a frame of requests or a map request that could not be sent, and so had no effect.
+
+        Other messages are ignored here; their senders repeat them if no reply arrives.
+        """
         if isinstance(message, m.MapRequest):
             self.map_cache.request_failed(now_ms)
         elif isinstance(message, RequestFrame):
@@ -359,7 +362,11 @@ class Router:
         return soonest
 
     def take_messages(self, now_ms: int) -> list[tuple[str, Message]]:
-        """Return (address, message) for everything to send now. The owner reports a failed send by `send_failed`."""
+        """Cut the queued requests into frames, and return (address, message) for everything to send now.
+
+        This first adapts to a changed map, and lets parts wait that have no shard or node. The owner reports a failed
+        send by `send_failed`.
+        """
         if self.map_cache.changed:
             self._follow_map(now_ms)
         if self.endpoints.has_news:
@@ -434,7 +441,10 @@ class Router:
         self._end_if_all_rejected()
 
     def _on_redirect(self, endpoint: Endpoint, message: NotLeader, now_ms: int) -> None:
-        """The coordinator is not the leader. Send its admin command or map request to the leader."""
+        """Note that this coordinator does not lead, and retry the login, admin command or map request that it got.
+
+        If it knows no leader, the next request for the map prefers a node.
+        """
         self.endpoints.redirected(endpoint, message.leader, now_ms)
         if self.user is not None:
             self.user.redirected(message.id, message.leader, now_ms)

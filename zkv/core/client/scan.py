@@ -59,7 +59,10 @@ class ScanPage(NamedTuple):
 
 
 def bounds(window: ScanWindow, partitioner: Partitioner) -> tuple[bytes, bytes]:
-    """The remaining range [low, high) of partition keys. A `high` of b"" means no end."""
+    """Return the range [low, high) of partition keys that the scan has yet to read. A `high` of b"" means no end.
+
+    In a hash table, only the position narrows it, and not the scan's start, end or prefix.
+    """
     low, high = b"", b""
     if partitioner == Partitioner.RANGE:
         low = max(window.start, window.prefix)
@@ -92,7 +95,7 @@ def rows_asked(window: ScanWindow, partitioner: Partitioner) -> int:
 def page_of(window: ScanWindow, page: Page, info: ShardDescriptor, partitioner: Partitioner) -> ScanPage:
     """Convert the reply of the shard `info` into a ScanPage, with the position at which the scan continues.
 
-    In a hash table, this also drops the rows outside the scan's start and end.
+    In a hash table, this also drops the rows outside the scan's start and end, and those beyond its limit.
     """
     low, high = bounds(window, partitioner)
     rows = cast(tuple[ScanRow, ...], page.rows)  # with a LargeValue only for a request that keeps headers
@@ -112,7 +115,8 @@ def page_of(window: ScanWindow, page: Page, info: ShardDescriptor, partitioner: 
 def must_fetch_again(error: ZkvError, ahead_s: float, left_s: float) -> bool:
     """Whether a prefetched request that has failed is sent again for the consumer of an iterator.
 
-    `ahead_s` is how long before the consumer's call the request was sent. `left_s` is the rest of that call's timeout.
+    It is if the error is temporary, the request was really sent in advance, and time is left. `ahead_s` is how long
+    before the consumer's call the request was sent. `left_s` is the rest of that call's timeout.
     """
     return is_temporary(error) and ahead_s >= _AHEAD_S_MIN and left_s > 0
 
@@ -156,7 +160,10 @@ class Scan:
 
     @property
     def cursor(self) -> str | None:
-        """Where to resume after the last returned row; None if the scan is complete."""
+        """Where to resume after the last returned row, or None once the caller has got the end of the range.
+
+        A scan that has only reached its `limit` still has a cursor, unless that limit is 0.
+        """
         return None if self._exhausted else encode_cursor(self._returned, reverse=self._reverse)
 
     def next_request(self) -> KeyRequest[ScanPage] | None:

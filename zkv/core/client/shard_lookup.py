@@ -49,7 +49,11 @@ class ShardRouting:
         self._results = results
 
     def place(self, part: SubRequest, now_ms: int) -> None:
-        """Queue the part for its shard by the current map. This may split the part, or end it with an error."""
+        """Queue the part for its shard by the current map. If the map lacks its table or shard, the part waits.
+
+        A part with keys in several shards is split. A part that cannot succeed ends with an error, and a scan of an
+        empty range with an empty page.
+        """
         request = part.request
         if request.deadline_ms < self.sweep_at:
             self.sweep_at = request.deadline_ms
@@ -112,7 +116,10 @@ class ShardRouting:
         self.place_without_table(now_ms)
 
     def place_without_table(self, now_ms: int) -> None:
-        """Route the parts that wait for a table. End them if a new map does not have the table either."""
+        """Route the parts that wait for a table. They end with NoSuchTable if a newly requested map lacks it too.
+
+        While the client has never seen any table, they go on waiting, because the cluster is still being created.
+        """
         shard_map = self._map_cache.map
         if shard_map is None:
             return
@@ -183,7 +190,11 @@ class ShardRouting:
             self._enqueue(replacement, infos[shard])
 
     def _place_atomic(self, part: SubRequest, shard_map: ShardMap, table: TableInfo) -> None:
-        """Queue an atomic batch for the shard that has all of its keys and ranges. It is never cut (rule 29)."""
+        """Queue an atomic batch for the shard that has all of its keys and ranges. It is never cut (rule 29).
+
+        It ends with SeveralShards if there is no such shard, and with InvalidRequest if the table does not allow its
+        range checks or appends. Each item of SeparateBatches is queued as a batch of its own.
+        """
         if part.request.is_separate and len(part.items) > 1:
             part.done = True
             for item in part.items:

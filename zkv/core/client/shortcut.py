@@ -156,7 +156,10 @@ class Shortcut:
         return group
 
     def frame(self, groups: tuple[Group, ...]) -> Message:
-        """Wrap request groups, also those of other shortcuts, in the message for `address`, with the login's token."""
+        """Wrap request groups, also those of other shortcuts, in the message for `address`, with the login's token.
+
+        If the write has dropped rows from the read cache, their release is put in front.
+        """
         routes = self._routes
         if self._release is not None:
             groups, self._release = (self._release, *groups), None
@@ -166,8 +169,8 @@ class Shortcut:
     def end(self, reply: GroupReply, frame: ReplyFrame) -> object:
         """Convert the reply to the current call into its result or ZkvError, or return UNUSUAL.
 
-        UNUSUAL means that only the router can handle the reply, such as a rejection. The caller then passes it to
-        `hand_over`.
+        UNUSUAL means that the router is needed, as after a rejection or for a newer map. The caller then passes the
+        reply to `hand_over`. Granted rows are stored in the read cache.
         """
         request = self._request
         if frame.map_version > self._routes.map_version:

@@ -67,7 +67,7 @@ class TimeoutHandler:
         self._retry_all(addresses, "the map marks the node as down", now_ms)
 
     def leaders_moved(self, shard_map: ShardMap, now_ms: int) -> None:
-        """The map has changed. Retry an attempt if its shard has a new leader in a later term, or no longer exists."""
+        """Retry each attempt whose shard is gone from the map, or has a later term that its receiver does not lead."""
         for attempt in list(self._in_flight.attempts.values()):
             if not attempt.superseded and has_leader_moved(attempt.info, attempt.address, shard_map):
                 self._retry(attempt, "the shard's leader has changed", now_ms)
@@ -137,7 +137,10 @@ class TimeoutHandler:
             del self._in_flight.attempts[attempt.id]
 
     def _end_if_late(self, part: SubRequest, now_ms: int) -> bool:
-        """End the part if its deadline has passed. Returns whether it has."""
+        """End the part if its deadline has passed, and return whether it has.
+
+        The part gets an error, except for a wait that a probe has shown to be unchanged, whose result is False.
+        """
         if part.request.deadline_ms > now_ms:
             return False
         if now_ms < NEVER and is_unchanged(part.request):
@@ -152,7 +155,7 @@ class TimeoutHandler:
 
 
 def has_leader_moved(sent: ShardDescriptor, address: str, shard_map: ShardMap) -> bool:
-    """Whether the shard of a request to this address has another leader in a later term, or no longer exists."""
+    """Whether the shard `sent` is gone from the map, or has a later term with no leader at this address."""
     info = shard_map.shards.get(sent.shard)
     if info is None:
         return True

@@ -82,7 +82,7 @@ class WaitProbes:
 
 
 def is_unchanged(request: KeyRequest[object]) -> bool:
-    """Whether the request is a wait that ends with False at its deadline."""
+    """Whether the request is a wait that a probe has shown to be unchanged, and so ends with False at its deadline."""
     return isinstance(request, AtomicRequest) and request.is_unchanged
 
 

@@ -106,7 +106,10 @@ class ClientSessions:
         return self._of_parts
 
     def renew(self, expired: ClientSession, floor: bytes, now_ms: int) -> None:
-        """Replace the evicted session `expired` by one above the shard's `floor`, if it is still in use."""
+        """Replace the session `expired` by one whose id is above `floor`, unless it has been replaced already.
+
+        Callers use this after a shard has evicted the session, and when its window is blocked.
+        """
         if expired is self.current:
             self.current = ClientSession(self.id_above(floor, now_ms))
         elif expired is self._of_parts:

@@ -93,7 +93,10 @@ class Holder:
         return CachedRead(number, lease.shard, range_version, budget_ms, False, keys, self._holder, self._serial)
 
     def store(self, read: CachedRead, reply: Values, sent_ms: int) -> None:
-        """Cache the granted rows of a reply, unless their keys were released since the read was sent."""
+        """Cache the granted rows of a reply, unless their keys were released or the lease has changed since the read.
+
+        Granted keys that are not stored, and the keys that are evicted to make room, are noted for a later release.
+        """
         lease = self.leases.get(read.shard)
         if lease is None or not isinstance(reply, Granted):
             return
@@ -108,9 +111,10 @@ class Holder:
                 lease.asked.setdefault(key, self._serial)
 
     def before_write(self, shard: ShardId, operations: Sequence[object]) -> ReleaseGrants | None:
-        """Drop the cached rows that this client is about to write, and return their release, if there are any.
+        """Drop the cached rows that this client is about to write, and return the message that releases their keys.
 
-        The caller sends the release before the write, so that the write need not wait for an invalidation.
+        Returns None if no such key is cached or may have been granted. The caller sends the release before the write,
+        so that the write need not wait for an invalidation.
         """
         lease = self.leases.get(shard)
         if lease is None:
@@ -120,7 +124,10 @@ class Holder:
         return self._release(shard, keys) if keys else None
 
     def receive(self, address: str, node: str, reply: GroupReply, now_ms: int) -> bool:
-        """Handle an invalidation, or the reply to a renewal. Returns False for any other reply."""
+        """Release the keys of an invalidation, or extend or end a lease by the reply to its renewal.
+
+        Returns False for any other reply.
+        """
         if isinstance(reply, Invalidate):
             self._invalidate(address, reply, now_ms)
             return True
@@ -137,7 +144,10 @@ class Holder:
         return True
 
     def tick(self, now_ms: int) -> None:
-        """Renew all leases together, and release unused keys. An idle lease ends, so that its shard can hibernate."""
+        """If a round is due, renew all leases and release unused keys. Idle leases end, so that shards can hibernate.
+
+        If the clock has gone back, all leases end and the cache is emptied.
+        """
         if now_ms < self._ticked_ms:  # the clock went back
             self.close()
         self._ticked_ms = now_ms

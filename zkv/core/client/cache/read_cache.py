@@ -113,10 +113,11 @@ class ReadCache:
         self._invalidations = 0
 
     def answer(self, request: KeyRequest[Any], now_ms: int) -> object:
-        """Return the result of a read if all its keys are cached.
+        """Return the result of a read if all its keys are cached and valid, or else MISS.
 
-        Otherwise return MISS, and mark the request so that its reply fills the cache, unless a key is written too
-        often. `now_ms` must be read after the call has begun. In the thread of the router, all rows are of one moment.
+        A miss marks the request so that its reply fills the cache, unless a key is written too often. A read with
+        `r="any"` never uses or fills the cache. `now_ms` must be read after the call has begun. In the thread of the
+        router, all rows are of one moment.
         """
         level, keys = request.level, request.items
         if request.single:
@@ -134,7 +135,10 @@ class ReadCache:
         return MISS
 
     def stored(self, table: str, key: bytes, now_ms: int) -> object:
-        """Return one cached row in its stored form without its TTL, or MISS. It counts no miss."""
+        """Return a cached row in its stored form without its TTL, None if the key is cached as absent, or MISS.
+
+        It counts a hit, but no miss.
+        """
         row = self._usable(table, key, now_ms)
         if row is None:
             return MISS
@@ -147,7 +151,10 @@ class ReadCache:
         return CacheStatistics(self._hits, self._misses, self._invalidations, len(self._by_age), self._size)
 
     def add(self, row: CachedRow) -> list[CachedRow]:
-        """Add or replace a row. Returns the rows that were evicted for it, or the row itself if it is too large."""
+        """Add or replace a row, and return the rows that were evicted to make room for it.
+
+        A row above a quarter of the capacity is not added, but is itself returned. The key's old row is still dropped.
+        """
         lease = row.lease
         old = self._tables.get(lease.table, {}).get(row.key)
         if old is not None:

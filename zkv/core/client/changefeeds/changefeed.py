@@ -164,11 +164,14 @@ class Changefeed:
         self.is_resumed = after is not None
 
     def start_request(self) -> "ChangesRequest":
-        """Return the request that opens the feed. It ends when the position of each shard is known."""
+        """Return the request that opens the feed. It ends when each shard that can have the prefix has a position."""
         return ChangesRequest(self, is_start=True)
 
     def next_request(self) -> "ChangesRequest":
-        """Return the request that waits for the next changes. At its deadline, its result is an empty batch."""
+        """Return the request that waits for the next changes.
+
+        At its deadline, its result is an empty batch, or the error of a shard whose last poll has failed.
+        """
         return ChangesRequest(self, is_start=False)
 
     def add_page(self, place: int, page: ChangePage) -> None:
@@ -230,7 +233,10 @@ def _only(results: Sequence[object], reply: ReplyInfo) -> object:
 
 
 def needed_keys(window: ChangeWindow, partitioner: Partitioner) -> tuple[bytes, bytes]:
-    """The partition keys [low, high) of the window that can have the prefix."""
+    """Return the partition keys [low, high) of the window that can have the prefix.
+
+    An empty `high` means no upper bound. If no key can have the prefix, `low` is not below `high`.
+    """
     low, high = bounds(ScanWindow(b"", b"", window.prefix, 0, False, None), partitioner)
     return max(low, window.start), min(filter(None, (high, window.end)), default=b"")
 

@@ -91,9 +91,10 @@ class ChangefeedPolls:
                 self._complete(feed, result)
 
     def _advance(self, feed: Changefeed, now_ms: int) -> None:
-        """Give the caller the changes that have arrived, and ask the shards for the next ones.
+        """Give the waiting caller the changes that have arrived, and ask the shards for the next ones.
 
-        While no caller waits, nothing is asked, because the feed may be abandoned.
+        A request that opens the feed ends instead once the positions are known. While no caller waits, nothing is
+        asked, because the feed may be abandoned.
         """
         request, table = self._requests.get(feed), self._table(feed.table)
         if request is None:

@@ -93,7 +93,10 @@ class ValueWriting:
         return self.upload.size - before
 
     def store(self) -> Steps[None]:
-        """Send the last pieces and write the row. A second call does nothing."""
+        """Send the last pieces, write the row, and set `version`. After `store` or `discard`, this does nothing.
+
+        After an error that had no effect, the uploaded pieces are discarded.
+        """
         if not self.is_open:
             return
         self.is_open = False

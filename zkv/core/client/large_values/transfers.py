@@ -85,7 +85,10 @@ class Transfers:
         return 0 if self._ready or self._reads else self._now_ms + 1 if self._paused else NEVER
 
     def take_answers(self) -> None:
-        """Take the results that belong to transfers out of the finished requests, so that no caller gets them."""
+        """Move the results of the transfers' own requests from the finished requests into their transfers.
+
+        So no caller gets them. A transfer whose step has all its results becomes ready for `advance`.
+        """
         finished, self._results.finished = self._results.finished, []
         for token, result in finished:
             if not isinstance(token, _Token):

@@ -34,7 +34,8 @@ def needs_pieces(request: Write) -> bool:
 def write_in_pieces(request: Write, unfinished: list[Upload]) -> Steps[object]:
     """Upload the large values of a write, send it with their headers, and return its result.
 
-    After a failure, `unfinished` has the uploads that perhaps no row names. The caller discards them.
+    If an upload of a batch fails, the result is an error for all its keys; other errors are raised. After a failure,
+    `unfinished` has the uploads that perhaps no row names. The caller discards them.
     """
     copies = request.level if isinstance(request, KeyRequest) else 0
     items: list[tuple[str, AtomicOperation]] = []
@@ -84,5 +85,5 @@ def _with_items(request: Write, items: list[tuple[str, AtomicOperation]]) -> Req
 
 
 def _is_batch(request: KeyRequest[object]) -> bool:
-    """Whether each item has a result of its own."""
+    """Whether the request is a batch, such as `mput`, in which each item succeeds or fails on its own."""
     return not request.single and (request.is_separate or not request.is_atomic)

@@ -128,7 +128,10 @@ class Claims:
         return Survey(ready, expired, timed, conditions[-CONDITIONS_MAX:])
 
     def _move_due_jobs(self, timed: Sequence[ScanRow]) -> Steps[float]:
-        """Make delayed jobs ready if they are due. Returns when to look again, by the client's clock."""
+        """Make delayed jobs ready if they are due, and return when to look again, by the client's clock.
+
+        That is infinity without delayed jobs, and minus infinity (at once) if some were due.
+        """
         if not timed:
             return inf
         rows, first = self._rows, timed[0][0]
@@ -204,7 +207,10 @@ class Claims:
             yield self._rows.batch(Delete(place.key))
 
     def _wait(self, conditions: Sequence[CheckVersion | CheckRange], end_ms: float) -> Steps[bool]:
-        """Wait until a condition does not hold, at most until `end_ms`. Returns whether there was such a change."""
+        """Wait until a condition does not hold, and return whether there was such a change.
+
+        Returns False at `end_ms`, after a minute at the latest, and if the shard does not answer.
+        """
         end_ms = min(end_ms, self._now_ms() + _WAIT_MS_MAX)
         while (left_ms := end_ms - self._now_ms()) >= _WAIT_MS_MIN:
             try:

@@ -108,7 +108,12 @@ class HeldJob(Renewable):
     def leave(self, error: BaseException | None) -> Steps[None]:
         """Finish the job at the end of its `with` block: acknowledge it, or after `error` retry or release it.
 
-        If that fails, `failure` is set. The lease then expires, or has expired, and the job is claimed again.
+        A job whose acknowledgement is part of a transaction is left to it, but is retried if that transaction has ended
+        without a commit.
+
+        Temporary errors are retried while the lease lasts. If the job cannot be finished, `failure` is set, and the job
+        is claimed again when the lease has expired. Lasting errors other than LeaseLost and QuotaExceeded are raised,
+        unless the block was interrupted.
         """
         while (steps := self._ending(error)) is not None:
             try:

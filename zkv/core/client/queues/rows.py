@@ -167,7 +167,7 @@ class QueueRows:
         return AtomicRequest(WRITE, self.table, MAJORITY, operations, _results, size, single=False)
 
     def change(self, conditions: Sequence[CheckVersion | CheckRange]) -> AtomicRequest[bool]:
-        """The request that waits until one of the conditions does not hold."""
+        """Return a request that waits until a condition does not hold. Its result is False if all still hold."""
         size = sum(map(operation_bytes, conditions))
         return AtomicRequest(WAIT, self.table, LINEARIZABLE, tuple(conditions), _has_changed, size, single=False)
 

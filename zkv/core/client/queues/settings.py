@@ -19,7 +19,7 @@ class Policy(NamedTuple):
     def retry_ms(self, attempt: int) -> int:
         """Return the delay after the failed attempt with this number: `backoff_ms`, doubled for each earlier one.
 
-        It grows no further than limits.QUEUE_BACKOFF_MS_MAX.
+        It grows no further than limits.QUEUE_BACKOFF_MS_MAX, or than `backoff_ms` if that is larger.
         """
         most_ms = max(self.backoff_ms, limits.QUEUE_BACKOFF_MS_MAX)
         return min(self.backoff_ms << min(attempt - 1, 32), most_ms)

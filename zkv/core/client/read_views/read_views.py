@@ -205,9 +205,10 @@ class ReadViews:
             self._call(attempt, ShardCall(info, NodeId(""), make, done, deadline_ms))
 
     def _tables(self, opening: _Opening, now_ms: int) -> list[TableInfo] | None:
-        """Return the tables that the snapshot includes, or None if the map lacks one of them.
+        """Return the tables of the snapshot: the named ones, or else all that are not being dropped.
 
-        For a missing table, this requests the map, and ends the request with NoSuchTable if the new map lacks it too.
+        Returns None without a map, or if the map lacks a named table. For a missing table, this requests the map, and
+        ends the request with NoSuchTable if the new map lacks it too.
         """
         shard_map = self._map_cache.map
         if shard_map is None:
@@ -230,7 +231,7 @@ class ReadViews:
         return [table for table in tables if shard_map is not None and table in shard_map.tables]
 
     def _shards(self, tables: list[TableId]) -> dict[ShardId, ShardDescriptor] | None:
-        """All shards of these tables. None: the map does not show all of them."""
+        """Return all shards of these tables, or None if the map has a gap in a table or a shard that is not active."""
         shard_map = self._map_cache.map
         assert shard_map is not None
         found: dict[ShardId, ShardDescriptor] = {}

@@ -77,7 +77,11 @@ class Batcher:
         return self._gate.next_ms
 
     def cut(self, now_ms: int) -> None:
-        """Send everything that is queued, except writes beyond the session's window and what the frame gate holds."""
+        """Turn the queued parts of all shards into attempts, and put their request groups into the outbox.
+
+        Writes beyond the session's window, surplus large reads and what the frame gate holds stay queued. Parts that no
+        node can take move to `unreachable` or `outdated`.
+        """
         queues, self._routing.nonempty = self._routing.nonempty, {}
         rows = 0 if self._in_flight.attempts else sum([queue.rows_to_read() for queue in queues.values()])
         self._half = (rows + 1) // 2 if rows >= _HALVED_ROWS_MIN else 0

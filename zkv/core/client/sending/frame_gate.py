@@ -45,10 +45,11 @@ class FrameGate:
         self.next_ms = NEVER
 
     def holds(self, address: str, kind: int, now_ms: int) -> bool:
-        """Whether new requests of this kind for this node must wait, because its last frame is under way.
+        """Whether new requests of this kind for this node must wait, as a frame of an earlier turn is under way.
 
-        Reads do not wait if no other node has reads under way, because a second frame keeps the only node busy. Writes
-        always wait: the replies to reads would release them a few at a time, and each frame costs a flush.
+        If so, `next_ms` is lowered to the end of the wait. Reads do not wait if no other node has reads under way,
+        because a second frame keeps the only node busy. Writes wait even then: the replies to reads would release them
+        a few at a time, and each frame costs a flush.
         """
         route = (address, kind)
         if not self._is_under_way(route, now_ms) or self._frames[route].turn == self._turn:

@@ -77,7 +77,11 @@ class BackoffQueue:
         heappush(self._heap, (min(until_ms, part.request.deadline_ms), self._count, part, wakeable))
 
     def back_off(self, part: SubRequest, now_ms: int, *, hint_ms: int = 0, wakeable: bool = True) -> None:
-        """Queue the part for the pause that follows a rejected attempt. `hint_ms`: the node's retry hint."""
+        """Queue the part for the pause after a failed attempt, and reset its count of redirects.
+
+        `hint_ms` is the node's retry hint. If the pause would end just before the deadline and no attempt can have
+        taken effect, it lasts until the deadline, so that the error keeps the effect "none".
+        """
         part.redirects = 0
         until_ms = now_ms + pause_ms(part.tries, hint_ms, self._rng)
         if until_ms + DEADLINE_MARGIN_MS > part.request.deadline_ms and not part.outcome_unknown:

@@ -111,7 +111,11 @@ class ShardQueue:
         return groups
 
     def cut_large(self, in_flight: dict[int, Attempt], backoff: BackoffQueue, now_ms: int) -> list[list[SubRequest]]:
-        """Give each large read that may be sent now its own request group. A node would refuse more of them again."""
+        """Take the large reads that may be sent now from the queue, each as a request group of its own.
+
+        At most limits.LARGE_READS_IN_FLIGHT are in flight, because a node would refuse more of them again. A read whose
+        deadline has passed goes to `backoff`, from where the next tick ends it.
+        """
         self.large_sent = [one for one in self.large_sent if one.id in in_flight and not one.superseded]
         groups: list[list[SubRequest]] = []
         while self.large and len(groups) + len(self.large_sent) < limits.LARGE_READS_IN_FLIGHT:
@@ -123,13 +127,16 @@ class ShardQueue:
         return groups
 
     def rows_to_read(self) -> int:
-        """The maximum number of rows that the queued reads return."""
+        """Return the most rows that the parts in `reads` can return. Large and `r="any"` reads queue elsewhere."""
         return sum([rows_of(part) for part in self.reads])
 
     def cut_reads(
         self, parts: list[SubRequest], count_max: int = limits.BATCH_OPERATIONS_MAX
     ) -> list[list[SubRequest]]:
-        """Cut reads into request groups of one level and up to `count_max` keys. Each scan is sent alone."""
+        """Pack reads into request groups of one level and up to `count_max` keys. No part is divided for that.
+
+        Each scan, wait, poll, read of a piece and part that is marked `alone` gets a request group of its own.
+        """
         groups: list[list[SubRequest]] = []
         group: list[SubRequest] = []
         level = -1  # the level of the last request group; -1: it is closed

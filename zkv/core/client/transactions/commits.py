@@ -118,7 +118,8 @@ class Commits:
     def _begin(self, commit: Commit, now_ms: int) -> None:
         """Begin an attempt to commit: find the shards, and send the prepares, or the only batch.
 
-        A large transaction goes to `LargeCommits`. A commit over several shards waits if its session has no room.
+        If the map lacks a shard, a probe is sent first. A large transaction goes to `LargeCommits`. A commit over
+        several shards waits if its session has no room. One that is late or cannot be committed ends with an error.
         """
         if commit.request.deadline_ms <= now_ms:
             self._complete(commit, Timeout("the transaction could not begin in time", effect="none"))
@@ -179,9 +180,10 @@ class Commits:
         self._routing.place_at(sub_request, part.info, now_ms)
 
     def _announce(self, holding: Holding, part: Part, sub_request: SubRequest, now_ms: int) -> None:
-        """Tell the leader that this batch is the commit of its reservation.
+        """Tell the leader that this batch is the commit of its reservation, if the shard may have the reservation.
 
-        The leader recognises the batch by its first sequence number, so the batch gets its own request group.
+        The leader recognises the batch by its first sequence number. So a batch without numbers gets them now, and its
+        own request group. If the session has no room for them, nothing is announced.
         """
         shard_map = self._map_cache.map
         info = part.info or (shard_map.locate(part.table_id, part.start) if shard_map is not None else None)
@@ -245,7 +247,10 @@ class Commits:
             self._complete(commit, commit.result())
 
     def _give_up(self, commit: Commit, now_ms: int) -> None:
-        """The transaction is not committed, and never will be. Release its locks, and begin again if that can help."""
+        """Release the locks of an attempt that will never be committed, and end the transaction with its error.
+
+        It begins again instead if no condition has failed and all errors only ask for a restart, as after a split.
+        """
         home = commit.parts[0]
         if home.sequences is not None and not home.is_sent:
             home.sequences.unanswered -= len(home.operations)
@@ -261,7 +266,10 @@ class Commits:
             self._complete(commit, errors[0].with_effect("none"))
 
     def _release(self, part: Part, now_ms: int) -> None:
-        """End the locks of one shard. If this is lost, the shard asks the commit shard after a second."""
+        """Ask one shard to end the part's locks. Nothing is sent if the client closes or the session has no room.
+
+        A shard that gets no release asks the commit shard after a second.
+        """
         assert part.sequences is not None
         assert part.commit_shard is not None
         session = part.sequences.session

@@ -116,7 +116,10 @@ class LargeCommits:
         self._plan(commit, plan_parts(commit.request.items, self._map_cache.map), now_ms)
 
     def plan(self, now_ms: int) -> None:
-        """Continue to cut each transaction in `planning` into parts, and start to send those that are complete."""
+        """Cut one more slice of each transaction in `planning` into parts, and start to send the complete ones.
+
+        A transaction that is late or too large ends with an error, and one with an unknown shard goes to `probe`.
+        """
         for _ in range(len(self.planning)):
             self._plan(*self.planning.popleft(), now_ms)
 
@@ -219,7 +222,10 @@ class LargeCommits:
             return [planned]
 
     def _give_up(self, attempt: _Attempt, now_ms: int) -> None:
-        """The transaction is not committed, and never will be. Release its locks with one request for each shard."""
+        """Release the locks of an attempt that will never be committed, with one request for each shard.
+
+        The caller gets the error at once. If the attempt only needs a restart, a new one follows the releases instead.
+        """
         shards: dict[ShardId, PlannedPart] = {}
         for sent in attempt.may_lock if now_ms < NEVER else ():
             shards |= {planned.shard: planned for planned in self._by_shards(sent)}
@@ -238,7 +244,10 @@ class LargeCommits:
         self._after_releases(attempt, now_ms)
 
     def _after_releases(self, attempt: _Attempt, now_ms: int) -> None:
-        """A new attempt begins after the releases, so that it does not meet the locks of this one."""
+        """Once no release is in flight, free the attempt's numbers, and begin a new attempt if it must restart.
+
+        The new attempt waits that long so that it does not meet the locks of this one.
+        """
         if not attempt.in_flight:
             _close(attempt)
             if attempt.must_restart:

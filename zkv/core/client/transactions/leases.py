@@ -59,7 +59,8 @@ class LeaseKeys(Renewable):
     def put(self, key: Bytes, value: Value, table: str, if_version: int | None, *, if_absent: bool) -> Steps[int]:
         """Write a row that expires with the lease, add its key to the lease, and return its version.
 
-        Raises ConditionFailed if the lease has ended or a condition does not hold, and TooLarge above KEYS_MAX keys.
+        If the lease is revoked during the call, the row is deleted again. Raises ConditionFailed if the lease has ended
+        or a condition does not hold, and TooLarge above KEYS_MAX keys.
         """
         self._check()
         expires_ms = self._expires_ms
@@ -143,7 +144,7 @@ class LeaseKeys(Renewable):
         return errors
 
     def _check(self) -> None:
-        """Raise ConditionFailed if the lease has ended."""
+        """Raise ConditionFailed if the lease has ended, and mark it as lost so that no late renewal revives it."""
         if not self.left_ms:
             self._is_lost = True
             raise _ended()

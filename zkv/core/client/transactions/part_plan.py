@@ -77,7 +77,10 @@ class PlannedPart:
 
 
 def needs_parts(request: CommitRequest[object]) -> bool:
-    """Whether the transaction is sent in parts, however many shards it uses."""
+    """Whether the transaction is sent in parts, however many shards it uses.
+
+    It is if it exceeds one batch, or if it has more operations than one part and none that forbids cutting it.
+    """
     if len(request.items) > limits.BATCH_OPERATIONS_MAX or request.size > limits.BATCH_BYTES_MAX:
         return True
     if len(request.items) <= limits.PART_OPERATIONS_MAX:

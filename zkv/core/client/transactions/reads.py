@@ -35,7 +35,10 @@ class ReservedReads:
         self._pages: dict[KeyRange, list[ScanPage]] = {}
 
     def rows(self, table: str, keys: Sequence[bytes]) -> Steps[list[ReadValue]]:
-        """Reserve the keys and return their rows. Rows that came with the reservation need no further read."""
+        """Return the rows of these keys, each read only once. While `is_reserving`, the keys are reserved first.
+
+        Otherwise only the hot row is reserved. Rows that came with the reservation need no further read.
+        """
         if self.is_reserving:
             yield from self.reservation.keys(table, keys)
         elif self._hot is not None and self._hot[0] == table and self._hot[1] in keys:
@@ -51,7 +54,7 @@ class ReservedReads:
         return [known[table, key] for key in keys]
 
     def pages(self, table: str, start: bytes, end: bytes) -> Steps[list[ScanPage]]:
-        """Reserve the range [start, end) and return all its pages. A second call returns the same pages."""
+        """Return all pages of [start, end), which are read only once. While `is_reserving`, reserve them first."""
         scan = Scan(table, start=start, end=end)  # it refuses the bounds that a node could not decode
         if (table, start, end) not in self._pages:
             if self.is_reserving:

@@ -114,7 +114,10 @@ class ReservationCalls:
             self._outbox.add_group(target, end, GROUP_BYTES)
 
     def receive(self, reply: GroupReply) -> bool:
-        """Store the rows of a granted reservation, or give it up after a refusal. False: the reply is another's."""
+        """Store the rows of a granted reservation, or give it up after a refusal.
+
+        Returns whether the reply belongs to a reservation. A late one does too, and is ignored.
+        """
         sent = self._sent.get(reply.id)
         if sent is None:
             return reply.id > _FIRST_ID

@@ -13,10 +13,11 @@ from zkv.errors import ZkvError
 
 
 def repeat(buffer: TransactionBuffer, last: TransactionBuffer, reservation: Reservation) -> Steps[None]:
-    """Reserve the rows of the last attempt for this one, waiting for other transactions if needed.
+    """Reserve the rows of the `last` attempt for the new attempt `buffer`, waiting for other transactions if needed.
 
-    The caller releases the reservation at the end of the attempt. If reading ahead has not helped the last attempt,
-    this one keeps its reservation, because its function may read other rows each time.
+    Normally the caller releases the reservation at the end of the attempt. If `last` has only read, this reads and
+    validates the same rows in advance, and releases the reservation at once. It does not if that has already failed to
+    help `last`, because the function may read other rows each time.
     """
     reads = buffer.reserved = ReservedReads(reservation)
     yield from reservation.take([*last.checks, *last.own_writes()])

@@ -146,7 +146,10 @@ class TransactionBuffer:
             raise
 
     def leave(self, error: BaseException | None) -> Steps[None]:
-        """End the transaction's block: commit if there is no `error`, and otherwise validate the reads if needed."""
+        """End the transaction's block: commit if there is no `error` and the transaction has not ended.
+
+        Otherwise validate the reads if needed, which raises Conflict if they have changed.
+        """
         if error is None and not self.is_finished:
             yield from self.run_commit()
         self.is_finished = True
@@ -179,7 +182,7 @@ class TransactionBuffer:
         return [one for place, one in writes if place not in self._failures and type(one[1]) is not CheckVersion]
 
     def needs_read(self, table: str, key: bytes) -> bool:
-        """Whether the value of the row depends on the store: it was not read, and not overwritten."""
+        """Whether the row must be read from the store: it was not read, and no own put or delete decides its value."""
         writes = self._writes_by_key().get((table, key), [])
         return (table, key) not in self._reads and all(
             isinstance(write, Increment | IncrementWithTtl) for write in writes
@@ -206,7 +209,10 @@ class TransactionBuffer:
         return self._reads[table, key].version
 
     def value(self, table: str, key: bytes) -> bytes | None:
-        """Return the value that was read for the key, with the transaction's own writes applied; None: no row."""
+        """Return the value that was read for the key, with the transaction's own writes applied; None: no row.
+
+        Raises InvalidRequest if one of those writes stores an upload, or increments a value that is no integer.
+        """
         read = self._reads.get((table, key))
         value = read.value if read is not None else None
         for write in self._writes_by_key().get((table, key), []):
@@ -290,7 +296,11 @@ class TransactionBuffer:
             self._consistent = 0
 
     def needs_validation(self, error: BaseException | None) -> bool:
-        """Whether the reads must be validated before the caller gets this exception, or a result if it is None."""
+        """Whether the reads must be validated before the caller gets this exception, or a result if it is None.
+
+        They need not if they are known to be consistent or a commit may have succeeded, nor before a Conflict, a
+        temporary error or an interrupt.
+        """
         if self.may_have_effect or len(self.checks) <= self._consistent or self._was_validated():
             return False
         return error is None or (
@@ -350,9 +360,10 @@ def commit_request(
     *,
     size: int | None = None,
 ) -> CommitRequest[None]:
-    """The request for a transaction. A failed check of `reads` is a Conflict, one of `writes` a ConditionFailed.
+    """Return the request for a commit. A failed check of `reads` is a Conflict, one of `writes` a ConditionFailed.
 
-    `failures`: other errors for some of `writes`, by their place. `size`: that of all operations, if it is known.
+    Rows that another transaction has locked also give Conflict. `failures` has other errors for some of `writes`, by
+    their place. `size` is that of all operations, if it is known. Raises TooLarge above the limits of a transaction.
     """
     items = (*reads, *writes)
     if size is None:

@@ -29,7 +29,10 @@ def change_user(name: str, verifier: Verifier | None = None, roles: Iterable[str
 
 
 def add_password(user: User, password: str) -> AdminRequest[None]:
-    """Give a user a second password, until `retire_password`. It takes several ms. Raises InvalidRequest."""
+    """Return the request that gives a user a second password, until `retire_password`. Raises InvalidRequest.
+
+    Hashing the password takes several milliseconds.
+    """
     present = user.verifiers[0]
     return AdminRequest(AddPassword(0, user.name, make_verifier(password, present.salt, present.iterations)))
 

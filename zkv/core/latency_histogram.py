@@ -58,7 +58,7 @@ class LatencyHistogram:
     def quantile(self, share: float) -> float | None:
         """Return the latency in seconds below which `share` (0 to 1) of all lie, or None if there are none.
 
-        The result is interpolated within its bucket.
+        The result is interpolated within its bucket. It is never above the highest bound, even if the latencies are.
         """
         rank, below = share * self.count, 0
         for bucket, count in enumerate(self.counts):

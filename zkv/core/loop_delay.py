@@ -18,7 +18,10 @@ class LoopDelay:
         self._phase = 0.0
 
     def woke(self, now_s: float) -> None:
-        """Note that a turn begins. If the timer is due, record how late it is and schedule the next one."""
+        """If the timer is due at the start of this turn, record how late it is and schedule the next one.
+
+        The first call only starts the timer.
+        """
         if now_s < self.due_s:
             return
         if self.due_s:

@@ -112,7 +112,7 @@ class Availability(NamedTuple):
 
 
 class Metrics:
-    """Collects samples, and writes those of one metric together, as the format demands."""
+    """Collects samples, and returns them as text with those of each metric together, as the format demands."""
 
     def __init__(self) -> None:
         self._lines: dict[str, list[str]] = {}
@@ -149,9 +149,10 @@ class Metrics:
 def add_statuses(
     metrics: Metrics, statuses: Mapping[str, Status | None], availability: Availability | None = None
 ) -> None:
-    """Add the metrics of processes. `statuses`: by process name; None: it does not answer.
+    """Add the metrics of each process, and the cluster's counts of nodes and shards.
 
-    Without `availability`, it is computed from the status of the leading coordinator.
+    `statuses` has them by process name. A process with None does not answer, and only gets `zkv_up` 0. Without
+    `availability`, the counts come from the status of the leading coordinator, and are left out if there is none.
     """
     for process, status in sorted(statuses.items()):
         metrics.add(

@@ -15,7 +15,8 @@ class _Connection(NamedTuple):
 class ConnectionCounts:
     """The open connections of one process, by file descriptor.
 
-    The process accepts `most` connections, and at most half of them from one host.
+    The process accepts `most` connections, and at most half of them from one host. An IPv6 /64 network counts as one
+    host.
     """
 
     def __init__(self, most: int) -> None:

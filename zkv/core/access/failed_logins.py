@@ -36,7 +36,7 @@ class FailedLogins:
         self._by_address.add(network)
 
     def withdraw(self, host: str, user: str) -> None:
-        """Take back a failure: a login that was counted as failed before its check has succeeded."""
+        """Take back one failure of `add`, for a login that was counted in advance and has then succeeded."""
         network = network_of(host)
         self._by_user.withdraw(hash((network, user)))
         self._by_address.withdraw(network)
@@ -67,7 +67,10 @@ class _Failures:
 
 
 def network_of(host: str) -> str:
-    """Return the key by which a host is counted: its IPv4 address, or the /64 network of its IPv6 address."""
+    """Return the key by which a host is counted: its IPv4 address, or the /64 network of its IPv6 address.
+
+    An IPv4 address in IPv6 notation counts as IPv4. A text that is no IP address is its own key.
+    """
     try:
         address = ipaddress.ip_address(host)
     except ValueError:

@@ -30,9 +30,9 @@ class Logins:
     def receive(self, source: bytes, number: int, data: bytes, rules: AccessRules) -> LoginStep:
         """Answer one message of the login `number` on the connection `source`.
 
-        The first message gets a challenge, and a correct proof gets the user's token. An invalid message gets empty
-        `data`. If the password changes between the two steps, the token belongs to the old password, and is therefore
-        invalid.
+        The first message gets a challenge, even for an unknown user, and a correct proof gets the user's token. An
+        invalid message or a wrong proof gets empty `data`. If the password changes between the two steps, the token
+        belongs to the old password, and is therefore invalid.
         """
         login, rules = self._begun.pop((source, number), (None, rules))
         try:

@@ -162,11 +162,11 @@ class AccessRules:
         return signed + hmac.digest(self.token(user, verifier), signed, "sha256")
 
     def login_of(self, token: bytes) -> tuple[str, Verifier] | None:
-        """The user whose token this is, and the verifier of its password. None: it is invalid."""
+        """Return the token's user and the verifier of its password, or None if the token is invalid or has expired."""
         return self._tokens.get(token) or self._login_until(token)
 
     def user_of(self, token: bytes) -> str:
-        """The user whose token this is; "": it is invalid."""
+        """Return the name of the token's user, or "" if the token is invalid or has expired."""
         found = self._tokens.get(token) or self._login_until(token)
         return found[0] if found is not None else ""
 

@@ -68,9 +68,10 @@ def decoy_verifier(user: str, secret: bytes) -> Verifier:
 
 
 def verifier_of(password: str, verifiers: Sequence[Verifier]) -> Verifier | None:
-    """Return the verifier that matches this password, or None. All `verifiers` must have the same salt.
+    """Return the verifier that matches this password, or None.
 
-    It takes several ms, without the global interpreter lock.
+    `verifiers` must not be empty, and all must have the same salt and iterations. The check takes several ms, without
+    the global interpreter lock.
     """
     try:
         found = make_verifier(password, verifiers[0].salt, verifiers[0].iterations)
@@ -140,7 +141,10 @@ class ServerLogin:
         return self._challenge.encode()
 
     def verify(self, final: bytes) -> bytes:
-        """Return the reply to the client's proof. Raises LoginRefused if the proof is wrong."""
+        """Check the client's proof after `challenge`, and return the server's own proof as the reply.
+
+        Raises LoginRefused if the message is invalid, the user is unknown or the proof is wrong.
+        """
         without_proof, found, proof = _text(final).rpartition(",p=")
         if not found or without_proof != f"c={b64encode(self._header.encode()).decode()},r={self._nonce}":
             raise LoginRefused("the last message of SCRAM is invalid")

@@ -102,7 +102,10 @@ class GroupCommit:
         return done
 
     def forget(self, replica: ReplicaId) -> None:
-        """The replica's log is reset: flushes of earlier items no longer count for it."""
+        """Drop the replica's pending marks when its log is reset, so that earlier flushes no longer count for it.
+
+        Its items are still written.
+        """
         self._next.marks.pop(replica, None)
         if self._running is not None:
             self._running.marks.pop(replica, None)

@@ -32,9 +32,10 @@ class HibernationMonitor:
     def run(
         self, host: MultiRaft[ShardStateMachine], addresses: Callable[[], Mapping[NodeId, tuple[str, int]]]
     ) -> Iterable[PeerAddress]:
-        """Wake the followers of silent nodes, and return the nodes that need a heartbeat.
+        """Wake the hibernating followers of silent nodes, and return the nodes that need a keepalive.
 
-        Call it at the end of a turn.
+        Those are the nodes with a voter of a shard whose leader hibernates here. Before `due_ms`, the call does
+        nothing. Call it at the end of a turn.
         """
         now_ms = host.now_ms
         if now_ms < self.due_ms:
@@ -53,10 +54,10 @@ class HibernationMonitor:
 
 
 def _wake_orphans(host: MultiRaft[ShardStateMachine], healthy: Container[PeerAddress]) -> Iterable[PeerAddress]:
-    """Wake the hibernating followers with a leader that is not on a node in `healthy`.
+    """Wake the hibernating followers whose leader is unknown, or is not on a node in `healthy`.
 
-    Returns the nodes that need a heartbeat from this one. Their order is independent of string hashes, so that a
-    simulated run can be replayed in any process.
+    Return the nodes of all voters of the shards whose leader hibernates here, this node included. Their order is
+    independent of string hashes, so that a simulated run can be replayed in any process.
     """
     listeners: dict[PeerAddress, None] = {}
     for hosted in host.hosted.values():

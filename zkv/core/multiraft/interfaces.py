@@ -67,7 +67,7 @@ class RecoveredReplica(Protocol):
 
 
 def uncovered_ranges(ranges: Iterable[tuple[bytes, bytes]], start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-    """The parts of [start, end) that none of the ranges covers."""
+    """Yield the parts of [start, end) that none of the ranges covers. No range may begin after `end`."""
     for first, after in sorted(ranges):
         if start < first:
             yield start, first
@@ -77,7 +77,10 @@ def uncovered_ranges(ranges: Iterable[tuple[bytes, bytes]], start: bytes, end: b
 
 
 def holds(start: EntryId, entries: list[Entry], point: EntryId) -> bool:
-    """Whether the log of `entries`, which begins after `start`, has the index and term of `point` or starts there."""
+    """Whether the log of `entries`, which begins after `start`, has the index and term of `point` or starts there.
+
+    `point` must not lie before `start`.
+    """
     if point.index == start.index:
         return point.term == start.term
     position = point.index - start.index - 1

@@ -69,7 +69,10 @@ class LinkMonitor:
         return messages.received_ms, snapshots.received_ms
 
     def sent(self, peer: NodeId, kind: int, now_ms: int, *, empty: bool) -> None:
-        """Note a frame sent at `now_ms` on the link of this `kind`. Unless `empty`, it awaits an acknowledgement."""
+        """Note a frame sent at `now_ms` on the link of this `kind`. Unless `empty`, it awaits an acknowledgement.
+
+        A frame on the Raft link also acknowledges all frames that have arrived from the peer.
+        """
         known = self._peers[peer]
         link = known.links[kind]
         link.sent_ms = now_ms
@@ -120,7 +123,11 @@ class LinkMonitor:
         return events
 
     def silent(self, now_ms: int) -> list[tuple[NodeId, int]]:
-        """Return the peer and kind of each link to reconnect. A link that stays silent is returned every SILENT_MS."""
+        """Return the peer and kind of each link to reconnect: a frame on it is unacknowledged for SILENT_MS.
+
+        The link is marked as lost, with a warning if it was not. It is returned again SILENT_MS after its next frame,
+        if it stays silent.
+        """
         silent_links = []
         for peer, kind in [(peer, kind) for peer in self._peers for kind in LINK_KINDS]:
             link = self._peers[peer].links[kind]

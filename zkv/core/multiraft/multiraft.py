@@ -1,9 +1,9 @@
 """All replicas of one process: steps them, collects one log batch a turn, and applies committed entries.
 
 A turn begins with `tick`, after the last message was received (rule 8). Then come `step` for each message, and the
-proposals through the replicas. `turn` ends it and returns what to send, write and flush. The process does that in the
-order of the fields of `Effects`, and reports each flush with `persisted`. A turn without timers begins with
-`set_time_before`. This module does no I/O.
+proposals through the replicas. `turn` ends it and returns the `Effects`: what to send, write and flush. The process
+does that, and reports each flush with `persisted`. A turn without timers begins with `set_time_before`. This module
+does no I/O.
 """
 
 from collections.abc import Callable, Mapping
@@ -127,9 +127,10 @@ class MultiRaft(Generic[M]):
         return self._turn.effects
 
     def set_time_before(self, reading_ms: int, until_ms: int) -> bool:
-        """Begin a turn without timers, if the time is before `until_ms`. False: the turn must begin with `tick`.
+        """Set the time for a turn without timers and return True, if the reading is before `until_ms`.
 
-        `until_ms` is at most `pause_ms` after the last `tick`, so no pause goes unnoticed.
+        Return False if it is not, if the clock went back, or if a replica is activated already: the turn must then
+        begin with `tick`. `until_ms` is at most `pause_ms` after the last `tick`, so no pause goes unnoticed.
         """
         now_ms = reading_ms + self.clock.shift_ms
         if not self.now_ms <= now_ms < until_ms or self._turn.touched:
@@ -154,7 +155,7 @@ class MultiRaft(Generic[M]):
                 self.activate(hosted).clock_went_back()
 
     def tick(self, reading_ms: int) -> None:
-        """Begin a turn: set the time, and activate the replicas with a timer that is due."""
+        """Begin a turn: set the time, activate the replicas with a timer that is due, and trim the logs in memory."""
         self._set_time(reading_ms)
         now_ms = self.now_ms
         if now_ms >= self._deferred_until_ms:
@@ -231,9 +232,11 @@ class MultiRaft(Generic[M]):
         return bool(turn.touched or turn.effects.messages or turn.effects.changes) or self.pipeline.can_flush
 
     def turn(self, *, has_timers: bool = True) -> tuple[Effects, list[tuple[LocalReplica[M], Member]]]:
-        """End the turn. Returns its effects, and each member that needs a snapshot, with the replica that sends it.
+        """End the turn: collect the output of the activated replicas, and apply their committed entries.
 
-        Only a turn with timers schedules the replicas' timers, notices new leaders, and applies entries of followers.
+        Return the effects, and each member that needs a snapshot, with the replica that sends it. Only a turn with
+        timers schedules the replicas' timers and notices new leaders. Followers also wait for such a turn to apply
+        their entries, unless a change of the members or of the range is pending.
         """
         turn = self._turn
         if has_timers:
@@ -293,7 +296,7 @@ class MultiRaft(Generic[M]):
             self.has_changes = True
 
     def persisted(self) -> bool:
-        """Handle the end of the log flush: tell the replicas, and release the held messages and actions.
+        """Tell the replicas that the log flush has ended, queue the held messages, and run the held actions.
 
         Return whether that has run an action or has left work for a turn.
         """
@@ -427,10 +430,10 @@ class MultiRaft(Generic[M]):
                 replica.compact((3 * replica.start.index + free + 3) // 4)
 
     def _last_droppable(self, replica: Replica, index: int) -> int:
-        """The last index that may be dropped, up to `index`: a split entry is kept while a voter may lack it.
+        """Return the last index up to `index` that may be dropped: a split entry is kept while a voter may lack it.
 
-        With a snapshot instead of the split, the voter would not create its replica of the new shard. The new shard
-        could then lose its majority with the next failure.
+        It is kept for at most _SPLIT_KEPT_MS. With a snapshot instead of the split, the voter would not create its
+        replica of the new shard. The new shard could then lose its majority with the next failure.
         """
         split, until_ms = self._split_at.get(replica.id, (0, 0))
         matches = [match for _, match in replica.progress()]
@@ -463,7 +466,7 @@ class MultiRaft(Generic[M]):
         return replica, peer, request
 
     def append_by_shortcut(self, request: AppendRequest, sender: NodeId) -> tuple[Replica, Member, AppendReply] | None:
-        """Handle a usual append at a follower and end the turn: return the replica, its leader and the reply.
+        """Append a usual request's entries at a follower and end the turn. Return the replica, leader and reply.
 
         The caller writes the entries, and sends the reply after their flush. Return None if `step` is needed.
         """
@@ -479,9 +482,9 @@ class MultiRaft(Generic[M]):
         return hosted.replica, appended[0], appended[1]
 
     def commit_by_shortcut(self, reply: AppendReply) -> WriteBatch | None:
-        """Handle a reply that commits all entries of a leader: apply them, end the turn, and return the changes.
+        """Commit and apply a leader's last shortcut append if `reply` accepts it, and end the turn.
 
-        Return None if `step` is needed.
+        Return the changes for the engine, or None if `step` is needed.
         """
         hosted = self.lifecycle.by_replica.get(reply.target)
         if hosted is None or hosted.machine is None:

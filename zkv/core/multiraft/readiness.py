@@ -21,7 +21,11 @@ def is_sole_voter(hosted: LocalReplica[M], me: NodeId) -> bool:
 
 
 def is_caught_up(hosted: LocalReplica[M], since_ms: int | None) -> bool:
-    """Whether the replica has all entries that were committed at `since_ms`; None: at some time since its start."""
+    """Whether the replica has applied all that was committed at `since_ms`; None: at some time since its start.
+
+    A hibernating replica counts as caught up, and so does a leader that has applied the entries of earlier terms and
+    all splits and merges. A replica that is removed or installs a snapshot never does.
+    """
     replica = hosted.replica
     if hosted.installing or replica.removed:
         return False
@@ -44,7 +48,11 @@ class Readiness:
         self._first_seen_ms: dict[ShardId, int] = {}
 
     def unready_reason(self, now_ms: int) -> str:
-        """Why the process is not ready, or ""."""
+        """Return "" if the process is ready, or else the problem of the lowest shard and the number of further ones.
+
+        Once the process has been ready, a shard counts only after all calls for TOLERATED_MS have found a problem in
+        it.
+        """
         found = self._problems(now_ms - STALE_MS if self._was_ready else None)
         if self._was_ready:
             seen_ms = self._first_seen_ms = {shard: self._first_seen_ms.get(shard, now_ms) for shard in found}

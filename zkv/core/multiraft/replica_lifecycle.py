@@ -73,10 +73,10 @@ class ReplicaLifecycle(Generic[M]):
         self._after_this_flush: list[Callable[[], None]] = []  # of the engine flush that runs
 
     def engine_flush_begins(self) -> None:
-        """A flush of the engine begins. It covers all `Effects.changes` so far.
+        """Note that a flush of the engine begins, which covers all `Effects.changes` so far.
 
-        At most one such flush runs at a time. No checkpoint is taken until it has ended. If a further flush is
-        requested meanwhile, the checkpoint waits for that flush too.
+        The actions that wait by now run at its end. At most one such flush runs at a time. No checkpoint is taken until
+        it has ended. If a further flush is requested meanwhile, the checkpoint waits for that flush too.
         """
         self._after_this_flush, self._after_engine = self._after_engine, []
 
@@ -102,7 +102,7 @@ class ReplicaLifecycle(Generic[M]):
         return replica not in self.creating and replica not in self.deleting
 
     def is_tombstoned(self, shard: ShardId, replica: ReplicaId) -> bool:
-        """Whether that replica, or a later one of its shard, was deleted here."""
+        """Whether this replica, or a later one of its shard, has a tombstone here, so that it must not be created."""
         return replica <= max(self.tombstones.get(shard, ()), default=0)
 
     def record_of(self, replica: ReplicaId) -> records.ReplicaRecord:
@@ -135,7 +135,10 @@ class ReplicaLifecycle(Generic[M]):
         hard_state: HardState = INITIAL_HARD_STATE,
         birth: ReplicaOrigin = ReplicaOrigin.CREATED,
     ) -> None:
-        """The rows of a new replica are on disk: write the start of its log. After that flush the replica exists."""
+        """Queue the first log record of a new replica, and start the replica after that flush unless it is deleted.
+
+        Its records must be on disk in the engine, or follow from a committed split in the log.
+        """
         self.pipeline.add(LogItem(replica, start=FIRST, hard_state=hard_state, commit=FIRST.index))
         self.pipeline.then(lambda: self._created(replica, hard_state, birth))
 
@@ -154,8 +157,8 @@ class ReplicaLifecycle(Generic[M]):
     def create_learner(self, shard: ShardId, replica: ReplicaId) -> LocalReplica[M] | None:
         """Create and return a learner without state, for a leader that sends to a new id.
 
-        It replaces an older empty learner of the shard. Return None if the shard has another replica here, or if this
-        one is being created or was deleted.
+        It replaces an older empty learner of the shard. Return None if the shard has another replica here or waits for
+        its split to be applied again, or if this replica is being created or has a tombstone.
         """
         held = self.hosted.get(shard)
         if held is not None and held.machine is None and not held.installing and held.replica.id < replica:
@@ -303,7 +306,7 @@ class ReplicaLifecycle(Generic[M]):
             self.drop_space(space)
 
     def _drop_state(self, machine: M) -> None:
-        """Delete a replica's rows and sessions: only its own range, as other replicas may share the space (rule 20)."""
+        """Schedule the deletion of a replica's sessions, and of its own range of rows: spaces are shared (rule 20)."""
         self.turn.effects.delete_later += machine.owned_ranges()
 
     # Installing a snapshot (rule 21) --------------------------------------------------------------------------------

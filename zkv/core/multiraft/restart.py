@@ -23,7 +23,10 @@ class LostStateError(Exception):
 
 
 def load_replicas(lifecycle: ReplicaLifecycle[M], recovered: Mapping[ReplicaId, RecoveredReplica]) -> None:
-    """Load all replicas. `recovered` is the content of the log. Raises LostStateError if acknowledged state is lost."""
+    """Load all replicas from the engine and the `recovered` log, and complete what a crash has interrupted.
+
+    That includes deleting the logs and rows that no replica owns. Raises LostStateError if acknowledged state is lost.
+    """
     rows, effects = lifecycle.rows, lifecycle.turn.effects
     stored = rows.get(b"n")
     lifecycle.next_space = int.from_bytes(stored, "big") if stored else 1

@@ -80,6 +80,6 @@ class RoundTrips:
         return {peer: link.latencies for peer, link in self._peers.items()}
 
     def heard_ms_ago(self, peer: NodeId, now_s: float) -> int | None:
-        """Return the time since the last frame of the peer. None: there was none."""
+        """Return the ms since the peer's last frame, or None if none came. The peer must be a key of `latencies`."""
         heard_s = self._peers[peer].heard_s
         return None if heard_s is None else round((now_s - heard_s) * 1_000)

@@ -60,7 +60,7 @@ class SnapshotStreams(Generic[M]):
         self._uncredited: set[ReplicaId] = set()  # replicas with received chunks; their credit waits for the engine
 
     def request(self, hosted: LocalReplica[M], member: Member) -> None:
-        """Queue a snapshot of `hosted` for a member. `begin` starts it once the member's node has room for it."""
+        """Queue a snapshot of `hosted` for a member. `begin` starts it when few streams go to the member's node."""
         self._requested[hosted.replica.id, member.replica] = (hosted, member)
 
     def progress(self) -> list[dict[str, int | str]]:
@@ -95,10 +95,11 @@ class SnapshotStreams(Generic[M]):
         backlogged: bool = False,
         lacks_space: bool = False,
     ) -> None:
-        """Begin a turn: start requested streams, resend lost messages, and end streams without progress.
+        """Begin a turn: start requested streams, send due or lost messages, and end streams without progress.
 
-        `bytes_per_s` limits the rate of all outgoing streams, and with `paused` they send no chunks. With `backlogged`,
-        incoming streams get no credit. With `lacks_space`, their offers and chunks are dropped.
+        Partial snapshots that have long been unused are deleted. `bytes_per_s` limits the rate of all outgoing streams,
+        and with `paused` they send no chunks. With `backlogged`, incoming streams get no credit. With `lacks_space`,
+        their offers and chunks are dropped.
         """
         self._engine_backlogged = backlogged
         self._lacks_space = lacks_space
@@ -119,7 +120,8 @@ class SnapshotStreams(Generic[M]):
     def _start_requested(self, now_ms: int) -> None:
         """Start requested streams, a few at a time for each node: parallel streams take longer, while the log grows.
 
-        Streams to a data directory that the node has lost get no reply, and must not delay its repair.
+        A request is dropped if its replica no longer leads, or if the member may still get its state from a split. Each
+        data directory has its own limit: streams to a lost one get no reply, and must not delay the node's repair.
         """
         requested, self._requested = self._requested, {}
         streams = Counter((member.node, member.incarnation) for _, member, _ in self._outgoing.values())
@@ -169,7 +171,11 @@ class SnapshotStreams(Generic[M]):
         return bool(self._requested or self._outgoing or self._incoming)
 
     def receive(self, message: SnapshotMessage) -> None:
-        """Handle a message of a stream. The caller has checked that it is for this incarnation."""
+        """Pass an offer, chunk or digest to its incoming stream, or a reply to its outgoing one; queue the answers.
+
+        The last chunk begins the installation. While the disk lacks space, offers and chunks are dropped. The caller
+        has checked that the message is for this incarnation.
+        """
         if self._lacks_space and isinstance(message, SnapshotOffer | MergeSnapshotOffer | SnapshotChunk):
             return
         match message:
@@ -281,10 +287,11 @@ class SnapshotStreams(Generic[M]):
         self._answer(incoming, incoming.credit())
 
     def _space_for(self, offer: SnapshotOffer, ended: SnapshotReceiver | None) -> tuple[int, bytes | None]:
-        """The space to fill, and the last key of an earlier stream, from which the sender resumes.
+        """Return the space to fill and the last key that an earlier stream left there, or a new space and None.
 
-        `ended`: that stream, if it ended in this turn. Its last rows may not be in the engine yet. Only rows are
-        kept: the sessions and merge data after them are small and are sent again.
+        Partial snapshots of older replicas of the shard are deleted. `ended` is the earlier stream if it ended in this
+        turn: its last rows may not be in the engine yet. Only rows are kept: the sessions and merge data after them are
+        small and are sent again.
         """
         partial_snapshots, changes = self._host.lifecycle.partial_snapshots, self._host.effects.changes
         for older in partial_snapshots.before(offer.target, offer.shard):

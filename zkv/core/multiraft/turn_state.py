@@ -33,7 +33,7 @@ class LocalReplica(Generic[M]):
 
 @dataclass(slots=True)
 class Effects:
-    """What the process must do after a turn, in this order."""
+    """What the process must send, write to its log and change in its engine after a turn."""
 
     messages: dict[PeerAddress, list[PeerMessage]] = field(default_factory=dict)  # to peers, at once
     bulk: dict[PeerAddress, list[PeerMessage]] = field(default_factory=dict)  # to peers, over the bulk links
@@ -49,7 +49,7 @@ class EffectsStore(Protocol):
     """The disk of a process: log and engine."""
 
     def write(self, effects: Effects, now_ms: int) -> None:
-        """Write `Effects.log` and start its flush."""
+        """Start to write and flush `Effects.log`, if any. The store can hold it back for a checkpoint."""
         ...
 
     def apply(self, effects: Effects) -> None:

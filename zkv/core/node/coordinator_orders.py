@@ -74,10 +74,11 @@ class CoordinatorOrders:
                 return ""
 
     def on_replica_removed(self, message: ReplicaRemoved) -> str:
-        """Delete a local replica that its shard's leader reports as removed (rule 22), or report that it is deleted.
+        """Delete a local replica that its shard's leader reports as removed (rule 22). Return a log line, or "".
 
-        Replica ids are never reused, so the report stays true. A report with an older membership than the replica's own
-        is ignored.
+        The report is ignored while the replica installs a snapshot, or if its own membership is newer, or as new and
+        has it. If the replica is gone already, drop its partial snapshot and tell the coordinator once the deletion is
+        durable. Replica ids are never reused, so a late report stays true.
         """
         lifecycle = self._host.lifecycle
         hosted = lifecycle.replica(message.target)
@@ -95,7 +96,7 @@ class CoordinatorOrders:
         return f"shard {message.shard}: replica {message.target} was removed from its group and deleted"
 
     def _must_stay(self, command: m.DropShard) -> bool:
-        """Whether the replica cannot be deleted yet.
+        """Whether the replica's deletion must wait for a merge's outcome, commit records or leases of caches.
 
         All three checks run, because each also starts the work that ends its wait, such as revoking leases.
         """
@@ -135,7 +136,11 @@ class CoordinatorOrders:
         return f"shard {command.shard}: an administrator makes replica {command.replica} the only one"
 
     def _change_member(self, command: m.ChangeMember) -> str:
-        """Propose one membership change if this node leads the shard. Return a log line, or "" if it repeats."""
+        """Propose one membership change if this node leads the shard and the change is allowed now.
+
+        Return a log line with the change and any reason for its refusal. Return "" if this node does not lead, or if
+        the line equals the shard's last one.
+        """
         hosted = self._host.hosted.get(command.shard)
         if hosted is None or hosted.replica.role is not Role.LEADER:
             return ""

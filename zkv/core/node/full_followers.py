@@ -24,9 +24,10 @@ class FullFollowers:
         self._scan_at_ms: int = 0
 
     def run(self) -> None:
-        """Send the present log to each full follower whose shard has become smaller than its copy.
+        """Let each full follower catch up with the log if its shard has shrunk enough since its last copy.
 
-        A new leader does not know the size of that copy. It sends the log if the shard may be too small to shrink.
+        Enough is 1 MiB, or an eighth of a smaller shard. A new leader does not know the size of that copy, and sends
+        the log if the shard is below 1 MiB. The check runs at most once a second.
         """
         if self._host.now_ms < self._scan_at_ms:
             return

@@ -20,7 +20,10 @@ class LargeRows:
         self._until_ms = 0
 
     def add(self, shard: int, keys: Sequence[bytes], rows: Sequence[bytes | None], now_ms: int) -> None:
-        """Remember the sizes of the large rows among `rows`, which were read for the first of `keys`."""
+        """Remember the sizes of the large rows among `rows`, unless _ROWS_MAX sizes are kept already.
+
+        `rows` belong to `keys` by position, and can be fewer.
+        """
         if not self.sizes:
             self._until_ms = now_ms + _KEPT_MS
         for key, row in zip(keys, rows, strict=False):

@@ -23,7 +23,10 @@ _REDIRECTS_MAX: Final = 1_000  # shards
 
 
 def is_removed(replica: ReplicaId, own: ShardDescriptor, shown: ShardDescriptor | None) -> bool:
-    """Whether the map shows that this replica was removed from its shard. No leader sends to such a replica."""
+    """Whether the map's descriptor `shown` lacks this replica, with members at least as new as its `own`.
+
+    The replica was then removed from its shard, and no leader sends to it.
+    """
     if shown is None or shown.membership.version < own.membership.version:
         return False
     return all(member.replica != replica for member in (*shown.membership.voters, *shown.membership.learners))
@@ -41,10 +44,11 @@ class LeaderCache:
         self._next_voter = 0
 
     def find_leader(self, info: ShardDescriptor | None) -> NodeId:
-        """The node to forward a request to: the shard's leader. `info`: the shard by the map. "" if there is none.
+        """Return the node to forward a request to: the shard's leader by `info` or by a newer redirect.
 
-        If the leader is unknown or silent, the other voters are returned one after the other: their reply names the
-        leader.
+        If the leader is unknown, down or silent, each call returns the next of the other voters: their reply names the
+        leader. `info` is the shard by the map; without it the result is "". The call starts the time in which the
+        leader must answer.
         """
         if info is None:
             return NodeId("")
@@ -58,17 +62,18 @@ class LeaderCache:
         return others[self._next_voter % len(others)] if others else leader
 
     def shown_leader(self, info: ShardDescriptor | None) -> NodeId:
-        """The leader that the map shows, or "" if its node is down."""
+        """Return the node of the leader in the map's descriptor `info`, or "" if it is unknown or down."""
         leader = leader_of(info)
         return NodeId("") if self._is_down(leader) else leader
 
     def leader_by_replica(
         self, hosted: LocalReplica[ShardStateMachine], own: ShardDescriptor, shown: ShardDescriptor | None
     ) -> NodeId:
-        """The leader of a shard with a local replica, or "" if the shard has none. `own`: the shard by that replica.
+        """Return the node that leads a shard with a local replica, or "" if none is known.
 
-        The map counts only if the replica knows no leader and may be outdated: the map has a later term, or the
-        replica has just started.
+        `own` is the shard by that replica, and `shown` by the map. The map counts only if the replica knows no leader
+        and may be outdated: the map has a later term, or the same term and the replica has just started. A leader from
+        the map must not be silent.
         """
         leader, is_new = leader_of(own), hosted.replica.has_leader_contact
         if leader or shown is None or shown.term < own.term or (shown.term == own.term and not is_new):
@@ -77,7 +82,10 @@ class LeaderCache:
         return NodeId("") if leader in self.silent_voters(hosted, shown) else leader
 
     def silent_voters(self, hosted: LocalReplica[ShardStateMachine], info: ShardDescriptor) -> list[NodeId]:
-        """The nodes with a voter of a local replica's shard that have sent nothing for SILENT_MS."""
+        """Return the nodes of the shard's other voters that have sent nothing for SILENT_MS.
+
+        The time before the local replica started does not count.
+        """
         others = [voter.node for voter in info.membership.voters if voter.replica != hosted.replica.id]
         return [node for node in others if self._is_silent(node, hosted.since_ms)]
 

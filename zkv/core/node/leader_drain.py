@@ -29,13 +29,14 @@ class LeaderDrain:
         return self._host.now_ms < self._recent_until_ms
 
     def set_disk_state(self, *, full: bool, was_full: bool, hangs: bool = False) -> None:
-        """Handle the state of the disk. `hangs`: a flush takes too long.
+        """Tell the replicas whether the disk is `full`, and transfer leaderships away if it is full or `hangs`.
 
-        Full: followers report it to their leaders, which send them no entries that a majority can store without them.
-        A leader accepts no writes, so it transfers its leadership. If no majority has free disk space, it stays leader.
+        With a full disk, followers report it to their leaders, which send them no entries that a majority can store
+        without them. A leader accepts no writes, so it transfers its leadership. If no majority has free disk space, it
+        stays leader.
 
-        Stalled: a leader commits nothing, but its heartbeats keep its leadership. It transfers the leadership if a
-        majority has more of the log on disk.
+        `hangs` means that a flush takes too long. A leader then commits nothing, but its heartbeats keep its
+        leadership. It transfers the leadership if a majority has more of the log on disk.
         """
         now_ms = self._host.now_ms
         if self._disk == (full, hangs) and now_ms < self._scan_at_ms:
@@ -56,9 +57,9 @@ class LeaderDrain:
                     self._transfer(hosted)
 
     def drain_leaders(self) -> bool:
-        """Start a leader transfer for each shard that this node leads.
+        """Try a leader transfer for each shard that this node leads, unless one was tried within _RETRY_MS.
 
-        Returns True if none is left, or if the last transfer started more than an election timeout ago: it has failed.
+        Return True if no led shard is left, or if the last try began more than an election timeout ago: it has failed.
         """
         leading = self._leading()
         for hosted in leading:
@@ -70,7 +71,7 @@ class LeaderDrain:
         return [one for one in self._host.hosted.values() if one.replica.role is Role.LEADER]
 
     def _transfer(self, hosted: LocalReplica[ShardStateMachine]) -> None:
-        """Start a transfer to the most up-to-date voter, unless one was started within _RETRY_MS."""
+        """Start a transfer to the most up-to-date voter that can take over, unless one was tried within _RETRY_MS."""
         now_ms = self._host.now_ms
         if now_ms - self._transferred_ms.get(hosted.shard, -_RETRY_MS) < _RETRY_MS:
             return

@@ -66,9 +66,10 @@ class StoredMap:
         return None if stored is None else _decoder.decode(stored)
 
     def save(self, shard_map: ShardMap | None, changes: WriteBatch, now_ms: int) -> None:
-        """Add the map to `changes`, unless that version is stored already.
+        """Add the map to `changes`, unless it is None or that version is stored already.
 
-        A version with the same addresses, ranges and members is skipped if the last save was recent.
+        A version with the same addresses, ranges and members is skipped if less than 1 ms for each shard has passed
+        since the last save.
         """
         if shard_map is None or (shard_map.incarnation, shard_map.version) == self._version:
             return

@@ -239,7 +239,10 @@ class Node:
             self._out.coordinator += messages
 
     def from_client(self, origin: bytes, message: ClientMessage) -> None:
-        """Handle a request, login or greeting of the client with the routing id `origin`, and queue the replies."""
+        """Serve a client's frame, login or greeting, or its request for the map or the status; queue the replies.
+
+        `origin` is the client's routing id.
+        """
         if isinstance(message, RequestFrame):
             self.frames.submit(message, origin, self.cluster)
             self.counts["RequestFrame"] = self.counts.get("RequestFrame", 0) + 1
@@ -321,7 +324,10 @@ class Node:
             self.snapshot_streams.receive(message)
 
     def from_coordinator(self, message: CoordinatorMessage) -> None:
-        """Handle a message of the coordinator: a reply to this node, a request for its map, or a command."""
+        """Pass on a coordinator's reply, adopt its access policy, answer its request for the map, or run its command.
+
+        After a restart, commands are dropped until the splits in the log are applied again.
+        """
         self._count(message)
         if isinstance(message, UseReply):
             self.quotas.on_reply(message)
@@ -364,7 +370,7 @@ class Node:
 
     @property
     def has_work(self) -> bool:
-        """Whether the turn must go on to `propose`: it runs timers, or has writes, forwards or unsent output."""
+        """Whether the turn must go on to `propose`: it runs or needs timers, or has writes, forwards or output."""
         service = self.service
         if service.has_writes_or_forwards or self.host.has_work or self.has_timers:
             return True
@@ -435,8 +441,9 @@ class Node:
     def take_replies(self, effects: Effects, changed: ShardId | None = None) -> list[tuple[bytes, Message]]:
         """Remove and return the replies for this node's clients, as the last step of a turn.
 
-        Replies and forwarded requests for other nodes are added to `effects`. If `changed` is given, the turn has
-        changed no shard but that one.
+        Replies and forwarded requests for other nodes are added to `effects`. The timers become due at once if a
+        request waits for them, or if a waiting changefeed has news. If `changed` is given, the turn has changed no
+        shard but that one.
         """
         service, answers = self.service, self.pending.answers
         replies = to_clients(answers, self._map_version, self.identity.node) if answers else []
@@ -500,7 +507,10 @@ class Node:
         return self.row_counter.go_on(self.host.hosted, self.host.now_ms, busy=busy)
 
     def set_disk_state(self, *, full: bool, hangs: bool = False) -> None:
-        """Refuse client writes if the disk is `full` (rule 6). Transfer leadership if it is full or a flush `hangs`."""
+        """Refuse writes that need space while the disk is `full` (rule 6).
+
+        Also transfer leaderships away if the disk is full or a flush `hangs`.
+        """
         self._leader_drain.set_disk_state(full=full, was_full=self.service.disk_full, hangs=hangs)
         self.service.disk_full = full
 
@@ -558,7 +568,7 @@ class Node:
             self.follower.on_broadcast(message.map)
 
     def _on_refused(self, reason: str) -> None:
-        """Handle a refused registration: stop the process, or log a warning and keep serving.
+        """Stop the process after a refused registration, or keep serving and warn once for each new reason.
 
         The process stops if no coordinator has accepted it since its start, or if its shard map lacks this node.
         Otherwise the coordinator may be a foreign one, or may have lost its data directory.

@@ -78,7 +78,7 @@ class NodeIo(Protocol):
         ...
 
     def follow_map(self) -> None:
-        """Connect to the nodes and coordinators of the shard map that the node has now. Called after a change."""
+        """Connect to the nodes and coordinators of the node's shard map. It is called whenever they may be new."""
         ...
 
     def replies_sent(self) -> None:

@@ -47,8 +47,8 @@ def to_leaders(
 ) -> Iterator[tuple[NodeId, Forward]]:
     """Yield each leader with a message that forwards one client's request groups to it.
 
-    A client with more than FRAME_GROUPS_MAX request groups gets several messages. `users` has the user of each client
-    that has logged in.
+    A client with more than FRAME_GROUPS_MAX request groups gets several messages. One with none gets an empty message,
+    which the leader only acknowledges. `users` has the user of each client that has logged in.
     """
     groups_max = limits.FRAME_GROUPS_MAX
     for leader, origins in forwards.items():
@@ -69,9 +69,10 @@ def add_to_peers(
     shard_map: ShardMap | None,
     users: Mapping[bytes, str],
 ) -> None:
-    """Add the replies to forwarded requests, and the requests to forward, to the turn's messages. Empties both.
+    """Move the `replies` to forwarded requests, and the `forwards` for other leaders, into `effects.messages`.
 
-    `users`: the user of each connection that has one.
+    Both are empty afterwards. `to_clients` must have removed the replies to this node's own clients before. `users` has
+    the user of each connection that has one.
     """
     messages: list[tuple[NodeId, PeerMessage]] = [
         (route.node, ForwardReply(route.origin, tuple(own))) for route, own in replies.items()
@@ -116,7 +117,7 @@ class PendingWrite(NamedTuple):
         return self._replace(group=empty, size=0)
 
     def is_late(self, now_ms: int) -> bool:
-        """Whether a client still waits for the reply after the deadline.
+        """Whether the deadline has passed and the client has not been answered yet.
 
         A write that was acknowledged before its commit is never late: its bytes count until it is applied.
         """
@@ -164,7 +165,7 @@ class ShardRequestQueue:
         return bool(self.new or self.proposed or self.copies or self.reads or self.locked)
 
     def add(self, write: PendingWrite) -> None:
-        """Add a write. It is proposed at the end of the turn."""
+        """Append a write to `new`. It is proposed at the end of the turn, or later if its shard is paused."""
         self.new.append(write)
         self.new_bytes += write.entry_bytes
 
@@ -193,7 +194,7 @@ class ShardRequestQueue:
     def take_new(self, bytes_max: int) -> list[list[PendingWrite]]:
         """Remove and return the writes in `new`, divided into batches of at most `bytes_max`, one for each entry.
 
-        A larger request group is a batch of its own.
+        A larger request group is a batch of its own. Without writes, the result is one empty batch.
         """
         new, self.new, size = self.new, [], self.new_bytes
         self.new_bytes = 0
@@ -211,16 +212,17 @@ class ShardRequestQueue:
         return batches
 
     def drop_reply(self, pending: PendingReplication) -> None:
-        """The write was answered before its commit: send no reply when it is applied."""
+        """Mark a proposed write that was answered before its commit, so that it gets no reply when it is applied."""
         known = self.proposed.get(pending.entry.index)
         if known is not None and known[0] == pending.entry.term:
             writes = [write._replace(route=NO_REPLY) if write is pending.write else write for write in known[1]]
             self.proposed[pending.entry.index] = (known[0], writes)
 
     def expired(self, now_ms: int) -> tuple[list[PendingWrite], list[PendingRead], list[PendingReplication]]:
-        """Remove and return the writes, reads and waits for copies whose deadline has passed.
+        """Remove and return the proposed and locked writes, reads and waits for copies whose deadline has passed.
 
-        A proposed write keeps its place, marked as needing no reply, because its entry can still be applied.
+        A proposed write keeps its place, marked as needing no reply, because its entry can still be applied. The writes
+        in `new` are not checked.
         """
         writes: list[PendingWrite] = []
         for index, (term, waiting) in list(self.proposed.items()):

@@ -59,7 +59,11 @@ class PendingWrites:
         return queue
 
     def apply(self, hosted: LocalReplica[ShardStateMachine], entry: Entry, changes: WriteBatch) -> None:
-        """Apply one committed entry, and answer the writes in it if this node proposed them."""
+        """Apply one committed entry, and answer the writes in it if this node proposed them.
+
+        A write that has met a lock, or needs more copies, waits in its queue instead. If another leader has replaced
+        the entry, the writes that this node proposed at its index are rejected as having had no effect.
+        """
         machine, queue = hosted.machine, self.queues.get(hosted.shard)
         assert machine is not None
         term, writes = _NOT_PROPOSED if queue is None else queue.proposed.pop(entry.index, _NOT_PROPOSED)
@@ -103,7 +107,10 @@ class PendingWrites:
             )
 
     def sweep(self, hosted: Mapping[ShardId, LocalReplica[ShardStateMachine]], now_ms: int) -> None:
-        """Answer the requests that have lost their leader or reached their deadline. Remove empty queues."""
+        """Reject the waiting requests whose deadline has passed, and remove empty queues.
+
+        In a shard that this node no longer leads, all proposed and locked writes are rejected too.
+        """
         self.queues = {shard: queue for shard, queue in self.queues.items() if queue}
         for shard, queue in self.queues.items():
             held = hosted.get(shard)
@@ -112,10 +119,10 @@ class PendingWrites:
             self._time_out(queue, now_ms)
 
     def _abandon_proposed(self, queue: ShardRequestQueue) -> None:
-        """Answer the waiting writes of a shard that this node no longer leads.
+        """Reject the proposed and the locked writes of a shard that this node no longer leads.
 
         A proposed entry may still commit under another leader, so its outcome is unknown. The client retries there with
-        the same sequence numbers.
+        the same sequence numbers. A locked write has had no effect.
         """
         for _, writes in queue.proposed.values():
             for write in writes:

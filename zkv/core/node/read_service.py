@@ -91,10 +91,10 @@ class ReadService:
         *,
         has_waited: bool = False,
     ) -> None:
-        """Serve a linearizable read at the leader: now, or after a read-index round.
+        """Serve a linearizable read at the leader: now if it has its lease, or else after a read-index round.
 
-        With `has_waited`, the read has waited for the shard clock already. It then does not wait again for rows that
-        have expired since it arrived.
+        The read is refused if the replica no longer leads. With `has_waited`, it has waited for the shard clock
+        already. Under the lease, it then does not wait again for rows that have expired since it arrived.
         """
         replica = hosted.replica
         leader = replica.leader_state
@@ -136,7 +136,8 @@ class ReadService:
     ) -> bool:
         """Serve a read that accepts stale rows from the local replica, with a bound on their staleness.
 
-        Return False, without a reply, if only the leader can serve it.
+        Return True once it is answered, which can be by a refusal for its size. Return False, without a reply, if the
+        leader must serve it: for example, this replica knows no bound, or the read meets a lock.
         """
         if hosted.installing:
             return False  # the old rows may be deleted already, and the new ones are not visible yet
@@ -227,7 +228,10 @@ class ReadService:
         self.served += group.count
 
     def _read_piece(self, machine: ShardStateMachine, group: ReadPiece, route: ReplyRoute) -> None:
-        """Reply with one piece of a large value. A piece never changes, so locks do not matter."""
+        """Reply with one piece of a large value, or with None if it is missing. Refuse a key outside the shard.
+
+        A piece never changes, so locks do not matter.
+        """
         key = machine.partition(group.keys[0])
         if not machine.descriptor.owns(key):
             self._refuse(group, route, Reason.BAD_REQUEST, "a key is outside the shard's range")
@@ -296,7 +300,8 @@ class ReadService:
     ) -> int:
         """Change `rows` in place into the rows of the reply: a gone row becomes None.
 
-        Return the earliest expiry time among the remaining rows.
+        For GetWithTtl, the other rows get their remaining time. Return the earliest expiry time among them that the
+        applied shard clock has not reached.
         """
         expiry_filter, has_old = machine.rows.expiry_filter(), bool(machine.expirations.old.by_key)
         now_ms = self._clocks.clock_ms(hosted, machine) if isinstance(group, GetWithTtl) else None
@@ -348,7 +353,7 @@ class ReadService:
         self._refuse(group, route, Reason.OVERLOADED, REPLY_LIMIT, retry_ms=_NEXT_TURN_MS)
 
     def rows_changed(self, changes: WriteBatch) -> None:
-        """The turn has applied these changes: reply to the requests that waited for one of them."""
+        """Reply to the requests that waited for a change of a row that this turn's `changes` have changed."""
         for route, reply in self.waiters.changed(changes):
             self._reply(route, reply)
 
@@ -399,10 +404,12 @@ def read_page(
 ) -> Page:
     """Read one page of a scan, within the shard's range.
 
-    A shard with TTLs needs its `expiry_filter`. Expired rows are left out, but count toward the bytes of the page.
+    The page ends at the request's limit of rows, or after the row that takes it above SCAN_PAGE_BYTES_MAX. For
+    ScanKeys, it has only the metadata rows of Redis keys, cut after their type and expiry time.
 
-    A forward page also ends after many tombstones of expired rows. Other deletions do not end it: clients of work
-    queues and documents expect a full page there.
+    A shard with TTLs needs its `expiry_filter`. Expired rows are left out, but count toward the bytes of the page. A
+    forward page also ends after many tombstones of expired rows. Other deletions do not end it: clients of work queues
+    and documents expect a full page there.
     """
     own = machine.descriptor
     start = max(own.start, group.start)

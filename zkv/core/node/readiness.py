@@ -31,7 +31,8 @@ def node_problems(node: Node, since_ms: int | None) -> Problems:
 def _shard_problem(node: Node, info: ShardDescriptor, copies: int, since_ms: int | None) -> str:
     """Return why this shard keeps the node from being ready, or "".
 
-    A shard with fewer voters than `copies` waits for a replica that this node could get.
+    If the shard has a voter on this node, that replica must run here and be caught up. Otherwise the shard is a problem
+    only if it has fewer voters than `copies`: it then waits for a replica that this node could get.
     """
     me, voters = node.identity, info.membership.voters
     own = [voter for voter in voters if voter.node == me.node]

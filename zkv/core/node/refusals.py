@@ -63,7 +63,7 @@ def not_leader(
 
 
 def others_full(hosted: LocalReplica[ShardStateMachine]) -> str:
-    """The detail of a `DISK_FULL` rejection if too few followers have free disk space, else ""."""
+    """Return the detail of a DISK_FULL rejection if full disks leave no majority of live voters, else ""."""
     if not hosted.replica.lacks_disk_quorum():
         return ""
     return "too many replicas have full disks: no majority can accept writes"
@@ -78,7 +78,11 @@ class Refusal(NamedTuple):
 
 
 def frame_refusal(frame: RequestFrame, cluster: int, *, backlogged: bool) -> Refusal | None:
-    """Why a client's frame is refused as a whole, or None. `backlogged`: the client does not read its replies."""
+    """Return why a client's frame is refused as a whole, or None.
+
+    The reasons are that the node has no `cluster` yet, that the frame names another one, or that the client is
+    `backlogged`: it does not read its replies.
+    """
     if not cluster:
         return Refusal(Reason.UNAVAILABLE, "this node has not joined a cluster yet")
     if frame.cluster and frame.cluster != cluster:

@@ -111,14 +111,14 @@ class CoordinatorSession:
 
     @property
     def has_contact(self) -> bool:
-        """Whether a coordinator has replied.
+        """Whether the node is registered now, or its last answered registration was refused.
 
-        A refusal counts too: the node then fetches the map, which may explain it.
+        A refusal counts because the node then fetches the map, which may explain it.
         """
         return self.registered or bool(self._refusal)
 
     def replicas_changed(self, deleted: Iterable[tuple[ShardId, ReplicaId]]) -> None:
-        """Replicas have changed, or are durably deleted: report them at the next scan."""
+        """Have the next scan look for changed replicas, and queue a report for each durably `deleted` one."""
         self._has_changes = True
         for shard, replica in deleted:
             self.on_replica_deleted(shard, replica)
@@ -151,7 +151,7 @@ class CoordinatorSession:
         self._refusal = ""
 
     def on_refused(self, reason: str) -> bool:
-        """A coordinator has refused this node. Returns whether the reason is new."""
+        """Remember why a coordinator has refused this node, and return whether that differs from the last reason."""
         previous, self._refusal = self._refusal, reason
         return reason != previous
 
@@ -163,7 +163,10 @@ class CoordinatorSession:
         self._send_at_ms = 0
 
     def on_replica_deleted(self, shard: ShardId, replica: ReplicaId) -> None:
-        """Report that a replica is durably deleted. Called again each time the coordinator orders the deletion."""
+        """Queue the report that a replica is durably deleted, for the next scan.
+
+        The report is sent once. If it is lost, the coordinator orders the deletion again, which repeats this call.
+        """
         self._deleted[replica] = shard
         for reported in (self._acknowledged, *self._sent.values()):
             reported.pop(replica, None)

@@ -273,7 +273,10 @@ class RequestService:
         return hosted.shard in self._splitting_shards or hosted.replica.has_pending_range_change
 
     def _resume(self, writes: list[PendingWrite]) -> None:
-        """Propose writes of one shard that have waited for holders, before those that have arrived since."""
+        """Put one shard's writes that have waited for caches or reservations at the front of its queue.
+
+        `propose` then proposes them before those that have arrived since.
+        """
         shard = writes[0].group.shard
         queue = self._shards_with_writes[shard] = self._pending.queue(shard)
         queue.add_first(writes)
@@ -297,7 +300,11 @@ class RequestService:
     def _submit_reservation(
         self, group: Reserve | EndReservation, route: ReplyRoute, info: ShardDescriptor | None, *, forward: bool
     ) -> None:
-        """Handle a request about a reservation, or forward it to the leader. A leader of protocol 4 gives none."""
+        """Make or end a reservation at the leader, or forward the request there.
+
+        A Reserve that cannot be forwarded is rejected with a redirect, or denied if the leader has not stated a
+        protocol with reservations. An EndReservation is dropped in both cases.
+        """
         hosted = self._host.hosted.get(group.shard)
         machine = None if hosted is None else hosted.machine
         if hosted is None or machine is None:
@@ -431,7 +438,7 @@ class RequestService:
 
     @property
     def has_writes_or_forwards(self) -> bool:
-        """Whether `propose` has writes to propose, or other nodes must get requests."""
+        """Whether accepted writes wait for `propose`, or requests wait to be forwarded to other nodes."""
         return bool(self._shards_with_writes or self.forwards)
 
     def is_paused(self, shard: ShardId) -> bool:
@@ -439,13 +446,16 @@ class RequestService:
         return shard in self._splitting_shards or shard in self.read_views
 
     def awaits_entry(self, shard: ShardId) -> bool:
-        """Whether writes to the shard are proposed in this turn, or requests wait for its locks."""
+        """Whether the shard has accepted writes that are not proposed yet, or requests that wait for its locks."""
         queue = self._pending.queues.get(shard)
         is_locked = queue is not None and bool(queue.locked)
         return shard in self._shards_with_writes or is_locked or self.reads.locked.awaits(shard)
 
     def propose(self) -> None:
-        """Serve confirmed reads and propose the accepted writes, at the end of the turn, before `MultiRaft.turn`."""
+        """Serve confirmed reads, and propose the accepted writes and those that no lock blocks any more.
+
+        Writes to a paused shard stay queued. Call this at the end of the turn, before `MultiRaft.turn`.
+        """
         if self._pending.has_waiting:
             self.reads.serve_all_confirmed()
             self._retry_unlocked()

@@ -118,12 +118,15 @@ class ShardClocks:
             self._setting_ttls.add(group.shard)
 
     def advance(self, hosted: Hosted, machine: ShardStateMachine) -> None:
-        """Propose an entry with the present clock, if the shard has rows with a TTL and this node can propose."""
+        """Propose an entry with the present clock, if a row may still expire and this node can propose.
+
+        Nothing is proposed if this leader has logged that time already.
+        """
         if machine.expirations.is_running:
             self._advance(hosted, machine)
 
     def before_writes(self, hosted: Hosted, machine: ShardStateMachine) -> bool:
-        """Propose the present clock ahead of a batch of writes, if the shard has TTLs or the writes set one.
+        """Propose the present clock ahead of a batch of writes, if a row may still expire or the writes set a TTL.
 
         Return False only if the writes set a TTL and the clock cannot advance now. They must not be proposed then.
         """
@@ -147,7 +150,7 @@ class ShardClocks:
         return self.can_store_in_rows(hosted, machine) and self._advance(hosted, machine, must_log=True)
 
     def can_store_in_rows(self, hosted: Hosted, machine: ShardStateMachine) -> bool:
-        """Whether the shard may get Expire entries (rule 16).
+        """Whether the shard may get Expire entries, which make it store expiry times in its rows (rule 16).
 
         A shard whose data comes from release 0.2.0, or that never had a TTL, gets its first one only when the version
         of each member is known. Until then, AdvanceClock entries expire its stored old records.
@@ -159,7 +162,11 @@ class ShardClocks:
         )
 
     def awaited(self, hosted: Hosted, machine: ShardStateMachine, key: bytes, expires_at: int, until_ms: int) -> None:
-        """A request waits for this row until `until_ms` of this node. Delete the row on time if it expires before."""
+        """Schedule the prompt deletion of a row that a request waits for, if it expires before the wait ends.
+
+        `expires_at` is a time of the shard clock, and `until_ms` one of this node. Nothing happens in a shard that does
+        not store expiry times in its rows.
+        """
         left_ms = expires_at - self.clock_ms(hosted, machine)
         if machine.expirations.in_rows and self._host.now_ms + left_ms <= until_ms:
             self.search.of(hosted, machine).awaited(key, expires_at)
@@ -223,7 +230,10 @@ class ShardClocks:
         )
 
     def _observe(self) -> None:
-        """Read the clocks of all replicas, so that a follower can continue them as the leader."""
+        """Read the clocks of the replicas whose rows may expire, so that a follower can continue them as leader.
+
+        Also forget the shards that have no such rows and none to delete, and make the others due for a check.
+        """
         with_ttls = {
             shard: (hosted, hosted.machine)
             for shard, hosted in self._host.hosted.items()

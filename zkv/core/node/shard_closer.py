@@ -70,9 +70,9 @@ class ShardCloser:
         return messages
 
     def _newly_closed(self) -> Iterator[ShardId]:
-        """Yield the ordered shards that are closed by now, and propose a CLOSE entry for the others.
+        """Yield the shards of pending close orders that are closed by now, and propose a CLOSE entry for the others.
 
-        An order that this node cannot execute is forgotten, because the coordinator repeats it.
+        An order is forgotten if this node does not lead the shard, or the shard is frozen. The coordinator repeats it.
         """
         for shard, proposed in list(self._closing.items()):
             hosted = self._host.hosted.get(shard)

@@ -32,6 +32,7 @@ class NodeShortcuts:
     def handle(self, request: tuple[bytes, ClientMessage | PeerFrame], now_ms: int) -> bool:
         """Run the whole turn for a single read, append or reply to an append, and return True.
 
+        The result is also True if a peer's frame with one message is dropped because the node does not accept it.
         Return False if the message is not the usual case: the caller must then handle it in a full turn.
         """
         sender, frame = request
@@ -52,7 +53,10 @@ class NodeShortcuts:
         return type(message) is AppendRequest and self._append(frame, message, now_ms)
 
     def replicate(self, now_ms: int) -> bool:
-        """End a turn that has led only to new entries of one shard: send and write them. False: it has more to do."""
+        """End a turn that has only proposed entries in one shard: send them to one peer, write them, return True.
+
+        Return False and change nothing if the turn has more to do, or the log cannot be written at once.
+        """
         io = self._io
         sent = (
             self._host.send_by_shortcut() if self._node.has_only_entries() and io.store.writes_at_once(now_ms) else None

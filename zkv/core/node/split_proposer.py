@@ -40,7 +40,7 @@ class SplitProposer:
         self.new.append(command)
 
     def is_postponed(self, shard: ShardId) -> bool:
-        """Whether a split waits for large transactions.
+        """Whether a split of the shard was refused within _POSTPONED_MS because of large transactions.
 
         No further large transaction may begin then, or the split could wait for ever.
         """
@@ -73,7 +73,7 @@ class SplitProposer:
         return events
 
     def _try_propose(self, command: SplitShard, *, is_overdue: bool) -> str:
-        """Propose the split if possible. Returns a log line with the result, or "" if the split must wait."""
+        """Propose the split if possible. Return a log line if it is proposed or given up, or "" if it must wait."""
         hosted = self._host.hosted.get(command.shard)
         what = f"shard {command.shard}: split, new shard {command.split.shard}"
         reason = self._reject_reason(hosted, command)

@@ -66,7 +66,10 @@ def run_turn(node: Node, io: NodeIo, shortcuts: NodeShortcuts | None = None, *, 
 
 
 def _handle(node: Node, io: NodeIo, received: Received) -> None:
-    """Pass the received messages to the node, and send at once the replies that need no flush."""
+    """Pass the received messages to the node, and send at once the replies that need no flush.
+
+    The coordinator's messages and broadcasts are passed on only in a turn with timers.
+    """
     requests, commands, broadcasts = received
     for sender, message in requests:
         if isinstance(message, PeerFrame):
@@ -86,7 +89,8 @@ def _handle(node: Node, io: NodeIo, received: Received) -> None:
 def _end_turn(node: Node, io: NodeIo, now_ms: int) -> None:
     """End the node's turn and do its I/O: send messages and replies, write the log and update the engine.
 
-    Only messages that need no flush are among the effects (rule 7).
+    Also write its log lines, connect to the nodes of a new map, and end the process if the turn says so. Only messages
+    that need no flush are among the effects (rule 7).
     """
     turn = node.end_turn()
     effects = turn.effects

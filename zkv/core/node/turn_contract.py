@@ -20,7 +20,7 @@ class NodeConditions(NamedTuple):
 
 @dataclass(slots=True)
 class Turn:
-    """What the process must do after a turn, in this order."""
+    """What the process must write, send and log after a turn. `turn._end_turn` decides the order."""
 
     effects: Effects
     answers: list[tuple[bytes, Message]] = field(default_factory=list)  # to clients of this node, by routing id

@@ -45,9 +45,10 @@ class UploadCleaner:
                 self._propose(hosted, machine, seen)
 
     def _propose(self, hosted: LocalReplica[ShardStateMachine], machine: ShardStateMachine, seen: Seen) -> None:
-        """Propose to delete the uploads that have been unnamed for long enough.
+        """Propose to delete the uploads that have been unnamed for long enough, about PIECES_MAX pieces at most.
 
-        An upload stays while an older read view is open: a row of that read view may still name it.
+        An upload stays while its shard is frozen, its key is locked, or an older read view is open: a row of that read
+        view may still name it.
         """
         if machine.merging.state.frozen is not None:
             return

@@ -81,7 +81,11 @@ def locks_reject_reason(
     hosted: Iterable[LocalReplica[ShardStateMachine]],
     awaits_split: Callable[[ShardId], bool],
 ) -> str:
-    """Why the shard or its node has no room for the locks of the request group, or "" (rule 17)."""
+    """Return why the request group may not take its locks now, or "" if it may or takes none (rule 17).
+
+    The shard may have too many prepared transactions. A part of a large transaction is also refused if the node has too
+    many prepared bytes, or if it would begin the transaction in a shard that awaits a split.
+    """
     if not group.prepares:
         return ""
     if len(machine.transactions.prepared) >= limits.PREPARED_PER_SHARD_MAX:
@@ -96,7 +100,10 @@ def locks_reject_reason(
 
 
 def unsupported_reason(group: Group, descriptor: ShardDescriptor, me: NodeId, protocol_of: ProtocolOf) -> str:
-    """Return why the request group must wait for a member whose version is unknown, or "" (rule 16)."""
+    """Return why atomic batches or a changefeed read must wait for a member's protocol version (rule 16).
+
+    Return "" if all other members have stated a supported one, and for all other request groups.
+    """
     if not isinstance(group, AtomicGroup | ReadChanges):
         return ""
     for member in (*descriptor.membership.voters, *descriptor.membership.learners):

@@ -70,10 +70,10 @@ class HeartbeatTimer:
             self.heartbeat_at_ms = self._next_heartbeat_ms(now_ms)
 
     def skip(self, peers: Collection[Progress], round_: int) -> None:
-        """Skip the heartbeat that is due if all `peers` have answered a round after the last heartbeat.
+        """Cancel the due heartbeat if there are `peers`, and all have answered a round after the last heartbeat.
 
-        With many shards that are rarely written, most messages would otherwise be heartbeats. `round_`: the last round
-        sent.
+        With many shards that are rarely written, most messages would otherwise be heartbeats. `round_` is the last
+        round sent.
         """
         skipped = bool(peers) and all(peer.has_answered_since(self._round) for peer in peers)
         self._round = round_ + (not skipped)
@@ -120,9 +120,10 @@ class AppendSender:
         self._entries: dict[int, tuple[Entry, ...]] = {}  # by previous index: most peers get the same entries
 
     def send_entries(self, peer: Progress, out: Ready) -> bool:
-        """Add appends with all entries that the peer's window allows to `out`. Return whether there was any.
+        """Add appends with all entries that the peer's window allows to `out`. Return whether there was any append.
 
-        If the peer needs compacted entries and is up, request a snapshot for it instead.
+        A probe can be an append without entries. If the peer needs compacted entries, request a snapshot for it
+        instead, or only probe it by heartbeats if it is down.
         """
         log = self._log
         was_sent = False
@@ -143,7 +144,10 @@ class AppendSender:
         return was_sent
 
     def heartbeat(self, peer: Progress, out: Ready) -> None:
-        """Send an append without entries. It names the last entry sent, so the reply shows a lost append."""
+        """Add an append without entries to `out`. It names the last entry sent, so the reply shows a lost append.
+
+        If that entry is compacted, it names the position before every log.
+        """
         after = peer.next - 1
         term = self._log.term_at(after)
         if term is None:

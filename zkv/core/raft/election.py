@@ -93,9 +93,9 @@ class TermState:
         return HardState(term=self.term, vote=self.vote)
 
     def flushed(self, term: int) -> bool:
-        """Record that the state of `term` is on disk.
+        """Record that the state of `term` is on disk, and return True.
 
-        Returns False and changes nothing if a later term has begun.
+        Return False and change nothing if a later term has begun, or if `to_write` has not returned this term yet.
         """
         if term != self.term or term != self._unflushed_term:
             return False
@@ -129,7 +129,10 @@ class ElectionTimer:
 
     @property
     def has_leader_contact(self) -> bool:
-        """Whether a leader sent a message within the minimum election timeout."""
+        """Whether the last contact with a leader was within the minimum election timeout, so votes are refused.
+
+        A restart and a lease promised to caches count as contact too.
+        """
         return self.now_ms - self.last_contact_ms < self._timing.election_ms_min
 
     @property
@@ -207,10 +210,10 @@ class ElectionTimer:
             self.retry_soon()
 
     def retry_soon(self, *, has_waited: bool = False) -> None:
-        """Campaign after half to one minimum timeout, because the Raft group already lacks a leader.
+        """Set the deadline half to one minimum timeout from now, because the Raft group already lacks a leader.
 
-        `has_waited`: the leader's node has been silent for a timeout, so only the random half of that wait remains.
-        The replica still waits a full timeout after its last contact with a leader: its own vote counts too (rule 9).
+        `has_waited`: the leader's node has been silent for a timeout, so only the random half of that wait remains. The
+        replica still waits a full timeout after its last contact with a leader: its own vote counts too (rule 9).
         """
         timeout_ms_min = self._timing.election_ms_min
         wait_ms = self._rng.randrange(timeout_ms_min // 2, timeout_ms_min)

@@ -47,14 +47,14 @@ class Hibernation:
     def is_due(self, now_ms: int) -> bool:
         """Whether the leader may offer hibernation: it is enabled and not held, and requests have paused.
 
-        The pause must be longer than the last burst of requests, or than `after_ms`.
+        The pause must exceed the length of the last burst of requests or `after_ms`, whichever is shorter.
         """
         if not self._after_ms or now_ms < self._held_until_ms:
             return False
         return now_ms - self.last_request_ms > min(self.last_request_ms - self._burst_began_ms, self._after_ms)
 
     def hold(self, now_ms: int) -> None:
-        """Stay awake until the coordinator repeats its order to change the members.
+        """Allow no offer to hibernate for _HOLD_MS, in which the coordinator repeats its order to change members.
 
         A leader that has just woken has no recent replies of its voters, so it refuses the first attempt.
         """

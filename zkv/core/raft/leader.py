@@ -72,7 +72,10 @@ class LeaderState:
         self.set_membership(membership, now_ms)
 
     def set_membership(self, membership: Membership, now_ms: int) -> list[Progress]:
-        """Use this membership from now on. Returns the peers that it no longer contains."""
+        """Track the peers of this membership from now on, and return the peers that it no longer contains.
+
+        This chooses the preferred peers again, and aborts a leader transfer whose target is no longer a voter.
+        """
         own = self._sender.replica
         members = {member.replica: member for member in (*membership.voters, *membership.learners)}
         removed = [peer for replica, peer in self.peers.items() if replica not in members]
@@ -124,9 +127,10 @@ class LeaderState:
         return self.heartbeat_timer.due_ms if self.peers or self._timing.hibernate_after_ms else FOREVER_MS
 
     def tick(self, now_ms: int, *, paused: bool = False) -> bool:
-        """Record what is due, and abort a leader transfer that has timed out. `paused`: the process was paused.
+        """Mark heartbeats and commit notices as due, offer hibernation if idle, and abort an overdue transfer.
 
-        Returns False if no majority answers, which is checked at each heartbeat.
+        Return False if no majority answers, which is checked at each heartbeat: the caller must then step down. If the
+        process was `paused`, that check is deferred.
         """
         self._awaited = None
         if paused:
@@ -170,7 +174,10 @@ class LeaderState:
         self._check_quorum_from_ms = until_ms
 
     def _has_quorum(self, now_ms: int) -> bool:
-        """Whether a majority of the voters answered within an election timeout (check-quorum, Raft 9.6)."""
+        """Whether a majority of the voters answered within an election timeout (check-quorum, Raft 9.6).
+
+        The result is always True while the check is deferred.
+        """
         if now_ms < self._check_quorum_from_ms:
             return True
         replies_ms = [peer.last_reply_ms for peer in self._voting_peers]
@@ -183,7 +190,8 @@ class LeaderState:
     def on_reply(self, reply: AppendReply, now_ms: int) -> bool:
         """Update a peer's progress, the lease and hibernation from a reply of this term.
 
-        Return False if the reply is invalid or outdated. The caller advances the commit index.
+        A peer that lacks entries which it had acknowledged is added to `rolled_back`. Return False if the reply is
+        invalid, or is an outdated rejection. The caller advances the commit index.
         """
         peer = self.peers.get(reply.sender)
         if peer is None or not 0 <= reply.round <= self.rounds.current or reply.match > self._log.last_index:
@@ -230,7 +238,7 @@ class LeaderState:
         return quorum_value(indexes)
 
     def no_peer_has_uncommitted(self) -> bool:
-        """Whether the leader has peers, and none of them is known to hold an uncommitted entry."""
+        """Whether there are other voters, and none of them is known to hold an uncommitted entry."""
         committed = self._log.committed
         return not self._is_only_voter and not [peer for peer in self._voting_peers if peer.match > committed]
 
@@ -257,7 +265,10 @@ class LeaderState:
         return [replica for replica, peer in self.peers.items() if peer.disk_full]
 
     def _peers_without_appends(self, now_ms: int) -> set[Progress]:
-        """The peers that get no entries: their disks are full, and the others form a majority."""
+        """Return the peers that get no entries: their disks are full, and the others form a majority.
+
+        A full peer that has not reached its `catch_up_to` still gets entries.
+        """
         if not self._any_disk_full or self.lacks_disk_quorum(now_ms):
             return set()
         return {peer for peer in self.peers.values() if peer.disk_full and peer.match >= peer.catch_up_to}
@@ -294,7 +305,7 @@ class LeaderState:
         return round_ms + self._timing.lease_ms
 
     def has_quorum_contact(self, now_ms: int) -> bool:
-        """Whether a majority answered a round that was sent within the lease time."""
+        """Whether this is the only voter, or a majority answered a round that was sent within the lease time."""
         return self._is_only_voter or now_ms < self.rounds.answered_sent_ms + self._timing.lease_ms
 
     def ask_read(self) -> ReadTicket:
@@ -354,7 +365,11 @@ class LeaderState:
         return peer is not None and peer.is_active(self._active_since_ms(now_ms)) and peer.is_caught_up(self._log)
 
     def start_transfer(self, target: ReplicaId, now_ms: int) -> bool:
-        """Start a leader transfer to a voter that answers. Returns False if that is impossible now."""
+        """Start a leader transfer to `target`, and return whether one to that replica is now in progress.
+
+        The target must be another voter that answers. Its disk may be full only if no majority has space. A new
+        transfer revokes the leases of caches, and appends an empty entry for all voters.
+        """
         if self.transfer.target is not None:
             return self.transfer.target == target
         peer = self.peers.get(target)
@@ -388,7 +403,10 @@ class LeaderState:
         return bool([peer for peer in self.peers.values() if self._needs_append(peer, now_ms)])
 
     def send(self, out: Ready, now_ms: int) -> None:
-        """Add the messages of one round to `out`: appends, heartbeats, commit notices, and rounds for reads."""
+        """Add the due appends, heartbeats, commit notices and rounds for reads to `out`, as one round.
+
+        `out` also gets the TimeoutNow of a leader transfer, the peers that need a snapshot, and those in `rolled_back`.
+        """
         if self.rolled_back:
             out.rolled_back, self.rolled_back = self.rolled_back, {}
         timer = self.heartbeat_timer
@@ -426,10 +444,11 @@ class LeaderState:
         return AppendSender(self._sender, self._log, round_, since_ms, lease=lease, hibernate=hibernate)
 
     def _send_timeout_now(self, target: ReplicaId, out: Ready) -> None:
-        """Send TimeoutNow once the target and a majority have all entries on disk. The lease ends before the send.
+        """Send TimeoutNow once the target and a majority have all entries on disk, and no cache has a lease.
 
-        Each transfer starts with a new entry. Its acknowledgement proves that the target is up and can persist a vote.
-        Otherwise the shard could lose its leader to a failed target or a stalled disk, and with it all reads.
+        The leader's own lease ends before the send. Each transfer starts with a new entry. Its acknowledgement proves
+        that the target is up and can persist a vote. Otherwise the shard could lose its leader to a failed target or a
+        stalled disk, and with it all reads.
         """
         peer, last = self.peers[target], self._log.last_index
         if peer.match != last or self._log.committed != last:

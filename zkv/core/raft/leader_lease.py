@@ -53,7 +53,10 @@ class HeartbeatRounds:
         return self.current
 
     def answer(self, majority_round: int) -> None:
-        """Note that a majority has answered up to `majority_round`: the lease now counts from that round's send."""
+        """Note that a majority has answered up to `majority_round`: the lease now counts from that round's send.
+
+        An older round changes nothing. A round that was sent before `invalidate` gives no lease.
+        """
         if majority_round <= self.answered:
             return
         self.answered = majority_round

@@ -105,7 +105,7 @@ class Log:
         return self.applied == self.last_index == self.persisted
 
     def term_at(self, index: int) -> int | None:
-        """The term of the entry at `index`, or None if the entry is not in memory."""
+        """Return the term of the entry at `index` if it is in memory or is `start`, and otherwise None."""
         place = index - self.start_index - 1
         if 0 <= place < len(self._entries):
             return self._entries[place].term
@@ -157,9 +157,9 @@ class Log:
     def maybe_append(self, after: int, term: int, entries: Sequence[Entry]) -> int | None:
         """Append a leader's entries if the log has the entry before them: `after`, of term `term`.
 
-        Returns the last index up to which the log now equals the leader's, or None if the entry before is missing.
-        Equal entries stay. The first conflicting entry and all entries after it are replaced. A late or repeated
-        message therefore never shortens the log.
+        Return the last index up to which the log now equals the leader's, or None if the entry before is missing or has
+        another term. A compacted entry counts as equal. Equal entries stay. The first conflicting entry and all entries
+        after it are replaced. A late or repeated message therefore never shortens the log.
         """
         match = after + len(entries)
         if after == self.last_index and term == self.last_term:
@@ -177,9 +177,10 @@ class Log:
         return match
 
     def find_conflict(self, index: int, term: int) -> EntryId:
-        """The last entry at or below `index` with a term of at most `term`: up to there, two logs may agree.
+        """Return the last entry at or below `index` with a term of at most `term`: up to there, two logs may agree.
 
-        Terms never fall along a log, so all entries between the result and `index` differ (Raft 5.3, the optimization).
+        If memory has no such entry, return `start`, whatever its index and term. Terms never fall along a log, so all
+        entries between the result and `index` differ (Raft 5.3, the optimization).
         """
         place = min(index, self.last_index) - self.start_index
         found = bisect_right(self._entries, term, hi=max(place, 0), key=_term_of)
@@ -225,7 +226,7 @@ class Log:
         return True
 
     def applied_to(self, index: int) -> list[Entry]:
-        """The state machine has applied all entries up to `index`. Returns the membership entries that take effect."""
+        """Raise `applied` to `index`, and return the membership entries that take effect by that."""
         assert index <= self._delivered, f"applied {index}, but only entries up to {self._delivered} were handed out"
         if index <= self.applied:
             return []

@@ -74,12 +74,15 @@ class Progress:
                 self.next = match + 1
 
     def become_replicate(self) -> None:
-        """The peer's log matches up to `next` - 1: pipeline the appends from now on."""
+        """Enter REPLICATE, in which appends are pipelined, once the last entry in common with the peer is known."""
         self.phase = Phase.REPLICATE
         self.paused = False
 
     def rejected(self, previous_index: int, next_index: int) -> bool:
-        """The peer lacks `previous_index`: probe from `next_index`. Returns False if the reply is outdated."""
+        """Enter PROBE at `next_index`, but after `match`, because the peer lacks the entry at `previous_index`.
+
+        Return False and change nothing if the reply is outdated, or if the peer waits for a snapshot.
+        """
         if previous_index <= self.match:
             return False
         if self.phase is Phase.SNAPSHOT or (self.phase is Phase.PROBE and previous_index != self.next - 1):
@@ -144,7 +147,7 @@ class Progress:
         return self.round > round_ and self.phase is Phase.REPLICATE
 
     def is_active(self, since_ms: int) -> bool:
-        """Whether the peer answered after `since_ms`."""
+        """Whether the peer answered after `since_ms`. The creation of this record counts as an answer."""
         return self.last_reply_ms > since_ms
 
     def is_caught_up(self, log: Log) -> bool:
@@ -185,10 +188,11 @@ class HeldEntries:
 
 
 def limit_removed_peers(peers: Mapping[ReplicaId, Progress], log: Log, term_start: int) -> None:
-    """Send a peer no entry after the one that removes it, except the first entry of this term.
+    """Set `last_index_max`, so that a peer whose removal is pending gets no entries beyond the pending changes.
 
-    A removed peer never campaigns again. If its log were longer than the others', it would also refuse them its vote.
-    They need that vote if this leader fails before they learn that the removal is committed.
+    The limit is the last unapplied membership entry, which must exist, or the first entry of this term if that is
+    later. A removed peer never campaigns again. If its log were longer than the others', it would also refuse them its
+    vote. They need that vote if this leader fails before they learn that the removal is committed.
     """
     remaining = set(peers)
     for index in log.pending_memberships:

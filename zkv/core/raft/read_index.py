@@ -58,10 +58,11 @@ class StalenessBound:
             self._pending = (commit, stamp_ms)
 
     def stepped_down(self, commit: int, term_start: int, sent_ms: int) -> None:
-        """This replica was the leader until now. A majority last answered a round sent at `sent_ms`.
+        """Take `sent_ms` as the time of freshness of a former leader, once its `commit` index is applied.
 
-        No later leader existed at that time, so every write acknowledged before is within this replica's commit index.
-        The other replicas may have failed for good, so no leader may ever return a timestamp.
+        A majority last answered a round sent at `sent_ms`. No later leader existed at that time, so every write
+        acknowledged before is within `commit`. The other replicas may have failed for good, so no leader may ever
+        return a timestamp. Nothing changes if the leader had committed no entry of its term, or if the time is invalid.
         """
         if commit >= term_start and sent_ms >= self._valid_from_ms:
             self._pending = (commit, sent_ms)

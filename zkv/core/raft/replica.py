@@ -144,7 +144,7 @@ class Replica:
 
     @property
     def has_leader_contact(self) -> bool:
-        """Whether a leader sent a message within the minimum election timeout."""
+        """Whether a leader's message, a restart or a promised lease lies within the minimum election timeout."""
         return self._election_timer.has_leader_contact
 
     @property
@@ -197,7 +197,7 @@ class Replica:
         return tuple(self.log.slice(after, self.log.last_index))
 
     def term_at(self, index: int) -> int | None:
-        """The term of the entry at `index`, or None if the entry is not in memory."""
+        """Return the term of the entry at `index` if it is in memory or is `start`, and otherwise None."""
         return self.log.term_at(index)
 
     def log_bytes_between(self, after: int, until: int) -> int | None:
@@ -224,7 +224,7 @@ class Replica:
             self.leader_state.rounds.invalidate()
 
     def step(self, message: RaftMessage) -> None:
-        """Handle one Raft message; `ready` returns the output. Outdated or invalid messages count in `dropped`."""
+        """Act on an append, vote request, reply or TimeoutNow. Outdated or invalid messages count in `dropped`."""
         if message.shard != self.shard or message.target != self.id or message.sender == self.id:
             self.dropped += 1
             return
@@ -245,10 +245,10 @@ class Replica:
             self.dropped += 1
 
     def persisted(self, term: int, last: EntryId) -> None:
-        """The flush of everything handed out up to `term` and `last` has ended.
+        """Count the entries up to `last` as on disk after their flush. That can commit them, or win an election.
 
-        Only now do those entries count as this replica's copy. The call has no effect if the term has changed or the
-        log was truncated since: the index may name another entry. The next flush then covers the later state.
+        The call has no effect if the term is no longer `term`. It counts no entries if the log was truncated since: the
+        index may name another entry. The next flush then covers the later state.
         """
         if not self._term_state.flushed(term):
             return
@@ -260,7 +260,7 @@ class Replica:
             self._advance_commit(self.leader_state)
 
     def applied_to(self, index: int) -> None:
-        """The state machine has applied all entries up to `index`: their memberships take effect (rule 11)."""
+        """Note that the state machine has applied up to `index`, and put those memberships into effect (rule 11)."""
         for entry in self.log.applied_to(index):
             self._apply_membership(decode_membership(entry.payload))
 
@@ -482,7 +482,7 @@ class Replica:
         self.log.compact(index)
 
     def wants_snapshot(self, snapshot: EntryId) -> bool:
-        """Whether a snapshot at this entry has anything that this replica lacks (rule 21)."""
+        """Whether this replica is not removed, lacks this entry, and has committed less than it (rule 21)."""
         return not self.removed and self.log.committed < snapshot.index and not self.log.holds(snapshot)
 
     def restore(self, snapshot: EntryId, membership: Membership) -> None:
@@ -705,7 +705,7 @@ class Replica:
         return self.id in self._voters and not self.removed and not (changes and changes[0] <= self.log.committed)
 
     def _start_prevote(self) -> None:
-        """Ask the voters whether they would vote for this replica in the next term (Raft 9.6). No state changes."""
+        """Become a pre-candidate: ask the voters for a pre-vote in the next term (Raft 9.6). Term and vote stay."""
         self.role = Role.PRE_CANDIDATE
         self._election_timer.retry_prevote()
         self._tally = VoteTally()
@@ -801,7 +801,7 @@ class Replica:
         return None
 
     def _apply_membership(self, membership: Membership) -> None:
-        """A membership takes effect.
+        """Use this membership from now on. A leader notifies removed peers, and steps down if it is no voter.
 
         A removed replica keeps answering: a voter that has not applied the removal may need its vote.
         """
@@ -818,7 +818,7 @@ class Replica:
             self._become_follower(self.term)
 
     def _send(self, message: RaftMessage, *, to: list[tuple[Member, RaftMessage]]) -> None:
-        """Address a message. If the target is not a known member, only its id is known, and the node is ""."""
+        """Append the message with its target's member record to `to`. An unknown target gets the node ""."""
         target = message.target
         member = find(self.membership, target) or self._find_pending_member(target)
         to.append((member or Member(replica=target, node=NodeId(""), incarnation=0), message))

@@ -87,7 +87,7 @@ class ThriftyReplication:
                 self._replaced_ms = now_ms
 
     def send_to_all(self) -> None:
-        """The entries so far need more copies than a majority: send them to all voters now."""
+        """Stop deferring the entries so far, so that the next round sends them to all voters."""
         self._send_to_all_until = self._log.last_index
 
     def answered(self, peer: Progress, now_ms: int) -> None:
@@ -102,7 +102,11 @@ class ThriftyReplication:
                 return
 
     def defers(self, peer: Progress, now_ms: int, *, notice_due: bool) -> bool:
-        """Whether the new entries for this peer can wait. `notice_due`: a commit notice is scheduled."""
+        """Whether the new entries for this peer can wait. `notice_due`: a commit notice is scheduled.
+
+        Only a voter in REPLICATE that is not preferred waits: until the commit is overdue, or after the commit until
+        the notice. It does not wait if it lacks THRIFTY_BYTES_MAX, or entries that `send_to_all` has covered.
+        """
         if peer not in self._others or peer.phase is not Phase.REPLICATE or peer.next <= self._send_to_all_until:
             return False
         log = self._log

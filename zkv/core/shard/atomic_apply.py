@@ -114,10 +114,12 @@ class AtomicApplier:
     ) -> tuple[list[Result], list[RowChange]]:
         """Apply or prepare one batch. Return its results, and the row changes that the caller must make.
 
-        If one operation fails, the others have the result NOT_APPLIED.
+        If one operation fails, the others have the result NOT_APPLIED. A prepared batch returns no changes, and 0 for
+        each version. A batch that succeeds also stores its commit record if it has participants, and aborts the
+        transaction that a ReleaseLocks names.
 
-        A part of a transaction fails at once if it meets a lock. So no transaction with locks waits for another.
-        `part_count`: see PartGroup; 0: the transaction is not large.
+        A part of a transaction fails at once if it meets a lock: all its results are LOCKED. So no transaction with
+        locks waits for another. `part_count`: see PartGroup; 0: the transaction is not large.
         """
         transactions, operations, commit = self._transactions, batch.operations, batch.commit_shard
         transaction = batch.transaction(client)
@@ -150,7 +152,11 @@ class AtomicApplier:
         self._transactions.prepare(record_key, held)
 
     def _cannot_fail(self, operations: tuple[AtomicOperation, ...]) -> bool:
-        """Whether all are puts without a condition. Protocol 3 tries those with a TTL, and that takes versions."""
+        """Whether all operations are puts without a condition, so that they can be prepared without a trial.
+
+        Puts with a TTL count only once the shard stores expiry times in its rows. Before, they are tried as in protocol
+        3, which takes versions.
+        """
         return has_only_puts(operations) or (
             self._expirations.in_rows
             and all(type(one) is Put or (type(one) is PutWithTtl and one.version == ANY_VERSION) for one in operations)
@@ -184,9 +190,9 @@ class AtomicApplier:
         return PreparedWrites(commit.table, commit.key, tuple(reads), values, commit.map_version, ttls)
 
     def _changed_ttls(self, ttls: dict[bytes, int]) -> tuple[tuple[bytes, int], ...]:
-        """Return the TTLs that the commit must set, for `PreparedWrites.ttls`.
+        """Return the TTLs that the commit must set, for `PreparedWrites.ttls`. Until then, the rows keep theirs.
 
-        Until then, the rows keep the old ones.
+        A TTL of 0 is left out where the row cannot have one to remove.
         """
         in_rows, old = self._expirations.in_rows, self._expirations.old.by_key
         return tuple([(key, ttl_ms) for key, ttl_ms in ttls.items() if ttl_ms or in_rows or key in old])

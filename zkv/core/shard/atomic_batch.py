@@ -24,7 +24,7 @@ _RANGE_BYTES: Final = 48  # size of a CommitShard or Participant, beside its key
 
 
 class CheckVersion(Message, tag=5, frozen=True, gc=False):
-    """The row must have this version; 0: there must be no row. Result: the version, or Failed."""
+    """The row must have this version; 0: there must be no row; -1: any row. Result: its version, or Failed."""
 
     key: Key
     version: Annotated[int, Meta(ge=-1, le=2**63 - 1)]
@@ -56,11 +56,10 @@ class PutWithTtl(Message, tag=7, frozen=True, gc=False):
 
 
 class ExtendTtl(Message, tag=8, frozen=True, gc=False):
-    """The row expires `ttl_ms` from now; 0: it has no TTL. It keeps its value and version.
+    """Let the row expire `ttl_ms` from now, even if that is sooner; 0 removes its TTL. Value and version stay.
 
-    If the same batch has written the row, it is not evicted while it has this version and a TTL (rule 53).
-
-    Result: the version, or Failed if there is no row of this version.
+    If the same batch has written the row, it is not evicted while it has this version and a TTL (rule 53). Result: the
+    version, or Failed if the row does not fit `version`, as in CheckVersion.
     """
 
     key: Key
@@ -143,7 +142,7 @@ class EndUpload(Message, tag=21, frozen=True, gc=False):
 class PutLarge(Message, tag=22, frozen=True, gc=False):
     """Store the header of a large value whose pieces were uploaded for this key. `ttl_ms` 0: no TTL.
 
-    `version` and the result are as in PutWithTtl.
+    `version` and the result are as in PutWithTtl. It also fails if the upload is incomplete or deleted.
     """
 
     key: Key
@@ -305,7 +304,7 @@ def batch_overhead_bytes(commit_shard: CommitShard | None, participants: tuple[P
 
 
 def value_bytes_in(operation: object) -> int:
-    """The bytes of the value or header that an operation carries."""
+    """Return the bytes of the value that an operation carries: HEADER_BYTES for PutLarge, 0 if it has none."""
     if type(operation) in WITH_VALUE:
         return len(cast(Put, operation).value)
     return HEADER_BYTES if type(operation) is PutLarge else 0

@@ -33,14 +33,17 @@ GROUP_BYTES: Final = 128  # upper bound on the size of a request group, beside i
 
 
 class Put(Message, tag=1, frozen=True, gc=False):
-    """Store `value` under `key`. Result: the new version."""
+    """Store `value` under `key`, and remove any TTL of the row. Result: the new version."""
 
     key: Key
     value: Value
 
 
 class PutIf(Message, tag=2, frozen=True, gc=False):
-    """Put only if the row has version `version` (0: only if there is no row). Result: the new version, or Failed."""
+    """Put only if the row has version `version` (0: only if there is no row). Result: the new version, or Failed.
+
+    Like Put, it removes any TTL of the row.
+    """
 
     key: Key
     value: Value
@@ -48,14 +51,17 @@ class PutIf(Message, tag=2, frozen=True, gc=False):
 
 
 class Delete(Message, tag=3, frozen=True, gc=False):
-    """Delete the row. `version` -1: whatever its version. Result: Deleted, or Failed."""
+    """Delete the row if it has `version`; -1: in any case; 0: there must be no row. Result: Deleted, or Failed."""
 
     key: Key
     version: Annotated[int, Meta(ge=-1, le=2**63 - 1)] = -1
 
 
 class Increment(Message, tag=4, frozen=True, gc=False):
-    """Add `by` to the decimal integer stored under `key` (no row: 0). Result: Incremented, or Failed."""
+    """Add `by` to the decimal integer stored under `key` (no row: 0). Result: Incremented, or Failed.
+
+    The row keeps its TTL. The operation fails if the value or the sum is no 64-bit integer.
+    """
 
     key: Key
     by: Signed
@@ -79,7 +85,7 @@ class Incremented(Message, tag=2, frozen=True, gc=False):
 
 
 class ConditionError(IntEnum):
-    """Why a condition failed."""
+    """Why an operation has the result Failed: its own condition or value, or the state of its batch or shard."""
 
     VERSION = 1  # the row has another version, exists unexpectedly, or is missing
     NOT_AN_INTEGER = 2
@@ -148,7 +154,10 @@ def is_below_majority(copies: int, voters: int) -> bool:
 
 
 def invalid_write_level(group: WriteGroup, voters: int) -> str:
-    """Why the request group cannot have its write level, or ""."""
+    """Return why the request group cannot have its write level `copies`, or "".
+
+    It cannot exceed the number of `voters`. Below a majority, only puts and deletes without a condition are allowed.
+    """
     if group.copies in (MAJORITY, ALL):
         return ""
     if group.copies > voters:
@@ -185,11 +194,12 @@ class GetWithTtl(ReadGroup, tag=7, frozen=True, gc=False):
 
 
 class ScanGroup(Message, tag=3, frozen=True, gc=False):
-    """One page of the shard's rows in partition-key order, within its range.
+    """A request for one page of the shard's rows in partition-key order, within its range. The reply is a Page.
 
     The page covers start <= partition key < end (`end` b"": no end). `reverse` scans down from `end`. `prefix` selects
     the user keys that begin with it. On hash tables the scan reads all rows; on range tables the caller also narrows
-    start and end. A page has at most `limit` rows and limits.SCAN_PAGE_BYTES_MAX bytes.
+    start and end. A page has at most `limit` rows, and ends with the row that takes it above
+    limits.SCAN_PAGE_BYTES_MAX.
     """
 
     id: Count

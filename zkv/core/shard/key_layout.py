@@ -63,9 +63,10 @@ def expiry_of(stored: bytes) -> int:
 
 
 def with_expiry(stored: bytes, time_ms: int | None, more_flags: int = 0) -> bytes:
-    """Return the stored row with `time_ms` as its expiry time and `more_flags` added; None removes the time.
+    """Return the stored row with `time_ms` as its expiry time and `more_flags` added.
 
-    The reply to GetWithTtl has the remaining time in that place.
+    None removes the time and the flag NEVER_EVICTED. The reply to GetWithTtl has the remaining time in place of the
+    expiry time.
     """
     flags = stored[FLAGS_AT] | more_flags
     if time_ms is None and not flags & HAS_EXPIRY:

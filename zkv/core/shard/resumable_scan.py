@@ -38,7 +38,7 @@ class Tombstones:
     def slice_end(self, start: bytes, end: bytes) -> bytes:
         """Return where a slice of the partition keys [start, end) must end, so that it passes few tombstones.
 
-        An `end` of b"" means no end.
+        That is the _LONG_SLICE-th sampled key in the range, or `end` if there are fewer. An `end` of b"" means no end.
         """
         if len(self._keys) < _LONG_SLICE:
             return end
@@ -46,7 +46,10 @@ class Tombstones:
         return inside[_LONG_SLICE - 1] if len(inside) >= _LONG_SLICE else end
 
     def slices(self, start: bytes, end: bytes) -> list[tuple[bytes, bytes]]:
-        """The partition keys [start, end) in a few long slices, whose iterators can all be open at once."""
+        """Divide the partition keys [start, end) at sampled tombstones, and return the bounds of each slice.
+
+        The slices are so few that their iterators can all be open at once. With few tombstones there is only one.
+        """
         inside = self._between(start, end)
         step = max(_LONG_SLICE, len(inside) // _PINNED_SLICES_MAX + 1)
         return list(pairwise([start, *inside[step - 1 :: step], end]))
@@ -79,7 +82,7 @@ class ResumableScan:
     def read(self, most: int) -> tuple[list[tuple[bytes, bytes]], bool]:
         """Return the next rows, at most `most` and about SLICE_BYTES, and whether the scan may have more.
 
-        The list can be empty before the end of the scan.
+        The list can be empty before the end of the scan. After the result False, this method must not be called again.
         """
         start, end = self._ranges.popleft()
         if self._open is None:

@@ -67,7 +67,7 @@ class Session:
                 self.store(lowest, results[lowest - first :])
 
     def store(self, first: int, results: tuple[Result, ...]) -> None:
-        """Store the results of the operations first, first + 1, ..."""
+        """Store the results of the operations from the sequence number `first` on. None may have a result yet."""
         if self._starts and first < self._starts[-1]:
             insort(self._starts, first)
         else:
@@ -125,7 +125,10 @@ class Sessions:
         return client in self._sessions or client[:BIRTH_BYTES] > self.floor
 
     def expired(self, group: WritingGroup) -> Rejected:
-        """The rejection of a write after the eviction of its client session (rule 13)."""
+        """Return the rejection of a write whose client has no session and an id at or below the floor (rule 13).
+
+        Its effect is unknown if the write is a retry, because the session may have been evicted with its result.
+        """
         effect = EFFECT_UNKNOWN if group.retry else EFFECT_NONE
         return Rejected(group.id, Reason.SESSION_EXPIRED, effect, "the client session was evicted", floor=self.floor)
 

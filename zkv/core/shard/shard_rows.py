@@ -130,8 +130,11 @@ class ShardRows:
     ) -> None:
         """Add the change of a row or of its TTL to `turn`, and update expiry times, uploads and history.
 
-        RowChange describes the arguments. For changefeeds, `last` is the highest version of the row's batch, and
-        `cause` says why it changed. With None, that is EXPIRED if the stored row is gone, and otherwise REQUESTED.
+        RowChange describes the arguments. A change of only the TTL is ignored if the row is missing or gone. If it
+        gives the row another stored expiry time, the key is added to `new_ttls`.
+
+        For changefeeds, `last` is the highest version of the row's batch, and `cause` says why it changed. With None,
+        that is EXPIRED if the stored row is gone, and otherwise REQUESTED.
         """
         expires_at = self._next_expiry(turn, key, ttl_ms) if ttl_ms or self._old.by_key else None
         if version != SAME_ROW:

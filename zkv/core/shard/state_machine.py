@@ -230,13 +230,19 @@ class ShardStateMachine:
         return result
 
     def after_merge_entry(self, new_space: Callable[[], int]) -> list[tuple[bytes, bytes]]:
-        """Assign a space if the last merge entry needs one. Returns the engine ranges to delete."""
+        """Give a merge that begins to copy rows a `new_space`, and return the engine ranges that merges have left.
+
+        The caller deletes these ranges. Each is returned once.
+        """
         self._record_changed = self.merging.give_space(new_space) or self._record_changed
         drops, self.merging.drops = self.merging.drops, []
         return drops
 
     def read(self, keys: tuple[bytes, ...]) -> list[bytes | None] | None:
-        """The stored rows under these user keys, as of the last finished turn. None: a key is outside the range."""
+        """Return the stored row or None for each user key, as of the last finished turn, also if it is gone.
+
+        The list ends early once the rows are too large for a reply. The result is None if a key is outside the range.
+        """
         partition, end = self.partition, self.descriptor.end
         if len(keys) == 1:
             key = partition(keys[0])
@@ -251,7 +257,7 @@ class ShardStateMachine:
         return self.spaces.ranges(self.descriptor.start, self.descriptor.end)
 
     def row_slices(self) -> list[tuple[bytes, bytes]]:
-        """As `row_ranges`, and also divided where many rows were deleted."""
+        """Return the ranges of `row_ranges`, divided further where many rows were deleted."""
         slices = self.rows.tombstones.slices(self.descriptor.start, self.descriptor.end)
         return [span for start, end in slices for span in self.spaces.ranges(start, end)]
 
@@ -285,7 +291,8 @@ class ShardStateMachine:
     def _split(self, wanted: split.Split) -> None:
         """Give up the keys from the split key on, and prepare the new shard for `take_split_result`.
 
-        A split that no longer matches the shard has no effect.
+        A split has no effect if it no longer matches the shard, if a merge is in progress, or if it would separate a
+        large value from its pieces.
         """
         if split.split_reject_reason(self.descriptor, wanted) or self.merging.state.is_busy:
             return
@@ -310,7 +317,10 @@ class ShardStateMachine:
         self._record_changed = True
 
     def _merge(self, entry: Entry, changes: WriteBatch) -> None:
-        """Apply a merge entry, as the source or as the target (rule 23)."""
+        """Apply a merge entry: freeze or unfreeze the source, or copy rows into the target or end its merge (rule 23).
+
+        If the merge succeeds, the target takes over the source's range, rows, sessions and metadata.
+        """
         self._record_changed = True
         copied: MergeResult | None = None
         if entry.kind == EntryKind.FREEZE:
@@ -386,7 +396,7 @@ class ShardStateMachine:
         self.rows.expired.add(self.spaces.row_key(key))
 
     def _evict_rows(self, payload: bytes, changes: WriteBatch) -> None:
-        """Delete the rows that an EVICT_ROWS entry names and that are unchanged, unless the shard is frozen."""
+        """Delete the unchanged and unlocked rows that an EVICT_ROWS entry names, unless the shard is frozen."""
         if self.merging.state.frozen is None:
             read, is_locked = partial(self.rows.stored, changes), self.transactions.is_locked
             for key in evicted_keys(payload, self.descriptor.range_version, read, is_locked):
@@ -470,7 +480,11 @@ class ShardStateMachine:
         return self._apply_retry(group, session, changes)
 
     def _apply_atomic(self, group: AtomicGroup, session: Session, changes: WriteBatch) -> list[Result]:
-        """Apply each atomic batch once. Its results are stored together; of a prepared part, only the first one."""
+        """Apply or prepare each atomic batch, and return all results. A repeated batch only gets its stored results.
+
+        The session stores the results of a batch together. For a prepared part of a large transaction, it stores only
+        the first one.
+        """
         results: list[Result] = []
         part_count = group.part_count if type(group) is PartGroup else 0
         for batch in group.batches:

@@ -143,11 +143,14 @@ def _of_json(line: Line) -> DocumentLine:
 
 
 def _with_id(line: DocumentLine, key: str | None) -> DocumentLine:
+    """Rename the field `key` to `_id`. A document that lacks that field, or has both, gets a fault."""
     number, document, fault = line
     if key is None or fault:
         return line
     if key not in document:
         return DocumentLine(number, {}, f"the document has no field `{key}`: {', '.join(document)}")
+    if key != "_id" and "_id" in document:
+        return DocumentLine(number, {}, f"the document has an `_id` already, which `{key}` would replace: omit --key")
     return DocumentLine(number, {"_id": document.pop(key), **document})
 
 

@@ -2,10 +2,11 @@
 
 from tests.core.coordinator.fake_cluster import RANGE, FakeCluster, create, serving_cluster
 from tests.core.coordinator.lost_map import lose_map
+from zkv.core.coordinator.schedulers.hash_borders import HashBorders
 from zkv.core.protocol import messages as m
 from zkv.core.raft.messages import Member, Membership
 from zkv.core.shard.split import Split
-from zkv.ids import ReplicaId, ShardId
+from zkv.ids import ReplicaId, ShardId, TableId
 
 
 def test_lost_map_is_recovered_with_higher_ids() -> None:
@@ -26,6 +27,19 @@ def test_lost_map_is_recovered_with_higher_ids() -> None:
     assert all(node.refused == "" for node in cluster.nodes.values())
     cluster.run(5_000)
     assert [node.tombstones for node in cluster.nodes.values()] == [set(), set(), set()], "no replica is deleted"
+
+
+def test_small_hash_table_is_not_split_for_the_nodes_after_a_recovery() -> None:
+    cluster = serving_cluster()
+    cluster.ask(create(7, "small", shards=1))
+    cluster.run_until(lambda: cluster.serves("small"))
+    lose_map(cluster)
+    cluster.run_until(lambda: cluster.map.version > 0)
+    tables = {table.name: TableId(table.table) for table in cluster.map.tables}
+    assert {name: HashBorders.of(cluster.state, table, 3).created for name, table in tables.items()} == {
+        "default": 6,
+        "small": 1,
+    }
 
 
 def test_request_for_lost_map_gets_no_reply() -> None:

@@ -5,6 +5,7 @@ one cluster and nothing is missing, the leader recovers the map. If only new nod
 all other cases an operator decides: `zkv recover map`.
 """
 
+from collections import Counter
 from dataclasses import dataclass, field
 from typing import Final, TypeVar
 
@@ -18,6 +19,7 @@ from zkv.core.coordinator.recovery.rebuilt_map import RebuiltMap, rebuild
 from zkv.core.coordinator.state.state import Counters, MapCommand, TableSettings
 from zkv.core.log_lines import warning
 from zkv.core.message import Message
+from zkv.core.placement.shard_counts import DEFAULT_SHARDS
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.access_messages import PolicyAnswer
 from zkv.core.protocol.coordinator_group import CoordinatorInfo
@@ -26,7 +28,7 @@ from zkv.core.protocol.gathering import CpuReport
 from zkv.core.protocol.quotas import KnownQuotas, Quotas, UseReport
 from zkv.core.raft.ready import Rng
 from zkv.core.shard.commands import EFFECT_NONE
-from zkv.core.shardmap.messages import ClusterSettings, MapDelta, MapSnapshot, TableInfo
+from zkv.core.shardmap.messages import ClusterSettings, MapDelta, MapSnapshot, Partitioner, TableInfo
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.ids import NodeId, TableId
 
@@ -239,11 +241,12 @@ class ClusterSearch:
         members = [one for one in self._present(now_ms) if one.register.cluster == cluster]
         what = f"{len(known.tables)} tables and {len(known.shards)} shards from {len(members)} nodes"
         self._lines.append(warning(f"the map of cluster {cluster:x} is recovered: {what}"))
+        counts = Counter([shard.table for shard in known.shards])
         return MapCommand(
             delta,
             Counters(first, first, first, first),
             cluster=cluster,
-            settings=tuple(map(_settings_of, known.tables)),
+            settings=tuple([_settings_of(table, counts[table.table]) for table in known.tables]),
             coordinators=self.group,
             access=_newest([one.policy for one in members], first),
             quotas=_newest([one.quotas for one in members], first),
@@ -273,6 +276,10 @@ def _newest(stored: list[Versioned | None], version: int) -> Versioned | None:
     return structs.replace(found[-1], version=version) if found else None
 
 
-def _settings_of(table: TableInfo) -> TableSettings:
-    """Return the creation request of a recovered table, as far as the map has it."""
-    return TableSettings(TableId(table.table), table.name, table.nonce, table.partitioner, table.replicas, 0, ())
+def _settings_of(table: TableInfo, shards: int) -> TableSettings:
+    """Return the creation request of a recovered table with so many shards, as far as the map has it.
+
+    A hash table with fewer shards than the default must have been created small, and is to stay so.
+    """
+    created = shards if table.partitioner == Partitioner.HASH and shards < DEFAULT_SHARDS else 0
+    return TableSettings(TableId(table.table), table.name, table.nonce, table.partitioner, table.replicas, created, ())

@@ -30,7 +30,7 @@ class HashBorders(NamedTuple):
     def of(cls, state: CoordinatorState, table: TableId, nodes: int) -> "HashBorders":
         """Return the required borders of a hash table.
 
-        A recovered map lacks the creation request. The present number of shards, up to the default, then replaces it.
+        If the creation request is missing, the present number of shards, up to the default, replaces it.
         """
         settings = state.settings.get(table)
         if settings is None:

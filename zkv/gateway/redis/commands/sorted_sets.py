@@ -54,7 +54,7 @@ def _add(value: SortedSet, flags: set[str], pair: tuple[float, bytes]) -> tuple[
     """
     score, member = pair
     old = value.score(member)
-    if "INCR" in flags and old is not None:
+    if "INCR" in flags and "NX" not in flags and old is not None:
         score += old
         if isnan(score):
             raise RedisError(_NOT_A_NUMBER)

@@ -93,7 +93,7 @@ def execute_orders(data: Path, execute: Callable[[Order], Done]) -> None:
 
 def drop_orders(data: Path) -> None:
     """Delete the orders and replies of an earlier run."""
-    for path in data.glob("up.*.*"):
+    for path in data.glob("up.[0-9]*.*"):
         path.unlink(missing_ok=True)
 
 

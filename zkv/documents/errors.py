@@ -155,9 +155,10 @@ def refusal_for(error: BaseException) -> DocumentError:
 
 
 def after_writes(error: BaseException, has_written: bool) -> None:
-    """Mark the effect of an error as unknown if the command may already have written something.
+    """If `has_written`, mark the effect of the error as unknown. Otherwise do nothing.
 
-    The caller then raises the error again. For one of the `LIMITS_OF_PYTHON`, this raises a DocumentError instead.
+    The caller then raises the error again. If the error to mark is one of the `LIMITS_OF_PYTHON`, this raises a marked
+    DocumentError instead.
     """
     if has_written:
         reported = error if isinstance(error, ZkvError) else refusal_for(error)

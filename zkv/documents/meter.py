@@ -61,13 +61,17 @@ class Meter:
         return False
 
     def run_long(self, function: Callable[[], T]) -> T:
-        """Call a pure function that takes a bounded but long time, and cannot tick. Others can run meanwhile."""
+        """Call a pure function that takes a bounded but long time and cannot tick, and return its result.
+
+        This base class calls it directly. A runner on an event loop lets other operations run meanwhile.
+        """
         return function()
 
     def run_in(self, executor: Executor, function: Callable[[], T]) -> T:
-        """Let the executor call a function that waits, as for a disk. Others can run meanwhile.
+        """Let the executor call a function that blocks, as on a disk, and return the function's result.
 
-        If the operation must end, this raises ZkvError, and a call that has begun goes on.
+        This base class only waits. A runner on an event loop lets other operations run meanwhile. If the operation must
+        end, it raises ZkvError, and a call that has begun goes on.
         """
         return executor.submit(function).result()
 
@@ -138,7 +142,7 @@ def can_pause() -> bool:
 def tick() -> None:
     """Count a step of work, and if the time slice is over, pause so that other operations can run.
 
-    Raises ZkvError if the operation must end.
+    The pause raises ZkvError if the operation must end, and NotBrief in a computation that must not pause.
     """
     meter = CURRENT.get()
     meter.steps -= 1

@@ -307,7 +307,11 @@ class CursorReader:
             self._cursor = yield from self._begin()
 
     def next_read(self) -> Steps[None] | None:
-        """Return the steps that must run before the next `take`, or None if `take` can be called now."""
+        """Return the steps that must run before the next `take`, or None if `take` can be called now.
+
+        After the steps, call this again: a batch can be empty. If an earlier read of the cursor has failed, this raises
+        its error.
+        """
         if self._error is not None:
             raise self._error
         if self._batch or self._is_closed:
@@ -340,7 +344,10 @@ class CursorReader:
 
 
 def argument_check(method: Callable[..., Any]) -> Callable[[Sequence[object], Mapping[str, object]], None]:
-    """Return a function that raises UnsupportedArgument for arguments that the method does not accept."""
+    """Return a function that raises UnsupportedArgument for arguments that the method does not accept.
+
+    If the method takes `**options`, the only names that are refused are those in _OF_DRIVER.
+    """
     _, *parameters = inspect.signature(method).parameters.values()
     names = [one.name for one in parameters if one.kind is not one.VAR_KEYWORD]
     positional = sum(one.kind is one.POSITIONAL_OR_KEYWORD for one in parameters)
@@ -382,7 +389,7 @@ def _require_fields(what: str, given: object) -> None:
 
 
 def _require_count(what: str, given: object) -> None:
-    """Raise DocumentError if an argument is not a number of documents."""
+    """Raise DocumentError unless the argument `what` is an int from 0 on."""
     if not isinstance(given, int) or given < 0:
         raise DocumentError(f"{what} must be a whole number from 0 on, not {given!r}", Code.BadValue)
 

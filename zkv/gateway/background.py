@@ -12,9 +12,10 @@ _EARLY_S: Final = 0.005  # a timer can fire this much too early
 
 
 def until_multiple_s(period_s: float) -> float:
-    """The time until the clock shows the next multiple of the period.
+    """Return the seconds until the monotonic clock shows the next multiple of the period.
 
-    Periodic work that waits for this shares one wake-up, also with the heartbeats of the nodes on the same machine.
+    Periodic work that waits for this shares one wake-up, also with the heartbeats of the nodes on the same machine. A
+    multiple within the next 5 ms is skipped, because a timer can fire that much too early.
     """
     if period_s <= _EARLY_S:
         return period_s

@@ -10,7 +10,10 @@ log = logging.getLogger("zkv")
 
 
 async def drain(access: Access, signalled: asyncio.Event, drain_s: float) -> None:
-    """Fail the readiness probe, and keep serving for `drain_s` so that load balancers can notice it."""
+    """Fail the readiness probe, and keep serving for `drain_s` so that load balancers can notice it.
+
+    A further signal, which sets `signalled` again, ends the wait early.
+    """
     access.connections.is_draining = True
     if drain_s:
         log.info("draining for %g s", drain_s)

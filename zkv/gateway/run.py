@@ -111,7 +111,10 @@ async def _stop_all(services: Mapping[str, Service | Reporter]) -> None:
 
 
 def _log_unhandled(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-    """Log, in one line, an error that no task or callback has handled."""
+    """Log, in one line, an error that no task or callback has handled.
+
+    The ZkvError of a request to the cluster is ignored, because the client that waited for it may have left.
+    """
     error = context.get("exception")
     is_of_request = "future" in context and not isinstance(context["future"], asyncio.Task)
     if error is None or isinstance(error, OSError):  # such as too many open files

@@ -99,7 +99,7 @@ class ThreadedFile:
         return len(content)
 
     def read(self, size: int, /) -> bytes:
-        """Read `size` bytes from the current position. Buffered writes first go to the disk."""
+        """Read up to `size` bytes from the current position. Buffered writes first go to the disk."""
         position = self._position
         if self._unstored:
             self._store(b"")

@@ -85,10 +85,10 @@ def elements(document: Mapping[str, Any], path: str) -> list[Any]:
 
 
 def equal_parts(stages: ParsedStages, variables: Container[str]) -> tuple[str, str] | None:
-    """Find `{$eq: ["$path", "$$variable"]}` in the first `$match` of a pipeline, and return the two operands.
+    """Find `{$eq: ["$path", "$$variable"]}` in the `$expr` of a leading `$match`, and return (path, variable).
 
-    A `$lookup` with such a pipeline can join on that equality instead of reading all documents. Returns None if there
-    is no such condition.
+    The variable must be one of `variables`. A `$lookup` with such a pipeline can join on that equality instead of
+    reading all documents. Returns None if there is no such condition.
     """
     conditions = stages[0][1].get("$expr", {}) if stages and stages[0][0] == "$match" else {}
     parts = conditions.get("$and", [conditions]) if isinstance(conditions, Mapping) else []
@@ -151,7 +151,10 @@ class _Asked:
         self.hold = Hold()
 
     def parts(self, values: Values) -> Iterator[tuple[int, list[Any]]]:
-        """Split the values that were not searched yet into queries, and yield the number and the values of each."""
+        """Split the values that were not searched yet into queries, and yield the number and the values of each.
+
+        Each yielded value is recorded as searched by that query.
+        """
         new = iter([key for key in each(values) if key not in self.numbers])
         while keys := list(islice(new, limits.JOIN_VALUES)):
             number = len(self.numbers)
@@ -201,10 +204,11 @@ class Joined:
     def some(
         self, values: Values, links: Links | None = None, depth: int | None = 0
     ) -> Generator[Wait, None, Table | None]:
-        """Return a table of the documents that match the values, or None if they do not fit into memory.
+        """Return a table with at least the documents that match the values, or None if they do not fit.
 
         For `$graphLookup`, `links` gives further values from each document. They are followed `depth` times, or without
-        a limit if `depth` is None.
+        a limit if `depth` is None. If reading the whole collection becomes cheaper meanwhile, the result is the table
+        of all its documents.
         """
         table, asked, level = Table(self._disk), _Asked(), 0
         while values:

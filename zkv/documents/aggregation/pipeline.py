@@ -141,7 +141,10 @@ def _compile(stages: ParsedStages, scope: Scope) -> Stages:
 
 
 def _limit_sort(before: ParsedStages, compiled: list[Stage], limit: int) -> None:
-    """Let a `$sort` keep only its first documents if a `$limit` follows it, directly or after a `$skip`."""
+    """If the stages `before` a `$limit` end with a `$sort`, let that sort keep only the documents that are needed.
+
+    One `$skip` may stand in between. The sort is replaced in `compiled`.
+    """
     distance = 2 if before and before[-1][0] == "$skip" else 1
     if len(before) >= distance and before[-distance][0] == "$sort":
         skip = selecting.parse_skip(before[-1][1]) if distance == 2 else 0

@@ -56,7 +56,10 @@ def _check_kind(path: str, value: Any, part: Fate | Evaluate, is_inclusion: bool
 
 
 def _paths(spec: Mapping[str, Any], prefix: str) -> Iterator[tuple[str, Any]]:
-    """Yield each path with its value: {a: {b: 1}} means {"a.b": 1}."""
+    """Yield each path of a projection with its value: {a: {b: 1}} means {"a.b": 1}.
+
+    An object with an operator counts as a value, and an empty object raises DocumentError.
+    """
     for name, value in spec.items():
         if not isinstance(value, Mapping) or next(iter(value), "").startswith("$"):
             yield prefix + name, value

@@ -48,9 +48,10 @@ def _can_precede(stage: tuple[str, Any], others: ParsedStages) -> bool:
 def leading_find(stages: ParsedStages) -> tuple[Find, ParsedStages]:
     """Return a query that replaces the first stages of a pipeline, and the stages that must still run.
 
-    The query takes over leading `$match`, `$sort`, `$skip` and `$limit` stages. A `$match` whose `$expr` does more than
-    compare fields with constants must still run, because it may use variables. Its other conditions are copied into the
-    query. So are the conditions of a later `$match` on fields that no stage before it changes.
+    The query takes over leading `$match`, `$sort`, `$skip` and `$limit` stages, as far as one query can express their
+    order. A `$match` whose `$expr` does more than compare fields with constants must still run, because it may use
+    variables. Its other conditions are copied into the query. Unless the query skips or limits, so are the conditions
+    of a later `$match` on fields that no stage before it changes.
     """
     filters: list[Mapping[str, Any]] = []
     sort: Mapping[str, Any] = {}
@@ -104,7 +105,10 @@ def _conditions(filter: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
 
 
 def _keeps(name: str, spec: Any, field: str) -> bool:
-    """Return whether a valid stage leaves a field at the top of each document as it is."""
+    """Return whether a valid stage certainly leaves the top-level `field` of each document as it is.
+
+    The stage must be one of _KEEPING. For any other, the result True means nothing.
+    """
     paths: Collection[str] = ()
     if name == "$project":
         if not any(path.partition(".")[0] == field for path in each(spec)):
@@ -135,7 +139,11 @@ class Count(NamedTuple):
 
 
 def counting_stage(name: str, spec: Any) -> Count | None:
-    """Return the stage as a Count, or None if its result depends on more than the number of documents."""
+    """Return the stage as a Count if the number of its input documents is enough to compute it, and else None.
+
+    This recognizes `$count`, and a `$group` whose `_id` is null or a number and whose fields only count or sum
+    constants.
+    """
     if name == "$count":
         return Count({}, {count_field(spec): 1})
     if name != "$group" or not isinstance(spec, Mapping) or not _is_plain(spec.get("_id", "$")):

@@ -31,7 +31,7 @@ class _Chosen:
         self._holds: list[Kept | None] = []  # for the values that have replaced others
 
     def add(self, value: Any) -> None:
-        """Add a candidate value. Once there are over twice as many as `limit`, drop those that `choose` rejects."""
+        """Add a candidate value. Above `2 * limit + _SPARE` candidates, drop those that `choose` rejects."""
         value = None if value is MISSING else value
         self._values.append(value)
         if len(self._values) > 2 * self._limit + _SPARE:

@@ -46,9 +46,10 @@ def shaping(shape: Shape) -> Callable[[Mapping[str, Any], Variables], dict[str, 
 
 
 def _shape_document(shape: Shape, document: Mapping[str, Any], root: Any, variables: Variables) -> dict[str, Any]:
-    """Return the document in this shape. Expressions apply to `root`.
+    """Return a new document with the fields kept, removed and computed as `shape` says.
 
-    Computed fields come after the kept ones. If all others are kept, a computed field keeps its old place.
+    Expressions are evaluated on `root`, the top-level document. Computed fields come after the kept ones. If all others
+    are kept, a computed field keeps its old place.
     """
     fields, keeps_others = shape.fields, shape.keeps_others
     result: dict[str, Any] = {}

@@ -196,7 +196,7 @@ class Chain(Step):
         return self._is_full(0)
 
     def feed(self, documents: Iterable[Document]) -> Iterable[Item]:
-        """Pass the documents through all steps."""
+        """Return the lazy output of passing the documents through all steps. It can contain Waits."""
         return self._feed(documents, 0)
 
     def finish(self) -> Iterator[Item]:
@@ -293,7 +293,10 @@ class Memory:
         self._message = message
 
     def add(self, value: Any, beside: int = 0) -> int:
-        """Count a value and `beside` further bytes of memory, and return the value's size as a BSON field."""
+        """Count a value and `beside` further bytes of memory, and return the value's size as a BSON field.
+
+        Raises DocumentError if the stage then exceeds STAGE_BYTES_MAX.
+        """
         size = size_of(value, most=limits.STAGE_BYTES_MAX)
         self.encoded += size.encoded + _FIELD_BYTES
         if self.encoded > limits.STAGE_BYTES_MAX:
@@ -302,9 +305,10 @@ class Memory:
         return size.encoded + _FIELD_BYTES
 
     def keep(self, value: Any, *, is_spare: bool = False) -> "Kept | None":
-        """Count a value for as long as the returned object exists. Values of a small, fixed size are not counted.
+        """Count a value for as long as the returned object exists. For a value of small, fixed size, return None.
 
-        With `is_spare`, the value counts only for the process, and not against the limit of the stage.
+        Like `add`, this raises above the limit of the stage. With `is_spare`, the value counts only for the process,
+        and not against that limit.
         """
         if type(value) in _SMALL_TYPES:
             return None

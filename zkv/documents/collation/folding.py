@@ -39,12 +39,15 @@ def _key(text: str, collation: Collation) -> str:
 
 
 def has_string(value: Any) -> bool:
-    """Return whether the value is or contains a string, or a regular expression."""
+    """Return whether the value is or contains a string, a regular expression or a DBRef."""
     if isinstance(value, dict):
         return any(map(has_string, value.values()))
     return any(map(has_string, value)) if isinstance(value, list) else isinstance(unwrapped(value), str | Regex | DBRef)
 
 
 def without_strings(spec: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the filter's conditions on fields that contain no string or pattern, so no collation affects them."""
+    """Return the filter's conditions on fields that contain no string or pattern, so no collation affects them.
+
+    Top-level operators such as `$and` and `$or` are always left out.
+    """
     return {path: value for path, value in spec.items() if not path.startswith("$") and not has_string(value)}

@@ -186,7 +186,10 @@ def _variable(name: str) -> Evaluate:
 
 
 def field_getter(parts: list[str]) -> Evaluate:
-    """Return the function that follows a field path. An array on the way gives an array of its documents' values."""
+    """Return the function that follows a field path in a document, and gives MISSING if the field is absent.
+
+    An array on the way gives an array with the values that its documents have at the rest of the path.
+    """
     if len(parts) == 1:
         (name,) = parts
 

@@ -103,7 +103,10 @@ def _shift(name: str, sign: int) -> Named:
 
 
 def add_units(value_ms: int, unit: str, count: int, zone: datetime.tzinfo) -> int:
-    """Return the time `count` units later. Days and longer units keep the local time of day."""
+    """Return the time `count` units after `value_ms`. Days and longer units keep the local time of day in `zone`.
+
+    If the target month is too short for the day, its last day is used.
+    """
     if unit in _EXACT_MS:
         return value_ms + count * _EXACT_MS[unit]
     local = local_time(value_ms, zone)

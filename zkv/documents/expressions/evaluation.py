@@ -32,7 +32,7 @@ def variables_of(environment: Environment, named: Variables | None = None) -> di
 
 
 def is_true(value: Any) -> bool:
-    """Return the value as a condition: false, null, a missing value and 0 are false, all others are true."""
+    """Return the value as a condition: false, 0, null, undefined and a missing value are false, all others true."""
     if isinstance(value, bool | int | float):
         return bool(value)
     if is_null(value):
@@ -195,7 +195,8 @@ def deferred_errors() -> Iterator[None]:
 def folded(operands: Iterable[Evaluate], evaluate: Evaluate) -> Evaluate:
     """Return a Constant with the result of `evaluate` if all its operands are constants, and else `evaluate` itself.
 
-    A large result is not folded either, because compiled expressions stay in caches.
+    A large result is not folded either, because compiled expressions stay in caches. A DocumentError of the evaluation
+    is raised now, unless the caller is within `deferred_errors`.
     """
     if not all(isinstance(operand, Constant) for operand in operands):
         return evaluate

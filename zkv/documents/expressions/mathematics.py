@@ -36,7 +36,10 @@ def _function(
     code: int = 0,
     domain: str = "",
 ) -> Function:
-    """Return a function of one double. Outside its domain it fails with the code."""
+    """Return the operator `name`, which applies `calculate` to one number. Null gives null, and a decimal a decimal.
+
+    For a number that `is_defined` rejects, the operator raises DocumentError with `code` and the text `domain`.
+    """
 
     def evaluate(value: Any) -> Any:
         if is_null(value):

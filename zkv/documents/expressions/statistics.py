@@ -36,7 +36,10 @@ class Quantiles(NamedTuple):
     is_single: bool
 
     def of(self, values: list[Any]) -> Any:
-        """Return the median or the percentiles of the numbers among the values. Without a number, each is None."""
+        """Return the median or the percentiles of the numbers among the values, as doubles. NaN is left out.
+
+        Without a number, each result is None.
+        """
         numbers = [to_double(value) for value in each(values) if is_number(value)]
         numbers = ordered([number for number in each(numbers) if not math.isnan(number)])
         places = [max(0, math.ceil(share * len(numbers)) - 1) for share in each(self.shares)]

@@ -25,7 +25,10 @@ _SHORT = 256  # characters or parts; more need ticks
 
 
 def _as_text(value: Any) -> str:
-    """Convert a value for operators such as `$substr` and `$toUpper`. Null gives "", and numbers and dates text."""
+    """Convert a value to text for operators such as `$substr` and `$toUpper`. Null or a missing value gives "".
+
+    Types other than strings, numbers, dates and timestamps raise DocumentError.
+    """
     if is_null(value):
         return ""
     if isinstance(value, float):

@@ -51,13 +51,13 @@ WORLD: Final = Box(-180.0, -90.0, 180.0, 90.0)
 
 
 def box_of(points: Sequence[Point]) -> Box:
-    """Return the smallest box with these points."""
+    """Return the smallest box that contains all points, of which there must be at least one."""
     xs, ys = [x for x, _ in each(points)], [y for _, y in each(points)]
     return Box(min(xs), min(ys), max(xs), max(ys))
 
 
 def boxes_around(part: Part) -> list[Box]:
-    """Return boxes with all points of the part: two if it crosses the date line."""
+    """Return one box that contains the whole part, or two if the part crosses the date line."""
     return _wrapped(_unwrapped(part))
 
 

@@ -40,7 +40,10 @@ class Near(NamedTuple):
     high: float = inf
 
     def nearest(self, values: list[Any]) -> tuple[float, Any]:
-        """Return the distance of the nearest location in the values, and that location. Without one, it is infinite."""
+        """Return the distance of the nearest location in the values, and that location.
+
+        Without a valid location, the distance is infinite. The limits `low` and `high` do not apply here.
+        """
         found = [(self._distance(one), one) for value in each(values) for one in each(_locations(value))]
         return min(found, key=lambda one: one[0], default=(inf, None))
 
@@ -76,7 +79,10 @@ def _locations(value: Any) -> list[Any]:
 
 
 def parse_near(operators: Mapping[str, Any]) -> Near:
-    """Parse the operators on a field, of which the first is one of NEAR_OPERATORS. Raises DocumentError."""
+    """Parse the operators on a field, of which the first is one of NEAR_OPERATORS. Raises DocumentError.
+
+    If `with_near` has already replaced that operand by a Near, return it.
+    """
     name, value = next(iter(operators.items()))
     if isinstance(value, Near):
         return value

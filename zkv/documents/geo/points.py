@@ -39,7 +39,10 @@ def is_pair(value: Any) -> bool:
 
 
 def pair_of(value: Any, *, allows_more: bool = False) -> Point:
-    """Return the point of an array or a document with two numbers. Raises InvalidGeometry."""
+    """Return the point of an array or a document with two finite numbers. Raises InvalidGeometry for other values.
+
+    With `allows_more`, further elements after the two are ignored.
+    """
     if not isinstance(value, list | Mapping):
         raise InvalidGeometry(f"Point must be an array or object, instead got type {type_name(value)}")
     if not is_pair(value):
@@ -82,5 +85,5 @@ def angle(one: Point, other: Point) -> float:
 
 
 def opposite(point: Point) -> Point:
-    """Return the farthest point on the sphere."""
+    """Return the antipode: the point on the sphere that is farthest from this one."""
     return point[0] - 180 if point[0] > 0 else point[0] + 180, -point[1]

@@ -17,9 +17,10 @@ COLLECTION: Final = "GeometryCollection"
 
 
 def parts_of(value: Any, *, is_query: bool = False) -> list[Part]:
-    """Return the parts of a geometry, at least one. Only a query can have a directed ring. Raises InvalidGeometry.
+    """Parse a geometry into its points, lines and polygons, at least one. Raises InvalidGeometry.
 
-    A query raises DocumentError for a shape above a limit. In a document, such a shape raises it only when it is used.
+    `is_query` says that the geometry is from a filter. Only then can it have a directed ring, and a shape above a limit
+    raises DocumentError at once. In a document, such a shape raises it only when it is used.
     """
     parts = _parts(value, is_query=is_query)
     shapes = [part for part in parts if isinstance(part, Shape)]

@@ -99,7 +99,7 @@ class Line(Shape):
         return region
 
     def pieces(self, edges: int) -> Iterator[Any]:
-        """Yield the line as objects of S2 with about so many edges each, with a tick between them."""
+        """Yield the line as consecutive polylines of S2, each with at most `edges` edges, but at least one."""
         if self.vertices <= edges + 1 or self.excess:
             yield self.region
             return
@@ -188,7 +188,7 @@ Part = Spot | Line | Polygon
 
 
 def intersect(one: Part, other: Part) -> bool:
-    """Return whether two parts have a point in common."""
+    """Return whether two parts have a point in common. A single point also counts if it is within about 1 cm."""
     tick()
     if isinstance(one, Spot):
         if isinstance(other, Spot):

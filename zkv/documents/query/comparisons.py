@@ -31,7 +31,7 @@ _PLAIN_NUMBERS = {int, float, Int64}
 
 
 def equal_to(operand: object) -> Predicate:
-    """Return the condition that a value equals the operand. Null also equals a missing field."""
+    """Return a predicate for whether a value equals the operand. Null also equals undefined and a missing field."""
     kind = type(operand)
     if operand is None:
         return lambda value: value is None or value is MISSING or (type(value) is Verbatim and is_undefined(value))
@@ -51,7 +51,8 @@ def _equals_number(operand: object, value: object) -> bool:
 def in_range(name: str, operand: object) -> Predicate:
     """Return a predicate for the comparison `name`, such as `$gt`, with the operand.
 
-    Values of another type never match, unless the operand is MinKey or MaxKey.
+    Values of another type never match, unless the operand is MinKey or MaxKey. All numbers count as one type. With null
+    or NaN as the operand, `$gte` and `$lte` test for equality, and `$gt` and `$lt` never match.
     """
     compare = RANGES[name]
     key = sort_key(operand)

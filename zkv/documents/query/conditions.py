@@ -37,7 +37,11 @@ _OF_DOCUMENTS: Final = REFERENCE_FIELDS | {"$and", "$or", "$nor", "$expr", "$whe
 
 
 def is_operators(value: object) -> bool:
-    """Return whether the value of a field in a filter consists of operators. Else the field must equal it."""
+    """Return whether the value of a field in a filter is a document of operators, such as `{$gt: 1}`.
+
+    Only the first name is checked, and a document with `$ref` does not count. For any other value, the filter matches a
+    regular expression as a pattern, and tests the rest for equality.
+    """
     return isinstance(value, Mapping) and next(iter(value), "").startswith("$") and "$ref" not in value
 
 
@@ -155,7 +159,10 @@ def _negated(path: str, value: Any, matches: Matches) -> list[Part]:
 
 
 def _all(path: str, value: Any, matches: Matches) -> list[Part]:
-    """Compile `$all`, which means one `$eq`, pattern or `$elemMatch` for each of its operands."""
+    """Compile `$all`, which means one `$eq`, pattern or `$elemMatch` for each of its operands.
+
+    Without operands, it matches nothing.
+    """
     if not isinstance(value, list):
         raise DocumentError("$all needs an array")
     if not value:
@@ -183,7 +190,10 @@ def _element_matches(path: str, value: Any, matches: Matches) -> Condition:
 
 
 def _documents_only(holds: Predicate) -> Predicate:
-    """Apply a filter to an element of an array. A nested array is treated as a document with the fields 0, 1, ..."""
+    """Wrap the filter `holds` into a test of one array element. An element that is a scalar never matches.
+
+    A nested array is treated as a document with the fields 0, 1, ...
+    """
 
     def holds_for_element(value: object) -> bool:
         if isinstance(value, list):

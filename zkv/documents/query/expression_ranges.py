@@ -34,14 +34,18 @@ def constant_comparisons(expression: Any, variables: Mapping[str, Any]) -> dict[
 
 
 def only_compares(expression: Any) -> bool:
-    """Return whether the valid expression only compares fields with constants. So it needs no variables."""
+    """Return whether the valid expression only compares fields with scalar constants, at most joined by `$and`.
+
+    Such an expression needs no variables.
+    """
     return all(_required(expression, {}))
 
 
 def without_variables(spec: Mapping[str, Any], variables: Mapping[str, Any]) -> Mapping[str, Any]:
     """Return the filter with its `$expr` reduced to comparisons with constants, using the variables' values.
 
-    The result can match more documents, so it serves only to choose an index.
+    The filter must have `$expr` at its top level. The result can match more documents, so it serves only to choose an
+    index.
     """
     return {**spec, "$expr": constant_comparisons(spec["$expr"], variables).get("$expr", True)}
 
@@ -94,7 +98,10 @@ def _is_field(operand: Any) -> bool:
 
 
 def _constant(operand: Any, variables: Mapping[str, Any]) -> Any:
-    """Return the value of an operand; MISSING: it is not known without a document."""
+    """Return the value of a literal or a variable, or the list of such values for an array.
+
+    A field, an operator other than `$literal`, an object or an unknown variable gives MISSING.
+    """
     if isinstance(operand, list):
         return [_constant(item, variables) for item in each(operand)]
     if isinstance(operand, Mapping):

@@ -70,9 +70,9 @@ class _Scope(NamedTuple):
 
 
 def is_plain(spec: Mapping[str, Any]) -> bool:
-    """Return whether the filter only tests top-level fields for equality with scalars.
+    """Return whether the filter only tests top-level fields for equality with values of the types in _PLAIN.
 
-    Such a filter is always valid.
+    Those are the common scalars, without null. Such a filter is always valid.
     """
     for path, value in spec.items():
         if type(value) not in _PLAIN or not path or path[0] == "$" or "." in path:
@@ -110,7 +110,10 @@ def _filter(spec: Mapping[str, Any], scope: _Scope) -> Filter:
 
 
 def _top_level(name: str, value: Any, scope: _Scope) -> list[Filter]:
-    """Compile a top-level operator of a filter, such as `$or` or `$expr`. The list is empty for `$comment`."""
+    """Compile a top-level operator of a filter, such as `$or` or `$expr`, into a list of one Filter.
+
+    The list is empty for `$comment`. An unknown or unsupported operator raises DocumentError.
+    """
     if name in ("$and", "$or", "$nor"):
         filters = [_filter(item, scope.inner()) for item in _filters(name, value)]
         return [_COMBINE[name](filters)]

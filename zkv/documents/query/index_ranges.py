@@ -55,14 +55,20 @@ def intervals(spec: Mapping[str, Any], *, has_arrays: bool = True) -> Ranges:
 
 
 def is_wide(found: Sequence[Interval]) -> bool:
-    """Return whether the intervals cover whole types, as for a negation. They then often contain most documents."""
+    """Return whether the sorted intervals begin at MinKey, end at MaxKey, or each cover a whole type.
+
+    Such intervals, as of a negation or `$type`, often contain most documents. An empty list gives False.
+    """
     if found and (type(found[0].low) is MinKey or type(found[-1].high) is MaxKey):
         return True
     return bool(found) and all((sort_key(one.low), sort_key(one.high)) in _WHOLE_TYPES for one in found)
 
 
 def requires_field(path: str, condition: Any) -> bool:
-    """Return whether the condition demands that the field exists, by `$exists` or `$type`."""
+    """Return whether the condition demands that the field exists, by `$exists` or `$type`.
+
+    The result is always False for a path with a numeric part, or one that begins with `$`.
+    """
     if not is_operators(condition) or path.startswith("$") or names_place(path):
         return False
     return "$type" in condition or is_true(condition.get("$exists"))
@@ -182,7 +188,8 @@ def _equal_or_matching(value: Any) -> list[Interval]:
 def _equal(value: Any) -> list[Interval]:
     """Return the index values under which a document is found whose field equals the value.
 
-    An index has the single elements of an array, so the first element is searched, too. An empty array is MISSING.
+    An index has the single elements of an array. So if the value is an array, its first element is searched too, or
+    MISSING if it is empty.
     """
     if not isinstance(value, list):
         return [point(value)]
@@ -221,9 +228,11 @@ def _next(character: str) -> str:
 
 
 def _of_element(path: str, operand: Mapping[str, Any]) -> list[Ranges]:
-    """Return the intervals for `$elemMatch`. One element must satisfy all its operators, so they are intersected.
+    """Return the intervals by path for an `$elemMatch` on `path`.
 
-    An index stores a nested array as one value, so conditions on the elements of that array restrict nothing.
+    One element must satisfy all its operators, so their intervals are intersected. If the operand is a filter on fields
+    instead, it restricts the paths below `path`. An index stores a nested array as one value, so conditions on the
+    elements of that array restrict nothing.
     """
     if is_operators(operand):
         own = {name: value for name, value in operand.items() if name not in ("$elemMatch", "$all")}

@@ -22,7 +22,10 @@ class Interval(NamedTuple):
     includes_high: bool = True
 
     def key_range(self, *, descending: bool = False) -> tuple[bytes, bytes]:
-        """Return the start and the end (exclusive) of the keys that begin with an encoded value of the interval."""
+        """Return the start and the end (exclusive) of the keys that begin with an encoded value of the interval.
+
+        If an end of the interval is too long for an exact key, the range can also contain values outside the interval.
+        """
         low = encode_key(self.low, descending=descending)
         high = encode_key(self.high, descending=descending)
         if descending:

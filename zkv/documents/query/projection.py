@@ -65,7 +65,10 @@ def _slicer(wanted: Slice) -> Callable[[Mapping[str, Any], Document], None]:
 
 
 def _change(document: Document, path: list[str], change: Callable[[object], object]) -> None:
-    """Replace the values at the path. Documents and arrays on the way are copied, since they belong to the caller."""
+    """Replace each value at the path by `change(value)`, in `document` itself. A missing field stays missing.
+
+    Documents and arrays below it are copied, since they belong to the caller.
+    """
     name, *rest = path
     if name in document:
         document[name] = _changed(document[name], rest, change) if rest else change(document[name])
@@ -100,7 +103,10 @@ def _element_matcher(name: str, wanted: Mapping[str, Any]) -> Callable[[Mapping[
 
 
 def _positional(path: list[str], filter: Filter) -> Callable[[Mapping[str, Any], Document], None]:
-    """Return the step for `.$`, which cuts the first array on the path down to the element that the filter matched."""
+    """Return the step for `.$`, which cuts the first array on the path down to the element that the filter matched.
+
+    The step raises DocumentError if there is such an array, but the filter gives no index within it.
+    """
 
     def keep_one(document: Mapping[str, Any], result: Document) -> None:
         for depth, name in enumerate(path):

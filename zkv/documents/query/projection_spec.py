@@ -51,8 +51,9 @@ class _Reader:
         self.positional: str | None = None
 
     def read(self, path: str, value: Any) -> None:
-        """Record one path of the projection as an ordinary field, `$slice`, `$elemMatch` or `$`, or raise
-        DocumentError.
+        """Record one path of the projection as an ordinary field, `$slice`, `$elemMatch` or `$`.
+
+        Raises DocumentError if the path is invalid, or contradicts an earlier one.
         """
         operator = next(iter(value)) if isinstance(value, Mapping) else ""
         if path.endswith(".$"):

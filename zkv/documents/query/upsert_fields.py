@@ -15,7 +15,8 @@ from zkv.documents.values.paths import split
 def equalities(spec: Mapping[str, Any], *, only_id: bool = False) -> dict[str, Any]:
     """Return the document that a filter describes by its equalities: {"a.b": 1} gives {"a": {"b": 1}}.
 
-    `only_id`: the document has no other field than `_id`, as for a replacement.
+    With `only_id`, as for a replacement, all fields except `_id` are left out. Raises DocumentError if a path has two
+    equalities, if one path is a prefix of another, or if the filter has `$expr`.
     """
     values: dict[str, Any] = {}
     for path, value in _pairs(spec):

@@ -11,7 +11,10 @@ _NUMBERS = frozenset(("double", "int", "long", "decimal"))
 
 
 def has_type(path: str, operand: object) -> Predicate:
-    """Return the condition that a value has one of the types that the operand names."""
+    """Return a predicate for `$type`: whether a value has one of the types that the operand names.
+
+    An invalid or empty operand raises DocumentError. `path` only goes into the message.
+    """
     names = type_names(operand)
     if not names:
         raise DocumentError(f"{path} must match at least one type", Code.FailedToParse)

@@ -148,7 +148,11 @@ class Automaton:
         return self._states.setdefault(key, _State(self, parts, previous)) if state is None else state
 
     def _reachable(self, state: _State, character: str) -> set[int]:
-        """Return the parts that can read the next character, and _FOUND if the expression matches before it."""
+        """Return all parts that the state's parts lead to without consuming a character, including those themselves.
+
+        The search passes through splits, and through checks that hold before `character`. The result has _FOUND if the
+        expression matches before that character.
+        """
         pending = list(state.parts)
         seen = set(pending)
         while pending:
@@ -164,7 +168,10 @@ class Automaton:
         return seen
 
     def _add(self, node: Node, following: int) -> int:
-        """Add the parts of a node, which goes on at `following`, and return the first of them."""
+        """Add the parts of a node, which goes on at `following`, and return the number of the part at which it begins.
+
+        Raises IrregularError if the node needs backtracking, or the automaton becomes too large.
+        """
         match node:
             case Character(source, _):
                 return self._append(_Read(source, following))

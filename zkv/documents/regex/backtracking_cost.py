@@ -74,7 +74,10 @@ def _repeated(cost: Cost, least: int, most: int | None) -> Cost:
 
 
 def length_of(node: Node) -> float:
-    """Return the length of one match with as few repetitions as possible, in units of `_SHORT` characters."""
+    """Estimate the length of a match of the node, in units of `_SHORT` characters.
+
+    It takes the longest alternative of each choice, and the fewest repetitions of each part, but at least one.
+    """
     match node:
         case Sequence(items):
             return sum(map(length_of, items)) or 1 / _SHORT

@@ -59,7 +59,10 @@ class _Parser:
         self.ranges = 0  # of all classes
 
     def alternatives(self) -> Node:
-        """Parse up to the end of the group. Flags that are set within it end there."""
+        """Parse the alternatives up to a closing parenthesis or the end of the pattern, and return their node.
+
+        The parenthesis is not consumed. Flags that the alternatives set end with them.
+        """
         flags = self.flags
         self.depth += 1
         if self.depth > limits.PATTERN_LEVELS_MAX:
@@ -89,8 +92,9 @@ class _Parser:
         return self.position
 
     def _repeated(self, part: Node) -> Node:
-        """Consume a quantifier such as `*` or `{2,5}`, and return the repeated part. Without one, return the part
-        itself.
+        """Consume a quantifier such as `*` or `{2,5}`, and return the node that repeats `part`.
+
+        Without a quantifier, return `part` itself.
         """
         found = _REPEAT.match(self.pattern, self._skip())
         if found is None:

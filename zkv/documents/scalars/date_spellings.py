@@ -200,8 +200,9 @@ class _Reader:
         self.date.weekday = [day[:3] for day in WEEKDAYS].index(name[:3].lower())
 
     def _completed(self, parts: dict[str, str]) -> dict[str, str]:
-        """Convert the matched groups for `WrittenDate.add`: add the century, apply AM or PM, and fill in an implied
-        day.
+        """Convert the matched groups for `WrittenDate.add`, and return them.
+
+        This adds the century, turns AM or PM into the hour, and fills in an implied day.
         """
         if (year := parts.pop("y", None)) is not None:
             number = int(year)

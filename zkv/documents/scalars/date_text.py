@@ -94,7 +94,8 @@ def format_date(value_ms: int, text: str | None, zone: str | None) -> str:
 def parse_date(text: str, zone: str | None, pattern: str | None = None) -> int:
     """Parse a date by the `%` format `pattern`, or in any known spelling, into milliseconds since 1970.
 
-    `zone` applies if the text has no zone of its own. Raises DocumentError if the text cannot be read.
+    `zone` applies if the text has no zone of its own. Raises DocumentError if the text cannot be read, or if it has a
+    zone and `zone` is not UTC.
     """
     return (read_date(text) if pattern is None else _read_format(text, pattern)).moment_ms(zone)
 

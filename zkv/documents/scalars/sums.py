@@ -52,7 +52,10 @@ class Sum:
             self._width = width
 
     def total(self) -> Number:
-        """Return the sum, with the widest type of the values."""
+        """Return the sum in the widest type of the values, or a still wider type if an integer overflows.
+
+        Without a number, it is 0.
+        """
         if self._width <= Width.LONG:
             return numbers.whole(self._whole, self._width)
         double = self._high + self._low + self._whole if math.isfinite(self._high) else self._high

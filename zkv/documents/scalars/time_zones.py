@@ -15,7 +15,10 @@ _NAMES_OF_UTC = ("UTC", "GMT", "Z")
 
 @functools.lru_cache(maxsize=256)
 def time_zone(name: str) -> datetime.tzinfo:
-    """Return the zone with an Olson name such as Europe/Berlin, or with an offset such as +05:30."""
+    """Return the zone with an Olson name such as Europe/Berlin, or with an offset such as +05:30.
+
+    Raises DocumentError for an unknown name.
+    """
     if name in _NAMES_OF_UTC:
         return datetime.UTC
     found = _OFFSET.match(name)
@@ -50,5 +53,5 @@ def last_utc_ms(local: datetime.datetime) -> int:
 
 
 def offset_minutes(local: datetime.datetime) -> int:
-    """Return how far local time is ahead of UTC."""
+    """Return how many minutes the datetime's zone is ahead of UTC, or 0 if it has no zone."""
     return int((local.utcoffset() or datetime.timedelta()).total_seconds() // 60)

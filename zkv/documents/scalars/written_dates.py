@@ -111,7 +111,11 @@ class WrittenDate:
                 self.numbers[name] = int(part[:3].ljust(3, "0") if name == "L" else part)
 
     def moment_ms(self, zone: str | None) -> int:
-        """Return the date in milliseconds since 1970. `zone` applies if the text has no zone of its own."""
+        """Return the date in milliseconds since 1970. `zone` applies if the text has no zone of its own.
+
+        If the text has one, a `zone` other than UTC raises DocumentError. So does an incomplete, invalid or unsupported
+        date.
+        """
         place = time_zone(zone or "UTC")
         if self.weekday is not None and "V" in self.numbers:
             self.refused = "a week and the name of a weekday"

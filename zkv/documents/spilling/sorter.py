@@ -54,7 +54,7 @@ class Run:
         held.add(-held.size)
 
     def find(self, key: Any) -> Iterator[Any]:
-        """Yield the items with this key, in the order in which they were added."""
+        """Yield the items with this key, in the order in which they were added. The run must have `is_searched`."""
         for number in range(bisect_left(self._last_keys, key), len(self._places)):
             yield from [entry[2] for entry in self._file.read(self._places[number]) if entry[0] == key]
             if self._last_keys[number] != key:
@@ -98,7 +98,10 @@ class Sorter(Generic[T]):
         self._runs: list[Run] = []
 
     def add(self, key: Any, item: T) -> None:
-        """Add an item with its sort key. If memory is full, spill to the disk, or without one raise DocumentError."""
+        """Add an item with its sort key. If memory is full, spill to the disk, or without one raise DocumentError.
+
+        An item that cannot be among the first `most` is only counted.
+        """
         self.count += 1
         if self.bound is not None and not key < self.bound:
             return
@@ -119,7 +122,10 @@ class Sorter(Generic[T]):
         self._clear()
 
     def searchable(self) -> Run:
-        """Write all items into one Run that can be searched by key. Call this instead of `items`."""
+        """Write all items into one Run that can be searched by key, and return it.
+
+        Call this instead of `items`. The sorter must have a disk.
+        """
         assert self._disk is not None
         run = Run(SpillFile(self._disk), self._sorted(), is_searched=True)
         self._clear()

@@ -37,7 +37,10 @@ class TextFields:
         return self._in_document(document, "", self.language)
 
     def scores(self, document: Mapping[str, Any]) -> dict[str, float]:
-        """Return the score of each term. Each repetition within a string counts half as much as the one before."""
+        """Return the score of each term in the document: the sum over its indexed strings, by their weights.
+
+        Each repetition within a string counts half as much as the one before.
+        """
         found: dict[str, float] = {}
         for content, language, weight in self.texts(document):
             counts = Counter(terms(content, language))

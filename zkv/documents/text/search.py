@@ -102,7 +102,10 @@ def search_of(spec: Mapping[str, Any]) -> TextSearch | None:
 
 
 def is_required(spec: Mapping[str, Any]) -> bool:
-    """Return whether each match of the filter is a match of its `$text`."""
+    """Return whether the filter has a `$text` that every matching document must satisfy.
+
+    That is so at the top level, within `$and`, and within an `$or` of one branch.
+    """
     parts = [*spec.get("$and", ()), *(spec["$or"] if len(spec.get("$or", ())) == 1 else ())]
     return "$text" in spec or any(map(is_required, each(parts)))
 

@@ -63,7 +63,10 @@ _TURKISH: Final = str.maketrans("I\u0130", "\u0131i")
 def terms(
     text: str, language: str, sensitivity: Sensitivity = INSENSITIVE, *, all_words: bool = False
 ) -> Iterator[str]:
-    """Yield the term of each word: its stem. Stop words have one only with `all_words`."""
+    """Yield the term of each word: its stem, in lower case and without diacritics unless `sensitivity` keeps them.
+
+    Stop words are skipped, except with `all_words`.
+    """
     for place, found in enumerate(_words(is_english=language == "english").finditer(text)):
         if not place % _TICK_WORDS:
             tick()

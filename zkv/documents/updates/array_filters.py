@@ -82,7 +82,8 @@ def check_names(paths: Iterable[Path], filters: ArrayFilters, update: Mapping[st
 def resolve(path: Path, document: Mapping[str, Any], position: int | None, filters: ArrayFilters) -> list[Path]:
     """Expand `$`, `$[]` and `$[name]` in a path to array indexes of this document, and return all resulting paths.
 
-    `position` is the index that `$` stands for.
+    `position` is the index that `$` stands for. Raises DocumentError if `$` has no position, or if `$[]` or `$[name]`
+    follows something that is no array.
     """
     found: list[tuple[Path, Any]] = [((), document)]
     for part in path:

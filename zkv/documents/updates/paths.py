@@ -10,7 +10,10 @@ Path = tuple[str, ...]
 
 
 def parse_path(text: str) -> Path:
-    """Return the parts of a path. `$`, `$[]` and `$[name]` must follow a field."""
+    """Split the path of an update into its parts.
+
+    Raises DocumentError if a part is empty, if the first is `$`, `$[]` or `$[name]`, or if `$` occurs twice.
+    """
     if not text:
         raise DocumentError("An empty update path is not valid.", Code.EmptyFieldName)
     parts = tuple(split(text))
@@ -33,7 +36,7 @@ def is_array_filter(part: str) -> bool:
 
 
 def is_dynamic(path: Iterable[str]) -> bool:
-    """Return whether the elements that the path means depend on the document."""
+    """Return whether the path has `$`, `$[]` or `$[name]`, so that its array indexes depend on the document."""
     return any(part == "$" or is_array_filter(part) for part in path)
 
 

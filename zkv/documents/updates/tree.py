@@ -20,9 +20,10 @@ Branch = dict[str, "Branch | Modifier"]
 
 
 def build_tree(modifiers: Collection[tuple[Path, Modifier]], conflict: str) -> Branch:
-    """Arrange the modifiers in a tree by their paths.
+    """Arrange the modifiers in a tree by their paths, with the names of each level in `order_of_fields`.
 
-    If two paths are equal, or one is a prefix of the other, this raises DocumentError with the message `conflict`.
+    This raises DocumentError with the message `conflict` if two paths are equal, if one is a prefix of the other, or if
+    one has `$[]` or `$[name]` where the other has an ordinary name.
     """
     root: Branch = {}
     for path, modifier in _paced(modifiers):
@@ -128,7 +129,10 @@ def _pad(values: list[Any], length: int) -> None:
 
 
 def _check_obstacle(name: str, node: Branch | Modifier, value: object, situation: Situation, path: str) -> None:
-    """Refuse the modifiers that need the field `name` in a value that cannot have it."""
+    """Raise DocumentError if a modifier in `node` needs the field `name` in `value`, which cannot have it.
+
+    Modifiers that ignore obstacles, such as `$unset`, and those that do not apply in this situation, pass.
+    """
     element = f"{{{path.rpartition('.')[2]}: {shown(value)}}}"
     for modifier, rest in _modifiers(node, name):
         if not modifier.applies(situation):

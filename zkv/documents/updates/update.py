@@ -236,7 +236,10 @@ def _compile_operators(spec: Mapping[str, Any], filters: ArrayFilters) -> Update
 
 
 def _check_names(document: Mapping[str, Any], result: Mapping[str, Any]) -> None:
-    """Refuse new names that begin with `$`. Only a pipeline, or the operators of an upsert, can create them."""
+    """Raise DocumentError if `result` has a top-level name that begins with `$` and is not in `document`.
+
+    Only a pipeline, or the operators of an upsert, can create such names.
+    """
     for name in result:
         if name.startswith("$") and name not in document:
             message = f"The dollar ($) prefixed field '{name}' in '{name}' is not allowed in the context of an update's"
@@ -245,7 +248,7 @@ def _check_names(document: Mapping[str, Any], result: Mapping[str, Any]) -> None
 
 
 def _is_identical(one: object, other: object) -> bool:
-    """Return whether the values are equal and of the same types."""
+    """Return whether the values have the same BSON encoding. A value with a `Verbatim` is identical only to itself."""
     try:
         return one is other or encode({"": one}) == encode({"": other})
     except InvalidDocument:  # one has a `Verbatim` value

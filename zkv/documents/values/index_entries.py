@@ -55,9 +55,11 @@ def _entries_of_element(element: Any, paths: list[list[str] | None], found: list
 
 
 def _follow(value: Any, path: list[str]) -> tuple[Any, list[str] | None]:
-    """Return the value at the path and None, or an array on the path and what is left of the path.
+    """Return the value at the path and None, or the first array on the path and what is left of the path.
 
-    A number after an array names a place in it, if the array is that long. The value there is not taken apart.
+    For an array at the end of the path, that rest is an empty list. A missing field gives the value None. A number
+    after an array names a place in it, if the array is that long. If the path ends with that number, the value there is
+    returned whole, and an empty array as MISSING.
     """
     for depth, part in enumerate(path):
         if not isinstance(value, list):

@@ -124,7 +124,10 @@ class Metadata:
 
 
 def is_inclusion(projection: Spec) -> bool:
-    """Return whether the projection is an inclusion, which lists the fields to keep instead of those to remove."""
+    """Return whether the projection is an inclusion, which lists the fields to keep instead of those to remove.
+
+    A computed field counts as kept. `_id` decides only if it is the only field, and an empty projection gives False.
+    """
     return any(_keeps(value) for path, value in projection.items() if path != "_id" or len(projection) == 1)
 
 

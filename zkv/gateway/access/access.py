@@ -87,7 +87,7 @@ class Access:
         """Whether the login has the right on the table, or on the whole cluster if `table` is CLUSTER.
 
         Without users, every client has all rights. With users, a client without a login has them only with
-        `--anonymous`.
+        `--anonymous`. A login that is no longer valid has none, and no client has any while `failure` is set.
         """
         if not self.has_users or login is None:
             return self.is_admitted(login)
@@ -100,9 +100,10 @@ class Access:
         return self.options.serves_anonymous and self.failure is None if login is None else login.is_valid(self.rules)
 
     def decide(self, login: Login | None, right: Right, tables: Sequence[str], host: str, command: str) -> bool:
-        """Return whether a client has the right on at least one of the tables, for a command.
+        """Return whether a client has the right on at least one of the tables, and audit the decision.
 
-        The audit log records each refusal, and each command that needs the right ADMIN.
+        If the cluster has users, the audit log records each refusal, and each command that needs the right ADMIN.
+        `host` and `command` serve only that record.
         """
         is_permitted = any(self.permits(login, right, table) for table in tables)
         audit = self.options.audit

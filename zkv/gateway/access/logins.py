@@ -126,7 +126,11 @@ class Logins:
         return ServerLogin(rules.verifiers, nonce=token_urlsafe(24), secret=rules.policy.secret)
 
     async def finish_scram(self, conversation: ServerLogin, proof: bytes, host: str) -> tuple[Login, bytes]:
-        """Check the client's SCRAM proof, and return the login and the reply. Raises LoginRefused after FAILED_S."""
+        """Check the client's SCRAM proof, and return the login and the server's last message.
+
+        A wrong proof counts as a failure, and raises LoginRefused after FAILED_S. After too many failures, or while no
+        login is possible, this raises LoginPostponed without a check.
+        """
         await self._require_below_limit(host, conversation.user)
         try:
             reply = conversation.verify(proof)
@@ -141,9 +145,9 @@ class Logins:
         raise refusal
 
     async def _login(self, user: str, password: str, rules: AccessRules, host: str) -> Login | None:
-        """Return the login, or None if the password is wrong. This method counts the failure itself.
+        """Return the login, or None if the user is unknown or the password is wrong. Count a new guess as a failure.
 
-        Concurrent attempts with the same password share one check.
+        Concurrent attempts with the same password share one check. Raises LoginPostponed if too many checks wait.
         """
         digest, proved = self._digest(user, password), self._proved.get(user, [])
         for known, login in proved:
@@ -168,7 +172,10 @@ class Logins:
         return Login(user, verifier.stored_key) if verifier is not None and found else None
 
     def _checked(self, attempt: _Attempt, user: str, host: str, check: _Check) -> None:
-        """Remember the outcome of a finished check, even if its client has disconnected."""
+        """Remember whether a checked password was right, even if its client has disconnected.
+
+        For a right password, also withdraw the failure that was counted in advance.
+        """
         del self._checks[attempt]
         if check.cancelled() or check.exception() is not None:
             return

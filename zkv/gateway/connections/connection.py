@@ -118,7 +118,7 @@ class Connection(asyncio.Protocol, ABC):
 
     @abstractmethod
     def _check_times(self, now_s: float) -> None:
-        """Apply the time limits that depend on the protocol."""
+        """End the connection if it has exceeded one of the protocol's own time limits."""
 
     @abstractmethod
     def _input_ended(self) -> None:
@@ -132,7 +132,7 @@ class Connection(asyncio.Protocol, ABC):
         self.abort()
 
     def _refuse_memory(self, reason: str) -> None:
-        """End the connection because it holds too much memory."""
+        """End the connection to free memory: it has exceeded its own limit, or all connections their shared one."""
         self.abort()
 
     def _break_off(self, error: UnexpectedError) -> None:
@@ -180,7 +180,7 @@ class Connection(asyncio.Protocol, ABC):
         self.advance()
 
     def eof_received(self) -> bool:
-        """Note that the client has closed its side, and return whether the transport stays open for replies.
+        """End the input because the client has closed its side. Return whether the transport stays open for replies.
 
         The commands that have arrived are still executed, and without TLS also answered.
         """
@@ -260,8 +260,8 @@ class Connection(asyncio.Protocol, ABC):
     def advance(self, data: bytes = b"") -> None:
         """Parse `data` and the queued input, and begin commands as far as there is room.
 
-        Then update the memory count, pause or resume reading, and close the connection if its input has ended and no
-        command is left. A nested call does nothing.
+        Then count the memory, pause or resume reading, and close the connection if its input has ended and no command
+        is left. A nested call does nothing. An exception of the protocol is logged, and ends the connection.
         """
         if self._is_advancing:
             return
@@ -283,7 +283,10 @@ class Connection(asyncio.Protocol, ABC):
             self._close_idle()
 
     def answered_all(self) -> None:
-        """Call `advance` after the last command, unless there is no input, memory or closing to handle."""
+        """Call `advance` if input is unparsed, memory is counted, or the input has ended.
+
+        A protocol calls this cheaper form of `advance` when it has answered its last command.
+        """
         if self._unread or self.held_bytes or not self._has_input:
             self.advance()
 
@@ -298,7 +301,10 @@ class Connection(asyncio.Protocol, ABC):
         self.advance()
 
     def is_time_slice_over(self, seconds: float) -> bool:
-        """Add `seconds` to the used time, and return True if the caller must now let other connections run."""
+        """Add `seconds` to the used time. If the time slice is used up, begin a new one and return True.
+
+        The caller must then let other connections run.
+        """
         self._worked_s += seconds
         if self._worked_s < limits.TIME_SLICE_S:
             return False
@@ -324,7 +330,7 @@ class Connection(asyncio.Protocol, ABC):
                 self.advance_later()
 
     def set_blocked(self, is_blocked: bool) -> None:
-        """Note whether a blocking command is waiting.
+        """Set whether a blocking command is waiting, and resume reading the socket if so.
 
         During that wait, all input is read, up to the memory limit. Only the end of the input shows that the client has
         left.
@@ -334,10 +340,11 @@ class Connection(asyncio.Protocol, ABC):
             self._control_input()
 
     def _control_input(self) -> None:
-        """Pause reading while much input is unparsed, and resume it otherwise.
+        """Pause reading while much input is unparsed and no blocking command waits, and resume it otherwise.
 
         Many clients read no reply until they have sent a whole pipeline. So while the replies of an admitted client are
-        stuck, the much higher limit READ_AHEAD_BYTES_MAX applies.
+        stuck, the much higher limit READ_AHEAD_BYTES_MAX applies. This also schedules `advance` if the protocol has
+        room for the unparsed input.
         """
         if self._unread and self._wants_input():
             self.advance_later()
@@ -396,9 +403,10 @@ class Connection(asyncio.Protocol, ABC):
             await self._writable.wait()
 
     def _flush(self) -> None:
-        """Pass queued replies to the transport until its buffer is full.
+        """Pass queued replies to the transport until its buffer is full, and set `can_write`.
 
-        A long reply is passed in parts, because a TLS transport would hide how much of it is still buffered.
+        A long reply is passed in parts, because a TLS transport would hide how much of it is still buffered. After
+        _PARTS_PER_FLUSH parts, the rest follows in the next pass of the event loop.
         """
         for _ in range(_PARTS_PER_FLUSH):
             if self._unsent.size and not self._buffered_bytes and not self._transport.is_closing():
@@ -434,7 +442,8 @@ class Connection(asyncio.Protocol, ABC):
     def hold(self, size: int) -> bool:
         """Count `size` bytes of state, such as subscriptions, for this connection. A negative size releases bytes.
 
-        Returns False, and counts nothing, if the bytes do not fit.
+        Returns False, and counts nothing, if the bytes exceed this connection's own limit. If they exceed the budget
+        that all connections share, this connection or others are closed.
         """
         if size > 0 and self.held_bytes + size > self._bytes_max():
             return False
@@ -469,7 +478,7 @@ class Connection(asyncio.Protocol, ABC):
                 self._close_transport()
 
     def abort(self) -> None:
-        """Close the connection at once. Its unread replies and the commands that have not begun are dropped."""
+        """Close the connection at once. Its unsent replies and the commands that have not begun are dropped."""
         self.stop_input()
         self._is_closed, self._state_bytes = True, 0
         self._drop_replies()

@@ -54,7 +54,10 @@ class Incoming:
         self._ready.set()
 
     async def parts(self) -> AsyncIterator[bytes]:
-        """Iterate over the remaining bytes. Raises InvalidRequest if the client does not send all."""
+        """Yield the bytes of the value in parts, as they arrive.
+
+        If the value ends incomplete, raise the error that `end` was given, or else InvalidRequest.
+        """
         self.is_read = True
         while self._unread or not self.is_complete:
             self.on_read()

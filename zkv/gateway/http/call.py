@@ -124,7 +124,8 @@ class Call:
         """Check the right on the request's table and send the request. `convert` makes the response from its result.
 
         This is cheaper than `open`, because it needs neither a task nor a `CallerClient`. A read can be answered from
-        the read cache. For a large value, a read returns only the header, as with `open`.
+        the read cache. For a large value, a read returns only the header, as with `open`. If `failure` is given, it
+        makes the response for an error of the request.
         """
         is_read = request.kind == READ
         assert self.route.right is (Right.READ if is_read else Right.WRITE), "the route has declared another right"

@@ -146,7 +146,8 @@ class CallerClient(AsyncClient):
     def _refusal(self, outcome: object) -> ZkvError | None:
         """Count a read's value in the budget, and return the error that must replace the result, or None.
 
-        There is an error if the user has lost a right meanwhile, or if the budget is exceeded.
+        There is an error if the user has lost a right meanwhile, or if the result has a value and the budget is
+        exceeded.
         """
         try:
             self._check(())

@@ -29,7 +29,7 @@ class Conditions(NamedTuple):
         return self.match is None or _is_among(version, self.match)
 
     def is_known(self, version: int) -> bool:
-        """Whether If-None-Match names this version, which means that the client already has it."""
+        """Whether If-None-Match names this version, so the client already has it. `*` names any existing entry."""
         return self.none_match is not None and _is_among(version, self.none_match)
 
     def hold(self, version: int) -> bool:
@@ -38,7 +38,10 @@ class Conditions(NamedTuple):
 
     @property
     def only_version(self) -> int | None:
-        """The one version for which the conditions hold, if the headers name exactly one. Otherwise None."""
+        """The version that a write must find, if one header alone determines it. Otherwise None.
+
+        That is the single tag of If-Match, or 0 (no entry) for `If-None-Match: *`.
+        """
         if self.match is None:
             return 0 if self.none_match == ANY else None
         if self.none_match is None and isinstance(self.match, frozenset) and len(self.match) == 1:
@@ -50,7 +53,7 @@ UNCONDITIONAL: Final = Conditions()
 
 
 def conditions_of(request: Request) -> Conditions:
-    """Parse If-Match and If-None-Match, or return UNCONDITIONAL without both. Raises InvalidRequest."""
+    """Parse If-Match and If-None-Match, or return UNCONDITIONAL if the request has neither. Raises InvalidRequest."""
     if TAG_HEADERS.isdisjoint(request.headers):
         return UNCONDITIONAL
     return Conditions(_versions(request, b"if-match"), _versions(request, b"if-none-match"))

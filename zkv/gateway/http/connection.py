@@ -100,7 +100,10 @@ class HttpConnection(Connection):
         return bool(self._replies or self._reader.requests)
 
     def _bytes_max(self) -> int:
-        """Apply the limit after a login to any client with credentials, which are checked only after the body."""
+        """Return the connection's limit of memory. Any client that has sent credentials gets the limit for a login.
+
+        The reason is that credentials are checked only after the body has arrived.
+        """
         return gateway_limits.CONNECTION_BYTES_MAX if self._has_credentials else super()._bytes_max()
 
     def _command_bytes(self) -> int:
@@ -203,7 +206,11 @@ class HttpConnection(Connection):
             raise Refused(401, "this gateway serves only users of the cluster")
 
     def _proceed(self) -> None:
-        """Begin the requests that have arrived. A write waits for all earlier requests, and later ones wait for it."""
+        """Write the responses that are ready, and begin the requests that may run now.
+
+        A write waits for all earlier requests, and later ones wait for it. Once all requests have begun, this queues
+        the refusal of invalid input, or `100 Continue` for a client that waits for it.
+        """
         replies, requests = self._replies, self._reader.requests
         if self._reader.incoming is not None and not self._has_input and not self._unread:
             self._reader.incoming.end(is_complete=False)
@@ -278,7 +285,11 @@ class HttpConnection(Connection):
         answer.future.add_done_callback(partial(self._finished, reply, answer))
 
     def _finished(self, reply: _Reply, pending: Pending, future: "asyncio.Future[Any]") -> None:
-        """Make the response from the finished future of a request, unless the request was dropped meanwhile."""
+        """Make the response from the finished future of a request, unless the request was dropped meanwhile.
+
+        If `pending.convert` returns a coroutine, wait for that too. If the future of a request that is still wanted was
+        cancelled, abort the connection.
+        """
         is_wanted, reply.future = reply.future is not None and bool(self._replies), None
         if future.cancelled():
             if is_wanted:
@@ -348,7 +359,10 @@ class HttpConnection(Connection):
         return encode(response, date=self._server.date, connection=connection, chunked=not is_http_10, is_head=is_head)
 
     def _write(self) -> None:
-        """Write the responses that are known, up to the first that is not."""
+        """Write the responses that are known, in order, up to the first that is unknown or has a streamed body.
+
+        For a streamed body, write the head and start the task that sends the body.
+        """
         replies, ready, size = self._replies, [], 0
         while replies and (data := replies[0].data) is not None and self._streaming is None:
             ready.append(data)
@@ -398,7 +412,7 @@ class HttpConnection(Connection):
 
 
 def _waits(request: Request) -> bool:
-    """Whether the client has asked to wait for something, such as a change or a lock."""
+    """Whether the request may wait on purpose: it has the parameter `wait`, or is a read with a Prefer header."""
     query = request.target.partition(b"?")[2]
     return (request.method in _SAFE and b"prefer" in request.headers) or b"&wait=" in b"&" + query
 

@@ -29,7 +29,11 @@ class Credentials:
         self._proved: dict[bytes, Login] = {}  # by the header
 
     def known(self, request: Request) -> Login | None:
-        """Return the login for a token or a remembered password, or None if `check` is needed. Raises LoginRequired."""
+        """Return the login for a token or a remembered password, or None if `check` is needed.
+
+        With None, the connection also forgets the user's remembered password. Raises LoginRequired for an invalid
+        token, or if the request has neither a token nor a password.
+        """
         header, rules = request.headers.get(b"authorization", b""), self._access.rules
         login = self._proved.get(header)
         if login is not None and login.is_valid(rules):

@@ -58,7 +58,10 @@ _RETRY_MS: Final = 1_000
 
 
 def status_of(error: ZkvError) -> HTTPStatus:
-    """The status for an error. 504 if it is unknown whether the write took effect."""
+    """Return the status for the error's class, or 500 if the class has none.
+
+    An error with an unknown effect gets 504 instead, unless it is a bug of the gateway.
+    """
     if error.effect == "unknown" and not isinstance(error, UnexpectedError):
         return HTTPStatus.GATEWAY_TIMEOUT
     return _STATUSES.get(type(error), HTTPStatus.INTERNAL_SERVER_ERROR)

@@ -101,7 +101,7 @@ class Overview:
         return metrics.text().encode()
 
     def description(self, call: Call) -> Response:
-        """The routes in the format of OpenAPI."""
+        """Answer `/openapi.json` with the description of all routes in the format of OpenAPI."""
         del call
         return Response(200, self._description)
 

@@ -13,7 +13,10 @@ _SHOWN_CHARACTERS: Final = 100
 
 
 def require_own_page(request: Request) -> None:
-    """Raise AccessDeniedError if a browser sent the request for a page of another site."""
+    """Raise AccessDeniedError if a browser sent the request for a page of another site.
+
+    A GET or HEAD without the header Origin always passes, as when the user follows a link.
+    """
     headers = request.headers
     origin = headers.get(b"origin")
     if origin is None:

@@ -90,8 +90,10 @@ def _digest_of_head(request: Request) -> blake2b:
 async def earlier_response(call: Call, client: AsyncClient, txn: AsyncTransaction, once: Once) -> Result | bytes:
     """Return the stored response to this user's earlier request, or else the row key for storing a new response.
 
-    The first user of an Idempotency-Key gets the row of that name, where gateways of release 0.2.0 look. Each
-    further user gets a separate row. Its key contains a line end, so it differs from every Idempotency-Key.
+    Raises KeyReused if the earlier request was a different one. The table of responses is created if it is missing.
+
+    The first user of an Idempotency-Key gets the row of that name, where gateways of release 0.2.0 look. Each further
+    user gets a separate row. Its key contains a line end, so it differs from every Idempotency-Key.
     """
     user = call.user
     keys = [once.key, b"%b\n%b" % (once.key, user.encode())][: 2 if call.has_users else 1]

@@ -46,8 +46,9 @@ async def release(call: Call, name: bytes) -> Response:
 async def _lock(call: Call, name: bytes, ttl_s: float) -> AsyncLock:
     """Return the lock that the request names, with the token from the URL if there is one.
 
-    Raises AccessDeniedError if the token belongs to another user. The token is the version of the lock's row, so the
-    owner in that row cannot change while the token stays valid.
+    For a request with a login and a token, this reads the lock's row. It raises if the token is no longer valid, and
+    AccessDeniedError if it belongs to another user. The token is the version of that row, so the owner in the row
+    cannot change while the token stays valid.
     """
     table = call.query.get("table", "default")
     client = call.open(table)

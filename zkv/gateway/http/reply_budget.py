@@ -39,7 +39,11 @@ class Budget:
         self.add(-self._size)
 
     def excess(self) -> ZkvError | None:
-        """Return the error to report if this request, or all requests together, exceed their limit. Otherwise None."""
+        """Return TooLarge if this request exceeds its limit, Overloaded if shared memory is short, and else None.
+
+        Shared memory is short if all requests together, or the process, exceed their limit. A request with at most
+        SMALL_REPLY_BYTES is not refused for that.
+        """
         if self._size > limits.REPLY_BYTES_MAX:
             what = f"the rows that the request reads have more than {limits.REPLY_BYTES_MAX} bytes"
             return TooLarge(what, advice="read fewer rows in one request")

@@ -136,7 +136,11 @@ class RequestReader:
         self.headers[name] = value if before is None else before + b", " + value
 
     def on_headers_complete(self) -> None:
-        """Check the headers that describe the body. A request with a large body is handed out now."""
+        """Raise Refused if Host is missing, or if the body's length, its coding or Expect is not acceptable.
+
+        Otherwise set `wants_continue`. A request whose Content-Length is above BODY_BYTES_MAX is handed out now, before
+        its body.
+        """
         self.is_in_head, self._silent_bytes = False, 0
         headers, parser = self.headers, self._parser
         if b"host" not in headers:

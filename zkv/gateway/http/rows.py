@@ -96,7 +96,8 @@ class Condition(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     def holds(self, version: int, value: StoredValue | None) -> bool:
         """Whether a row with this version and value meets all parts of the condition that are set.
 
-        Raises InvalidRequest if no part is set, and TooLarge if it would have to compare a large value.
+        Raises InvalidRequest if no part is set, and TooLarge if the row has a large value of the same size as the
+        condition's `value`.
         """
         if (self.version, self.exists, self.value) == (None, None, None):
             raise InvalidRequest("a condition needs `version`, `exists` or `value`")

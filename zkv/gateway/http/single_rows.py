@@ -149,9 +149,10 @@ def put(call: Call, table: bytes, key: bytes) -> Answer:
 
 
 async def _put_large(call: Call, table: str, key: bytes, incoming: Incoming, conditions: Conditions) -> Response:
-    """Upload a large body while it arrives.
+    """Upload a large body while it arrives, store it under the key, and answer with the new version.
 
-    Invalid options, a missing table and an unmet condition are refused before the body is read.
+    Invalid options, a missing table and an unmet condition are refused before the body is read. The conditions are
+    checked again for the final write.
     """
     client, w = call.open(table), call.query.get("w", "majority")
     write = partial(ops.put, key, table=table, w=w, ttl_s=a.duration_s(call.query.get("ttl"), "ttl"))
@@ -193,7 +194,8 @@ async def _write_if_met(
 ) -> Response:
     """Read the version, check the conditions, and write if that version is still current. Repeat after a conflict.
 
-    `over` builds the write for a version. It returns None if the write needs an entry and there is none.
+    `over` builds the write for a version, and `show` the response for its result. If the write needs an entry and there
+    is none, `over` returns None and the response is 404. Unmet conditions raise ConditionFailed.
     """
     while True:
         version = await _version(client, table, key)
@@ -261,7 +263,10 @@ def _if_met(entry: VersionedValue | None, conditions: Conditions, show: Show) ->
 
 
 def _raw(entry: VersionedValue | None) -> Response:
-    """Return the response whose body is the value. Text is sent as `text/plain`, so a browser never runs it."""
+    """Return the response whose body is the value, or 404 without an entry.
+
+    Text is sent as `text/plain`, so a browser never runs it.
+    """
     if entry is None:
         return missing()
     return Response(200, entry.value, _TEXT if _is_text(entry.value) else _BINARY, _headers(entry.version))

@@ -131,9 +131,10 @@ async def _read_together(txn: AsyncTransaction, named: Sequence[rows.Condition |
 
 
 async def _execute(txn: AsyncTransaction, operation: rows.Operation) -> rows.Row:
-    """Apply one operation to the transaction, and return its JSON result.
+    """Add one operation to the transaction, and return its JSON result.
 
-    It sends no request, because the rows that it reads were read before.
+    It sends no request, because the rows that it reads were read before. An increment of a value that is no integer
+    raises ConditionFailed.
     """
     table, key = operation.table, operation.name()
     match operation:

@@ -35,7 +35,10 @@ async def watch(call: Call, table: bytes) -> Response:
 
 
 async def _parts(feed: AsyncChangeIterator, as_lines: bool) -> AsyncGenerator[bytes, None]:
-    """Yield the body of the stream: a part for each change, and the current cursor after each quiet period."""
+    """Yield the body of the stream: a part for each change, and the cursor at the start and after each quiet period.
+
+    An error ends the stream with a part that has the problem and the cursor.
+    """
     yield _progress(feed.cursor, as_lines)
     while True:
         try:

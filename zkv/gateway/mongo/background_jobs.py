@@ -34,7 +34,10 @@ async def keep_tidy(gateway: Gateway) -> None:
 
 
 async def _end_idle(gateway: Gateway) -> None:
-    """Periodically end this gateway's expired cursors, transactions and snapshots, and beat for `Stalls`."""
+    """Periodically end this gateway's expired cursors, transactions and snapshots.
+
+    Each round also tells `Stalls` that the process is running.
+    """
     while True:
         gateway.stalls.beat()
         await asyncio.sleep(mongo_limits.HOUSEKEEPING_S)

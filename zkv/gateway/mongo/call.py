@@ -237,7 +237,10 @@ class Call:
             self.deadline = asyncio.get_running_loop().time() + limit_ms / 1_000
 
     def _admit(self) -> Rights:
-        """Check the login and the right on the cluster. The store checks rights on a collection when it opens it."""
+        """Check the login and the right on the cluster, and return the client's rights on collections.
+
+        Raises ZkvError if a check fails. The store checks the returned rights when it opens a collection.
+        """
         caller, declared = self.caller, self.declared
         if declared.right is not Needs.NOTHING and not caller.is_admitted:
             caller.access.require_rules()
@@ -274,9 +277,10 @@ class Call:
         return Allowance(self.deadline, self._interruption)
 
     def _interruption(self) -> str:
-        """Return the reason why the command must end now, or an empty string.
+        """Return the reason why the command must end now, or an empty string. Raise like `confirm`.
 
-        A read ends as soon as its connection closes. A write goes on for a limited time, so that it is not left half
+        A command ends when the gateway has stopped, and a retryable write or a commit after ATTEMPT_S_MAX. A read also
+        ends as soon as its connection closes. A write then goes on for a limited time, so that it is not left half
         done.
         """
         self.confirm()
@@ -296,7 +300,10 @@ class Call:
 
     @property
     def is_read(self) -> bool:
-        """Whether the command only reads documents."""
+        """Whether the command needs only the right READ on collections, and does not end with `$out` or `$merge`.
+
+        Commands such as `ping`, which need no right on collections, give False.
+        """
         if self.declared.right is not Needs.READ:
             return False
         stages = self.command.get("pipeline")
@@ -414,7 +421,10 @@ class Call:
         return found
 
     def refuse(self, *names: str) -> None:
-        """Raise DocumentError if one of these unsupported fields is set, since ignoring it would change the result."""
+        """Raise DocumentError if one of these unsupported fields is set, since ignoring it would change the result.
+
+        A false or empty value passes, and so does the collation `{locale: "simple"}`.
+        """
         for name in names:
             value = self.command.get(name)
             if value and value != {"locale": "simple"}:

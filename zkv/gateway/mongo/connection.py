@@ -73,9 +73,9 @@ class Connection(AnyConnection):
 
     @property
     def is_busy(self) -> bool:
-        """Whether a command is in progress that a stopping gateway must wait for.
+        """Whether a command is in progress.
 
-        A `getMore` that only waits for the next event of a change stream does not count.
+        While the gateway stops, a `getMore` with `maxTimeMS` does not count, because it only waits for new data.
         """
         running = self._running
         if self._is_finishing and running is not None and running.name == "getMore" and "maxTimeMS" in running.body:
@@ -92,7 +92,10 @@ class Connection(AnyConnection):
         self._gateway.peers[self._peer.id] = self._peer
 
     def _input_ended(self) -> None:
-        """Note that the client is gone. Received commands still run, since they can be unacknowledged writes."""
+        """Record that the client is gone, and cancel a waiting `hello`.
+
+        Received commands still run, since they can be unacknowledged writes.
+        """
         if self._peer.closed_s is None:
             self._peer.closed_s = machine.monotonic_s()
             self._gateway.counters.connections -= 1
@@ -185,7 +188,10 @@ class Connection(AnyConnection):
         self.answered_all()
 
     async def _answer_next(self) -> None:
-        """Parse and run the first command in the buffer, and send its reply. Raises BadFrame and CloseConnection."""
+        """Parse and run the first command in the buffer, and send its reply. Raises BadFrame and CloseConnection.
+
+        A streamed `hello` is run and answered again and again, until the connection closes or the command fails.
+        """
         start, request = self._buffer[:ENVELOPE_BYTES], None
         try:
             is_slow = self._length > _MEASURED_BYTES and has_large_body(self._buffer, self._length)

@@ -33,9 +33,10 @@ _OWN_MODULES: Final = ("zkv.documents.", "zkv.core.shard.", "zkv.core.client.cha
 
 
 async def footprint(root: object, bytes_max: int) -> tuple[int, int]:
-    """Return the bytes of all objects that `root` refers to, and the bytes that Holds among them already count.
+    """Return the bytes of the objects that `root` refers to, and the bytes that Holds among them already count.
 
-    The measurement pauses for other tasks, so `root` must not change meanwhile. It stops soon after `bytes_max`.
+    Objects that all cursors share, and those of unrelated packages, are left out. The measurement pauses for other
+    tasks, so `root` must not change meanwhile. It stops soon after `bytes_max`.
     """
     waiting, size, visited = [root], 0, 0
     holds: list[Hold] = []

@@ -88,7 +88,7 @@ class Cursors(Generic[C]):
         return cursor_id
 
     def take(self, cursor_id: int, namespace: str, owner: Owner) -> OpenCursor[C]:
-        """Return the owner's cursor, and mark it as in use until `put_back`.
+        """Return the owner's cursor, and mark it as in use until `put_back`. Expired cursors are deleted first.
 
         Raises DocumentError if it does not exist, is already in use, or belongs to another namespace.
         """

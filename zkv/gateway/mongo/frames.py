@@ -96,7 +96,8 @@ def envelope_of(frame: bytes | bytearray) -> Request:
 def has_large_body(buffer: bytes | bytearray, length: int) -> bool:
     """Return whether the first frame of the buffer has a body so large that decoding it must pause.
 
-    Document sequences do not count, because the parser does not decode them.
+    `length` is the size of that frame. Document sequences do not count, because the parser does not decode them. A
+    large frame in which no body is found, such as an OP_QUERY, gives True.
     """
     if length <= bson_pieces.WHOLE_BYTES_MAX:
         return False

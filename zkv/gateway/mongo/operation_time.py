@@ -57,7 +57,11 @@ class ReplyTimes:
         return since, time_of_read(clock.tag, since.stamp, clock.last, now_ms - now_ms % 1_000)
 
     def begin_write(self, call: object, command: Mapping[str, Any]) -> None:
-        """Register a command that may write, and advance the clock to the `$clusterTime` that it has sent."""
+        """Register a command that may write, until `end`.
+
+        If stamps are wanted (`Clock.is_wanted`), also let the clock follow the `$clusterTime` that the command has
+        sent.
+        """
         self._writes[call] = self._clock.now
         given = command.get("$clusterTime") if self._clock.is_wanted else None
         if isinstance(given, Mapping) and isinstance(seen := given.get("clusterTime"), Timestamp):

@@ -29,9 +29,10 @@ def command_record(call: "Call", reply: Mapping[str, Any]) -> Record:
 
 
 def statement_records(call: "Call", reply: Mapping[str, Any], whole: Record) -> list[Record]:
-    """Return a record for each statement that an `update` or `delete` ran, and `[whole]` for other commands.
+    """Return a record for each statement that an `update` or `delete` ran.
 
-    The store counts documents for the whole command. So the records have counts only if there is a single statement.
+    For other commands, and for one that has failed as a whole, return `[whole]`, the record of the command. The store
+    counts documents for the whole command. So the records have counts only for a single statement without an error.
     """
     statements = call.written
     if not statements or not reply["ok"]:

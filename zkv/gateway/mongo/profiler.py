@@ -42,7 +42,10 @@ class Activity:
         self.index_uses = IndexUses(lambda: machine.wall_s())
 
     def add(self, call: "Call", reply: Mapping[str, Any]) -> None:
-        """Add a finished command to the totals of `top`, and record it if it was slow or is being profiled."""
+        """Record a finished command if it is being profiled, or was slow and is sampled.
+
+        A successful command on collections also counts in the totals of `top`.
+        """
         seconds = machine.monotonic_s() - call.began_s
         if call.declared.is_on_data and reply["ok"]:
             self._add_time((namespace_of(call), call.name), seconds)

@@ -104,7 +104,10 @@ class ReplicaSet:
         return bool(self._election)
 
     async def start(self) -> None:
-        """Join the set, and follow it until `stop`. If the cluster does not answer, it joins later."""
+        """Join the replica set, and follow its changes until `stop`.
+
+        After a temporary error, a background task joins later. Any other error is raised.
+        """
         try:
             await self._join()
         except ZkvError as error:
@@ -152,7 +155,10 @@ class ReplicaSet:
                 changed.cancel()
 
     async def _follow(self) -> None:
-        """Watch the gateways' rows forever, update the topology from them, and become the primary if there is none."""
+        """Watch the gateways' rows forever, keep `topology` current, and become the primary if there is none.
+
+        A gateway with only `mongos` addresses instead resigns as the primary once the set has a member.
+        """
         is_failing = False  # an outage is logged once
         while True:
             try:

@@ -76,7 +76,10 @@ class Rights(Authority):
         self._reads_cluster = True
 
     def confirm(self) -> None:
-        """Raise AccessDeniedError unless the user still has all rights that were used. Call it after each wait."""
+        """Raise ZkvError unless the user still has all rights that were used. Call it after each wait.
+
+        The check is skipped if the access rules have not changed since the last one.
+        """
         access = self._caller.access
         if access.rules is self._confirmed:
             return

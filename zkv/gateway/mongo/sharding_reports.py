@@ -186,7 +186,10 @@ async def data_distribution(call: Call) -> list[Document]:
 
 
 async def _documents_by_node(call: Call, placement: Placement, collection: Collection, total: int) -> dict[str, int]:
-    """Return how many documents each leading node has. With more than one node, that needs a scan."""
+    """Return how many of the collection's documents are in the shards that each node leads.
+
+    If one node leads all those shards, it gets the given `total`. Otherwise the documents are counted by a scan.
+    """
     leaders = {_node_of(shard) for shard in placement.chunks(collection)}
     if len(leaders) == 1:
         return dict.fromkeys(leaders, total)

@@ -94,7 +94,11 @@ class Transactions:
         self._open[retry.owned_session] = transaction
 
     async def enter(self, retry: RetryId) -> OpenTransaction:
-        """Wait until no other command uses the transaction, and lock it. Raises DocumentError if it has ended."""
+        """Wait until no other command uses the transaction, lock it, and return it.
+
+        Raises DocumentError if it is not open at this gateway, or ends during the wait. Idle transactions are aborted
+        first.
+        """
         self.abort_idle()
         found = self._find(retry)
         await found.running.acquire()
@@ -104,7 +108,10 @@ class Transactions:
         return found
 
     def leave(self, retry: RetryId, transaction: OpenTransaction) -> None:
-        """Unlock the transaction after a successful command, and restart its idle time."""
+        """Unlock the transaction after a successful command, and restart its idle time.
+
+        If the transaction was aborted during the command, close the cursors that the command has left.
+        """
         transaction.running.release()
         transaction.used = self._clock()
         if self._open.get(retry.owned_session) is transaction:

@@ -143,7 +143,11 @@ class _OfOtherCollection(Step):
 
 
 def _compile_geo_near(spec: Any, scope: Scope) -> Stage:
-    """Compile the stage. At the top level, the store has set `key` and runs the query, so this only adds fields."""
+    """Compile `$geoNear`. At the top level, the store has set `key` and runs the query.
+
+    There, the stage only adds fields and tests the `$expr` of its `query`. In a nested pipeline, it sends the query
+    itself.
+    """
     stage, name = parse_geo_near(spec, scope), scope.collection
     if not scope.within:
         results = cast(Callable[..., Iterable[Document]], stage.results)  # no Wait comes in

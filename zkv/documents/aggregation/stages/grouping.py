@@ -120,7 +120,7 @@ def _compile_group(spec: Any, scope: Scope) -> Stage:
 
 
 def _compile_identifier(spec: Any, scope: Scope) -> Evaluate:
-    """Compile the `_id` of `$group`. If it is an object with a single field, a missing value becomes null."""
+    """Compile the `_id` of `$group`. In an object with a single field, a missing value of that field becomes null."""
     value = scope.compile(spec)
     if not isinstance(spec, Mapping) or len(spec) != 1 or _is_expression(spec):
         return value

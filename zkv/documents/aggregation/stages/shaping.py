@@ -151,7 +151,10 @@ def _elements(value: Any, *, keeps_empty: bool) -> Iterator[tuple[Any, Int64 | N
 
 
 def with_value(document: Mapping[str, Any], path: list[str], value: Any) -> Document:
-    """Return a copy of the document with `value` at the path, or without that field if `value` is MISSING."""
+    """Return a copy of the document with `value` at the path, or without that field if `value` is MISSING.
+
+    When a value is set, anything on the way that is no document, including an array, is replaced by a new document.
+    """
     result = dict(document)
     name, *rest = path
     if rest:

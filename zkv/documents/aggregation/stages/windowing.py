@@ -190,7 +190,7 @@ class _Output(NamedTuple):
 
 
 class _Windows(Step):
-    """Collects the documents by partition, and gives them in order with their new fields."""
+    """Runs `$setWindowFields`: collects all documents, and yields each partition in order with the new fields."""
 
     def __init__(
         self,

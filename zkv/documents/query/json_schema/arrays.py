@@ -24,7 +24,7 @@ def has_items(keyword: str, operand: Any, spec: Spec) -> Rule:
 
 
 def has_unique_items(keyword: str, operand: Any, spec: Spec) -> Rule:
-    """Compile `uniqueItems`, which forbids equal elements in an array."""
+    """Compile `uniqueItems`, which forbids equal elements in an array if its operand is true."""
     is_required = typed(keyword, operand, bool, "a boolean")
 
     def rule(value: Any) -> Document | None:

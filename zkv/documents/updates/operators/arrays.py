@@ -108,7 +108,7 @@ def _parse_direction(value: Any, message: str) -> int:
 
 
 def compile_add_to_set(path: str, argument: Any) -> Modifier:
-    """`$addToSet`: adds the elements that the array lacks."""
+    """Compile `$addToSet`, which appends the values that an array lacks. A missing field becomes a new array."""
     values = [argument]
     if isinstance(argument, Mapping) and next(iter(argument), None) == "$each":
         values = argument["$each"]
@@ -153,7 +153,10 @@ def compile_pop(path: str, argument: Any) -> Modifier:
 
 
 def compile_pull(path: str, argument: Any) -> Modifier:
-    """`$pull`: removes the elements that equal the argument or match it."""
+    """Compile `$pull`, which removes each element of an array that equals the argument or matches it as a condition.
+
+    An argument that is a document is always a condition, and a regular expression is a pattern.
+    """
     return _removal(_compile_condition(argument))
 
 

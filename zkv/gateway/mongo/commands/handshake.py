@@ -43,9 +43,10 @@ async def hello(call: Call) -> Reply:
 
 
 def _wait_s(call: Call) -> float:
-    """Return how long `hello` may wait for a change of the topology.
+    """Return how long `hello` may wait for a change of the topology: `maxAwaitTimeMS`, up to a limit.
 
-    A streamed `hello` always waits a little. Otherwise the gateway would send replies without a pause.
+    A streamed `hello` always waits a little. Otherwise the gateway would send replies without a pause. Without
+    `maxAwaitTimeMS`, it raises DocumentError.
     """
     wait_s = min(call.number("maxAwaitTimeMS", 0) / 1_000, limits.HELLO_WAIT_S_MAX)
     if not call.request.flags & EXHAUST_ALLOWED:

@@ -33,9 +33,10 @@ async def start(call: Call) -> Reply:
 
 
 def speculative(call: Call) -> dict[str, Any]:
-    """Return the fields that `hello` adds for a driver that begins its login within `hello`.
+    """Return the fields about logins that `hello` adds if the cluster has users.
 
-    If the login cannot begin, the field is left out, and the driver falls back to `saslStart`.
+    They are the supported mechanisms, if the driver asks for them, and the challenge of a login that the driver begins
+    within `hello`. If that login cannot begin, the challenge is left out, and the driver falls back to `saslStart`.
     """
     caller, found = call.caller, dict[str, Any]()
     if not caller.access.has_users:

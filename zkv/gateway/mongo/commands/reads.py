@@ -140,7 +140,10 @@ def _begin(found: Steps[Cursor], count: int) -> Steps[tuple[Cursor, list[bytes]]
 
 
 def _next_batch(cursor: Cursor, count: int, wait_ms: int) -> Steps[list[bytes]]:
-    """The next documents. A change stream waits for them, and so does a tailable cursor with `awaitData`."""
+    """Return the steps that read up to `count` further documents from the cursor.
+
+    A change stream, or a tailable cursor with `awaitData`, waits up to `wait_ms` for them.
+    """
     if _awaits_data(cursor):
         return cursor.next_batch(count, limits.BATCH_BYTES_MAX, wait_ms=wait_ms)
     return cursor.next_batch(count, limits.BATCH_BYTES_MAX)

@@ -20,7 +20,10 @@ _RECOVERY_TOKEN: Final = {"recoveryShardId": "zkv"}
 
 
 async def run_in_transaction(call: Call) -> Reply:
-    """Run a command as a part of its transaction. An error aborts the transaction."""
+    """Run a command as a part of its transaction, which `startTransaction` first begins.
+
+    An error of the handler aborts the transaction, and so does a reply with `writeErrors`.
+    """
     if call.declared.ends_transaction:
         return await call.declared.run(call)
     if not call.declared.is_in_transactions:
@@ -83,7 +86,8 @@ async def abort(call: Call) -> Reply:
 async def _is_committed(call: Call, retry: RetryId) -> bool:
     """Return whether a transaction that is not open at this gateway has been committed.
 
-    If it has not, `commit_again` also prevents a later commit. That is skipped for a user without the right to write.
+    If it has not, `commit_again` also prevents a later commit. That is skipped for a user without the right to write. A
+    user that may read nothing always gets False.
     """
     if not call.authority.may_some(Right.READ):
         return False

@@ -125,7 +125,11 @@ async def _change_roles(call: Call, change: RolesChange, verifier: Verifier | No
 
 
 async def _add_roles(call: Call, policy: AccessPolicy, wanted: Set[str], added: Set[str]) -> None:
-    """Create the zkv role for each built-in MongoDB role that is used for the first time."""
+    """Create the zkv role for each built-in MongoDB role in `added` that is used for the first time.
+
+    `wanted` has all roles that the user will have. First `roles.require_no_excess` checks them, and can refuse the
+    change.
+    """
     roles.require_no_excess(policy, wanted, added)
     for name in sorted(added):
         if (grant := roles.built_in(name)) is not None and not grants_of(policy, name):

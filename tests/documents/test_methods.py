@@ -1,6 +1,7 @@
 """The methods of the Python clients, on a store in memory."""
 
 from collections.abc import Callable
+from types import MappingProxyType
 from typing import Any
 
 import pytest
@@ -63,3 +64,8 @@ def test_limit_below_zero_counts_as_one_above(shop: Shop) -> None:
     cursor = shop.memory.run(query._query.begin())
     assert len(shop.memory.run(cursor.next_batch(10))) == 1
     assert cursor.is_exhausted
+
+
+def test_read_only_mapping_gets_an_id(shop: Shop) -> None:
+    result = shop.memory.run(methods(shop).insert_one(MappingProxyType({"name": "Ada"})))
+    assert shop.find()[2:] == [{"_id": result.inserted_id, "name": "Ada"}]

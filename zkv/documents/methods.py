@@ -72,10 +72,11 @@ class CollectionMethods:
         1,000 are inserted, too.
         """
         given = list(documents)
-        for document in given:
+        for at, document in enumerate(given):
             _require_fields("document", document)
-            if "_id" not in document and isinstance(document, MutableMapping):
-                document["_id"] = self._store.new_id()  # as pymongo does
+            if "_id" not in document:
+                given[at] = changed = document if isinstance(document, MutableMapping) else dict(document)
+                changed["_id"] = self._store.new_id()  # also in the caller's document, as pymongo does
         for start in range(0, len(given), _INSERT_MAX):
             some = given[start : start + _INSERT_MAX]
             try:

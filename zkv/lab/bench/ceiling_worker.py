@@ -160,7 +160,7 @@ def replica(folder: str) -> None:
 
 
 class _Primary:
-    """Handles puts, replicates them, and acknowledges a put when two of the three processes have it."""
+    """Logs and replicates puts, and acknowledges a put when this process and at least one replica have it."""
 
     def __init__(self, folder: str, replicas: list[str]) -> None:
         self._socket = _serve()

@@ -26,9 +26,9 @@ def async_loop(addresses: str, stream: Stream, plan: Plan, start: Start, clients
 
 
 def pin_to_one_processor() -> None:
-    """Pin this process to one processor, with the scheduling policy SCHED_BATCH.
+    """Pin the calling thread, and the threads that it starts later, to one processor with the policy SCHED_BATCH.
 
-    The interpreter lock runs one thread at a time anyway, and each switch to another processor costs CPU time. Does
+    The interpreter lock runs one thread at a time anyway, and each switch to another processor costs CPU time. It does
     nothing on a system without these calls.
     """
     if hasattr(os, "sched_setaffinity"):

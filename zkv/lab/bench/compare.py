@@ -18,7 +18,10 @@ def ceiling_of(workload: Workload) -> ceiling.Kind:
 
 
 def shape_of(plan: Plan) -> ceiling.Shape:
-    """Return a load for bare pyzmq with the plan's duration, keys, value size and requests in flight."""
+    """Return a load for bare pyzmq with the plan's duration, keys and value size.
+
+    The load has one client with `plan.outstanding` requests in flight, however many clients the plan has.
+    """
     return ceiling.Shape(
         outstanding=plan.outstanding, seconds=plan.seconds, keys=plan.keys, value_bytes=plan.value_bytes
     )
@@ -51,7 +54,7 @@ def in_rounds(measure: Callable[[], Result], plan: Plan, rounds: int) -> tuple[R
 
 
 def fields_of(result: Result) -> dict[str, object]:
-    """Return the result as a flat JSON object without the timeline."""
+    """Return the result as a JSON object without the timeline, and with the fields of `usage` at the top level."""
     fields: dict[str, object] = msgspec.structs.asdict(result)
     del fields["timeline"], fields["usage"]
     return fields | msgspec.structs.asdict(result.usage)

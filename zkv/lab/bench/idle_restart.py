@@ -36,7 +36,10 @@ def idle(cluster: Cluster, effort: Effort, report: Report) -> Iterator[Goal]:
 
 
 def restart(cluster: Cluster, effort: Effort, report: Report) -> Iterator[Goal]:
-    """Fill a table, kill and restart a node, and yield the goal for the time until its own replica serves a read."""
+    """Fill a table, kill and restart a node, and yield the goal for the time until its own replica serves a read.
+
+    The measurement ends after two minutes if no read succeeds.
+    """
     keys = _RESTART_KEYS * effort.many_keys // 2_000_000
     report(f"restart: storing {keys:,} keys")
     with cluster.client() as client:

@@ -190,7 +190,10 @@ class _Processes:
         return self
 
     def begin(self, plan: Plan) -> float:
-        """Wait until all processes are ready and send them the start and end time. Returns the start time."""
+        """Wait until all processes are ready, and send them the start and end time of the measurement.
+
+        Return the start time, which is `plan.warmup` seconds from now. The load itself begins at once.
+        """
         for process in self._started:
             _line(process)
         begin = time.perf_counter() + plan.warmup

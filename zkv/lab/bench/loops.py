@@ -156,7 +156,10 @@ def open_slots(
 
 
 def _callback(due_at: float, plan: Plan, recorder: LatencyRecorder) -> Done:
-    """Return a callback that records a request's error, or its latency since the scheduled time `due_at`."""
+    """Return a callback that records a request's error, or its latency since the scheduled time `due_at`.
+
+    The callback records nothing for a request that was due during the warm-up.
+    """
 
     def on_reply(result: object) -> None:
         if due_at < recorder.begin:
@@ -172,7 +175,10 @@ def _callback(due_at: float, plan: Plan, recorder: LatencyRecorder) -> Done:
 
 
 def _wait(driver: LoadClient, left_s: float) -> None:
-    """Wait for a reply, but at most `left_s`. A poll has a resolution of 1 ms, so a shorter wait is a sleep."""
+    """Wait up to `left_s` for a reply and run its callback. Below 2 ms, only sleep, for at most `_BATCH_S`.
+
+    A poll has a resolution of 1 ms, which is too coarse for so short a wait.
+    """
     if left_s >= 0.002:
         driver.turn(most_ms=int(left_s * 1_000))
     elif left_s > 0:

@@ -31,7 +31,7 @@ class Workload(StrEnum):
 
     @property
     def writes(self) -> bool:
-        """Whether the workload has writes."""
+        """Whether at least half of the requests are writes. It is False for workload b, which has 5 % writes."""
         return self in (Workload.a, Workload.put, Workload.mput, Workload.transaction)
 
 

@@ -33,7 +33,11 @@ class LatencyRecorder:
         self._cpu_s = 0.0
 
     def update(self, now: float) -> None:
-        """Move the new latencies and errors into the statistics if there are many, or if a second has ended."""
+        """Move the new latencies and errors into the statistics if there are many, or if a second has ended.
+
+        The first call at or after `begin` discards everything that the warm-up has recorded, and starts the
+        measurement.
+        """
         if now >= self._due:
             self._next_second(now)
         elif len(self.latencies) >= _BULK or len(self.errors) >= _BULK:

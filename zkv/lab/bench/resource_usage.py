@@ -29,10 +29,11 @@ class Sample(msgspec.Struct, frozen=True):
 
 
 class Usage(msgspec.Struct, frozen=True, kw_only=True):
-    """Resource use per operation, summed over all nodes. `ops_per_flush` is None without flushes.
+    """Resource use per operation, summed over all nodes. `ops_per_flush` is None below one flush a second.
 
-    Messages and bytes include the traffic of clients and between nodes, as zkv passes it to ZeroMQ. Each replica
-    flushes an operation: `flushed_bytes_per_op` is the sum over the replicas, `ops_per_flush` the mean.
+    The CPU time also includes the coordinators and the load processes. Messages and bytes include the traffic of
+    clients and between nodes, as zkv passes it to ZeroMQ. Each replica flushes an operation: `flushed_bytes_per_op` is
+    the sum over the replicas, `ops_per_flush` the mean.
     """
 
     cpu_us_per_op: dict[str, float]
@@ -45,7 +46,7 @@ class Usage(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def sample(client: Client) -> Sample:
-    """Ask all processes of the cluster for their status, and return the counters of those that answer."""
+    """Ask the nodes and coordinators for their status, and return the counters of those that answer."""
     counters = {
         name: msgspec.convert(status, ProcessCounters)
         for name, status in client.status().items()
@@ -55,9 +56,10 @@ def sample(client: Client) -> Sample:
 
 
 def usage(before: Sample, after: Sample, ops_per_s: float, load_cpu: float, replicas: int) -> Usage:
-    """Return the resource use between two samples. Processes that have restarted are left out.
+    """Return the resource use per operation between two samples.
 
-    `load_cpu` is the number of cores that the load processes have used.
+    Processes that one sample lacks, or that report another pid, are left out. `load_cpu` is the number of cores that
+    the load processes have used, and `replicas` the number of nodes that flush each write.
     """
     seconds = after.at - before.at
     old, new = before.counters, after.counters

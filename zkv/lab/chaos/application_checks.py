@@ -95,7 +95,11 @@ def _transfer_findings(transfers: Sequence[Transfer], statements: Sequence[State
 def _statement_faults(
     statement: Statement, transfers: Mapping[str, Transfer], others: Iterable[Statement]
 ) -> Iterator[str]:
-    """Describe the violations in one statement. It must have whole transfers, and all that ended before it began."""
+    """Describe the violations in one statement, which is one transaction's read of all accounts of a bank.
+
+    The accounts must add up to 0, and each transfer must be in two accounts or in none. A transfer must be present if
+    it was acknowledged or read before this read began, and absent if it failed without effect.
+    """
     total = sum(sum(entries.values()) for entries in statement.accounts)
     if total:
         yield f"the accounts add up to {total}, not 0"

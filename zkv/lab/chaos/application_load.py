@@ -109,7 +109,11 @@ class ApplicationLoad:
         self.records.append(Transfer(name, bank, began_ns, now_ns(), effect))
 
     async def _use_lock(self) -> None:
-        """Take a lock, write under its protection, and then release it or let it expire."""
+        """Try to take a lock, and record the hold. Do nothing more if the lock is not acquired.
+
+        The holder writes under the lock's protection, sometimes renews the lock, and then releases it or lets it
+        expire.
+        """
         rng, table = self._rng, self._rng.choice(self._tables)
         ttl_s, began_ns = round(rng.uniform(*_LOCK_TTL_S), 3), now_ns()
         lock = self._client.lock(_LOCK, ttl_s=ttl_s, wait_s=_LOCK_WAIT_S, table=table)
@@ -178,9 +182,9 @@ async def _effect_of(call: Awaitable[int | None]) -> Effect:
 
 
 async def _confirm(hold: Hold, call: Awaitable[None]) -> None:
-    """Await a renewal or release of the lock, and note in `hold` that the lock was still held, or was lost.
+    """Await a renewal or release of the lock, and record the result in `hold`.
 
-    After any other error, `hold` stays unchanged.
+    Success sets `confirmed_ns`, and ConditionFailed sets `lost_ns`. After any other ZkvError, `hold` stays unchanged.
     """
     asked_ns = now_ns()
     try:

@@ -135,7 +135,10 @@ class FaultContext:
             client.ask(request).result()
 
     def wait_until(self, condition: Callable[[zkv.Client], bool], what: str, within_s: float) -> None:
-        """Block until the condition holds. Errors of the cluster count as "not yet". Raises ChaosFailed."""
+        """Block until the condition holds. A ZkvError from the condition counts as "not yet".
+
+        Raises ChaosFailed, with `what` in its message, after `within_s` or if a process ends unexpectedly.
+        """
         with zkv.connect(*self._addresses, timeout_s=5.0) as client:
             self.wait_with(client, condition, what, within_s)
 
@@ -190,7 +193,10 @@ class FaultContext:
         return [name for name in self.cluster.names if name not in self.cluster.coordinators]
 
     def random_coordinator(self) -> str:
-        """Return the leading coordinator with a probability of one half, and otherwise a random one."""
+        """Return the name of a coordinator: in half of the calls the leader, and otherwise a random one.
+
+        To find the leader, it waits until exactly one coordinator leads, and raises ChaosFailed if that takes too long.
+        """
         coordinators = self.cluster.coordinators
         if len(coordinators) > 1 and self.rng.random() < 0.5:
             leaders: list[str] = []
@@ -213,7 +219,7 @@ class FaultContext:
     def reset_data_dir(self, name: str) -> None:
         """Move the data directory of an ended process away, as docs/operate/recover.md describes.
 
-        It restarts with an empty one.
+        The process has an empty directory when the caller starts it again.
         """
         self._directories_moved += 1
         data_dir = self.cluster.folder_of(name)

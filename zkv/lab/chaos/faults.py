@@ -101,12 +101,15 @@ def pause_gateway(context: FaultContext) -> None:
 
 
 def restart_gateway(context: FaultContext) -> None:
-    """Stop a random gateway with SIGTERM, and restart it."""
+    """Stop a random gateway with SIGTERM, and restart it. Raises ChaosFailed unless its exit status is 0."""
     _restart(context, context.random_gateway())
 
 
 def restart(context: FaultContext) -> None:
-    """Stop a random node or coordinator with SIGTERM, and restart it on the same data directory."""
+    """Stop a random node or coordinator with SIGTERM, and restart it on the same data directory.
+
+    Raises ChaosFailed unless its exit status is 0.
+    """
     _restart(context, context.rng.choice([*context.nodes(), context.random_coordinator()]))
 
 

@@ -106,7 +106,7 @@ class Garbage:
         self.bytes += len(body)
 
     def _corrupt_message(self) -> bytes:
-        """A message of another cluster, truncated or with some bytes changed."""
+        """Return an encoded message of another cluster, either truncated or with up to four bytes changed."""
         rng = self._rng
         message = PeerFrame(
             _FOREIGN_CLUSTER + rng.getrandbits(8), NodeId(f"n{rng.randrange(9)}"), rng.getrandbits(40), ()

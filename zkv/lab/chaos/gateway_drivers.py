@@ -83,7 +83,7 @@ def _with_errors(reply: Any) -> Any:
 
 @contextmanager
 def _mongo_errors() -> Iterator[None]:
-    """Turn the errors of pymongo into Unanswered or Refused."""
+    """Turn the failed commands and connections of pymongo into Unanswered or Refused. Other errors pass unchanged."""
     try:
         yield
     except pymongo.errors.OperationFailure as error:
@@ -163,7 +163,10 @@ class RealDriver:
         return connection
 
     async def mongo(self, gateway: int, *, is_hasty: bool) -> MongoSession:
-        """Open a MongoDB session. With `is_hasty`, its socket timeout is so short that pymongo often retries writes."""
+        """Open a MongoDB session: at random either at this gateway alone, or at all gateways as a replica set.
+
+        With `is_hasty`, its socket timeout is so short that pymongo often retries writes.
+        """
         uri = self._rng.choice((self._gateways[gateway].mongo_uri, replica_set_uri(self._gateways)))
         if (uri, is_hasty) not in self._mongo:
             self._mongo[uri, is_hasty] = pymongo.AsyncMongoClient(

@@ -13,7 +13,10 @@ _RETRY_NS = 500_000_000  # a write that starts within this time after a failed o
 
 
 def was_answered(call: Call) -> bool:
-    """Whether the client knows that the operation was applied, or that its condition did not hold."""
+    """Whether the client knows that the operation succeeded, or that its condition did not hold.
+
+    It is False after any other error, even one that is known to have had no effect.
+    """
     return call.effect == "done" or (call.outcome is not None and call.outcome.failed)
 
 
@@ -37,7 +40,11 @@ def outcomes(calls: Iterable[Call]) -> dict[str, dict[str, int]]:
 
 
 def lost(calls: Sequence[Call]) -> int:
-    """The number of acknowledged additions to sets and counters that the final reads do not contain."""
+    """Return how much of the acknowledged writes the final reads lack: set elements, plus the deficit of counters.
+
+    A counter adds the amount by which it is below the sum of its acknowledged increments. Keys without a final read are
+    left out.
+    """
     members = {call.key: set(call.outcome.members or ()) for call in _final(calls, Verb.MEMBERS) if call.outcome}
     missing = sum(
         call.args.value not in members[call.key]
@@ -48,7 +55,7 @@ def lost(calls: Sequence[Call]) -> int:
 
 
 def duplicated(calls: Sequence[Call]) -> int:
-    """By how much the final counters exceed the sum of all attempted increments."""
+    """Return by how much, in total, the final counters exceed the increments that may have taken effect."""
     return sum(max(0, value - attempted) for value, _, attempted in _counters(calls))
 
 
@@ -108,7 +115,7 @@ def pauses(writes: Sequence[Call]) -> Iterator[tuple[int, int]]:
 
 
 def _edges(call: Call) -> list[tuple[int, int, bool]]:
-    """The start and end of a write: time, change of the number in progress, and whether the write succeeded."""
+    """Return the start and the end of a write, each as (time, change of the writes in progress, whether answered)."""
     return [(call.invoked_ns, 1, False), (ended_ns(call), -1, was_answered(call))]
 
 
@@ -117,7 +124,10 @@ def _final(calls: Iterable[Call], verb: Verb) -> list[Call]:
 
 
 def _counters(calls: Sequence[Call]) -> list[tuple[int, int, int]]:
-    """For each counter: its final value, the acknowledged sum and the attempted sum."""
+    """Return three numbers for each counter that has a final read.
+
+    They are its final value, the sum of its acknowledged increments, and the sum of those that may have taken effect.
+    """
     sums: dict[str, list[int]] = {}
     for call in calls:
         if call.op is Verb.INCREMENT:

@@ -27,7 +27,7 @@ def add_and_drain_node(context: FaultContext) -> None:
 
 
 def drain_and_restart(context: FaultContext) -> None:
-    """A spare node joins. Another node is drained, restarted while it is empty, and undrained."""
+    """Drain a node, restart it while it is empty, and undrain it. A spare node joins before and leaves afterwards."""
     _join(context)
     name = context.random_node(except_for=context.spare)
     _drain(context, name)
@@ -39,9 +39,10 @@ def drain_and_restart(context: FaultContext) -> None:
 
 
 def remove_dead(context: FaultContext) -> None:
-    """A spare node joins, and another node is lost for good.
+    """Add a spare node, and kill another node and discard its data directory.
 
-    The lost node is removed, its replicas are rebuilt on the others, and it rejoins with an empty data directory.
+    The lost node is removed, its replicas are rebuilt on the others, and it rejoins with an empty data directory. Then
+    the spare node leaves again.
     """
     _join(context)
     name = context.random_node(except_for=context.spare)
@@ -59,7 +60,7 @@ def remove_dead(context: FaultContext) -> None:
 
 
 def _join(context: FaultContext) -> None:
-    """Start the spare node, and wait until it has replicas."""
+    """Start the spare node, and wait until it has a replica and the cluster is healthy."""
     spare = context.spare
     context.cluster.start(spare)
     context.log(f"{spare} joins")

@@ -114,7 +114,7 @@ class Namespaces:
         return Place(listen=f"{host}:{_REQUESTS}", publish=publish, within=self._enter_command(name))
 
     def _enter_command(self, name: str) -> tuple[str, ...]:
-        """The command prefix that runs a command in the namespace of this process."""
+        """Return the prefix that runs a command in the namespace of the named process. It is empty for CLIENTS."""
         return () if name == CLIENTS else ("nsenter", f"--net=/proc/{self._holders[name].pid}/ns/net")
 
     def _has_netem(self) -> bool:

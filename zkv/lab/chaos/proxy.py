@@ -54,7 +54,10 @@ class Proxy:
         self._changed = asyncio.Event()
 
     async def run(self) -> None:
-        """Forward connections on all proxy ports, and apply each LinkState from stdin, until stdin closes."""
+        """Forward connections on all proxy ports until stdin closes.
+
+        Each line on stdin is a LinkState that replaces the cut and slow links, and is acknowledged on stdout.
+        """
         for proxy_port in self._ports:
             host, _, port = proxy_port.listen.rpartition(":")
             await asyncio.start_server(partial(self._serve, proxy_port), host, int(port))

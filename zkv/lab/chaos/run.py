@@ -246,7 +246,7 @@ class _Run:
         return loads
 
     def _ports(self, client: zkv.Client) -> list[str]:
-        """The listening addresses of all processes of the cluster."""
+        """Return the addresses of the coordinators, their broadcasts and the nodes, but not of gateways."""
         shard_map = client.shard_map()
         return [*shard_map.coordinators, *shard_map.publishers, *(node.address for node in shard_map.nodes)]
 
@@ -273,7 +273,7 @@ class _Run:
                 self._failures.append(f"{gateway.name} has logged an unexpected exception")
 
     def _end_cluster(self, *, passed: bool) -> None:
-        """Stop the cluster. Its data is kept only if the run failed."""
+        """Stop the cluster if this run started it. Its data directories are kept only if the run failed."""
         if self._cluster is None:
             return
         self._cluster.stop()
@@ -284,7 +284,7 @@ class _Run:
                 shutil.rmtree(data_dir)
 
     def _try_step(self, step: Callable[[], None]) -> bool:
-        """Run a step and return whether it succeeded. After a failure the run continues, but has failed."""
+        """Run a step and return whether it succeeded. ChaosFailed or ZkvError is recorded as a failure of the run."""
         try:
             step()
         except (ChaosFailed, ZkvError) as error:
@@ -295,7 +295,10 @@ class _Run:
 
 
 def _shard_function(client: zkv.Client, tables: Sequence[str]) -> Callable[[Call], int]:
-    """A function that returns the shard of an operation, as if the range table were split at all split points."""
+    """Return a function that maps an operation to a number for its shard.
+
+    The range table counts as split at all points where a fault may split it, and its parts get negative numbers.
+    """
     shard_map = ShardMap(client.shard_map())
     infos = {table: shard_map.tables_by_name[table] for table in tables}
     borders = sorted((*SPLITS, *FAULT_SPLIT_POINTS))

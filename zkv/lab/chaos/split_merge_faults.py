@@ -76,7 +76,11 @@ def _merge(context: FaultContext, at: bytes, meanwhile: Callable[[], None] = _no
 def _run_command(
     context: FaultContext, new_request: Callable[[], Request[object]], meanwhile: Callable[[], None]
 ) -> None:
-    """Repeat the command until it succeeds, while `meanwhile` runs. Each attempt needs a new request."""
+    """Send the command from another thread while `meanwhile` runs, and try up to five times until it succeeds.
+
+    Errors are only logged, even if every attempt fails, so the caller must check the effect. `new_request` creates the
+    request of each attempt.
+    """
     errors: list[str] = []
 
     def submit() -> None:

@@ -83,7 +83,8 @@ class RunData:
 def judge_run(calls: Sequence[Call], ran: RunData, shard_of: Callable[[Call], int]) -> RunVerdict:
     """Run all checkers on the history, and return the verdict with their findings and the run's own failures.
 
-    `shard_of` maps a call to its shard, for the longest time in which a shard completed no write.
+    If the history is incomplete, the checkers' results count as UNKNOWN, which fails the run. `shard_of` maps a call to
+    its shard, for the longest time in which a shard completed no write.
     """
     verdicts, operations = check_all(calls, drift=_CLOCK_TOLERANCE), history_stats.outcomes(calls)
     if ran.applications is not None:

@@ -23,7 +23,7 @@ class Span:
 
 
 def violations(appends: Sequence[Span], clears: Sequence[Span], reads: Sequence[Span]) -> Iterator[str]:
-    """Describe each violation in the history of the list.
+    """Describe each violation in the history of the list: elements lost, doubled, reordered or read after a clear.
 
     `appends` must be in the order of their starts. `reads` are the reads that got a reply.
     """

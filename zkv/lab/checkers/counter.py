@@ -61,7 +61,11 @@ def _delta(call: Call) -> int:
 
 
 def _out_of_bounds(key: str, increments: list[Call], seen: list[_Seen]) -> Evidence | None:
-    """Find a result below the acknowledged sum or above the attempted one."""
+    """Return a violation for the first result that is outside its bounds, or None.
+
+    With positive increments, the bounds are the sum acknowledged before the call, plus its own increment, and the sum
+    attempted before its end. Negative increments widen them.
+    """
     done = [call for call in increments if call.effect == "done"]
     up_done = Running(((ended_ns(call), max(0, _delta(call))) for call in done), add, 0)
     down_done = Running(((ended_ns(call), min(0, _delta(call))) for call in done), add, 0)
@@ -87,7 +91,10 @@ def _same_sum(key: str, seen: list[_Seen]) -> Evidence | None:
 
 
 def _falls(key: str, seen: list[_Seen]) -> Evidence | None:
-    """Find a result that is smaller than one returned before the call began."""
+    """Return a violation if a call found less than was returned before it began, or None.
+
+    An increment found its result minus its own amount. All increments must be positive.
+    """
     highest = Running(((ended_ns(call), value) for call, value in seen), max, 0)
     for call, value in seen:
         before, found = highest.before(call.invoked_ns), value - _delta(call)

@@ -54,7 +54,10 @@ class ExpiringRow(msgspec.Struct, frozen=True, tag=True):
 
 
 def lock_findings(holds: Sequence[Hold]) -> Iterator[Evidence]:
-    """Find the locks that had two holders at a time, a token that did not rise, or an early expiry."""
+    """Yield a violation for two holders at a time, a token that did not rise, or a lock that expired early.
+
+    It is also a violation if a holder has overwritten the protected write of a later holder.
+    """
     for lock, group in groupby(sorted(holds, key=lambda one: (one.lock, one.token)), lambda one: one.lock):
         tokens = set[int]()
         latest: Hold | None = None  # of the holders with lower tokens, the one that held the lock until the latest time
@@ -78,7 +81,10 @@ def _held_until_ns(hold: Hold) -> int:
 
 
 def row_findings(rows: Sequence[ExpiringRow]) -> Iterator[Evidence]:
-    """Find the rows that expired early, or existed again after their expiry."""
+    """Yield a violation for each read that finds a row gone too early, back after its expiry, or never written.
+
+    A row that merely outlives its TTL is no violation.
+    """
     for row in rows:
         existed, expired = row.effect == "done", False
         for read in row.reads:

@@ -52,7 +52,7 @@ def _repeated(key: str, reads: list[_Read]) -> Evidence | None:
 
 
 def _unattempted(key: str, adds: list[Call], reads: list[_Read]) -> Evidence | None:
-    """Find a read that returns an element before its add was attempted."""
+    """Return a violation if a read has an element whose add had not begun by its end or was rejected, else None."""
     begun = Timeline((call.invoked_ns, call.args.value) for call in adds if call.effect != "none")
     attempted: set[str | None] = set()
     for read, members in sorted(reads, key=lambda item: ended_ns(item[0])):

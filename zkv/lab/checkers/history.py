@@ -80,7 +80,7 @@ def ended_ns(call: Call) -> int:
 
 
 def by_key(calls: Iterable[Call]) -> dict[str, list[Call]]:
-    """The calls of each key, in their order."""
+    """Group the calls by key. The calls of each key keep the order in which they were given."""
     found: dict[str, list[Call]] = {}
     for call in calls:
         found.setdefault(call.key, []).append(call)

@@ -190,7 +190,10 @@ class _Search:
         return waiting, first_end
 
     def _enabled(self, step: Step, state: State, used: int, first_end: float) -> list[tuple[int, State]]:
-        """Unknown operations that make `step` possible when placed directly before it, with the state after `step`.
+        """Find the chains of unknown operations that make `step` possible when placed directly before it.
+
+        Return, for each chain, the `used` bits with the chain added, and the state after `step`. The list is incomplete
+        if the step limit runs out.
 
         No other place is needed. Let an unknown operation u stand before a known operation o that is possible without
         u. Let o neither reveal a version nor leave an unseen value. If o writes, it leaves the same state without u, so
@@ -221,9 +224,10 @@ class _Search:
         return found
 
     def _first_candidates(self, step: Step) -> list[_UnknownKind]:
-        """Return the unknown operations that can begin a chain before `step`.
+        """Return the kinds of unknown operations that can begin a chain before `step`.
 
-        For most gets, the value selects a few.
+        For a get whose value no conditional write or increment can leave, only the unconditional writes of that value
+        can. Otherwise all kinds can.
         """
         if step.verb is Verb.GET and not any(may_leave(kind.step, step.seen) for kind in self._conditional):
             return self._unconditional.get(step.seen, [])

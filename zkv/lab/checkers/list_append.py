@@ -29,7 +29,10 @@ class ListTransaction:
 
 
 def violations(history: Sequence[ListTransaction], final: Mapping[str, Elements]) -> list[str]:
-    """Describe each violation in the history. `final` has each list as it was read after all transactions."""
+    """Describe the violations in the history. `final` has each list as it was read after all transactions.
+
+    Serializability is checked only if no element is lost, doubled or misread, and then at most one cycle is described.
+    """
     places = {(key, element): place for key, elements in final.items() for place, element in enumerate(elements, 1)}
     found = [*_wrong_elements(history, final)]
     for transaction in history:

@@ -76,7 +76,10 @@ def steps_of(calls: list[Call]) -> tuple[list[Known], list[Unknown]]:
 
 
 def step_of(call: Call) -> Step | None:
-    """Convert a call to a step. Returns None if the call is irrelevant: a stale read, or without effect and result."""
+    """Convert a call to a step, or return None if it says nothing about the register.
+
+    That is so for a stale read, a read without a result, and a write that has neither an effect nor a result.
+    """
     op, args, effect = call.op, call.args, call.effect
     outcome = None if call.completed_ns is None or effect == "unknown" else call.outcome
     expects = 0 if op is Verb.PUT_IF_ABSENT else args.version

@@ -111,7 +111,8 @@ def violations(history: Sequence[Transaction]) -> list[str]:
 class _Writes:
     """The transactions that took effect, and the writes of each key in the order of their versions.
 
-    A transaction without a reply took effect if another one has read its writes.
+    A transaction without a reply took effect if one that took effect has read its writes. A write is left out if its
+    version is unknown and its writer did not read the key. `errors` describes the reads that no write explains.
     """
 
     def __init__(self, history: Sequence[Transaction]) -> None:

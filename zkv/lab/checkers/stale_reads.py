@@ -40,7 +40,7 @@ def check(calls: Iterable[Call], *, drift: float = 0.0, jump_ms: int = 0) -> Ver
 
 
 def _outcome(call: Call) -> Outcome:
-    """The reply that the client received, or an empty outcome."""
+    """Return the call's outcome, or an empty one if it has none or its effect is unknown."""
     return call.outcome if call.outcome is not None and call.effect != "unknown" else Outcome()
 
 
@@ -67,7 +67,10 @@ def _too_old(key: str, calls: list[Call], reads: list[Call], drift: float, jump_
 
 
 def _never_written(key: str, calls: list[Call], reads: list[Call]) -> Evidence | None:
-    """Find a read that returns another value than its version has, or a value that was never written."""
+    """Return a violation if a stale read has another value than its version has, or one not yet written, else None.
+
+    The second check is skipped for a key with increments, because their arguments do not show the values.
+    """
     values: dict[int, Call] = {}
     for call in calls:
         if _value_after(call) is None or not _outcome(call).version:
@@ -88,7 +91,10 @@ def _never_written(key: str, calls: list[Call], reads: list[Call]) -> Evidence |
 
 
 def _value_after(call: Call) -> str | None:
-    """Return the value that the call has written or read, or None for a delete, a failed call or an unknown value."""
+    """Return the value that the call has tried to write, or has read.
+
+    Return None for a delete, a failed condition, or a get or increment that has shown no value.
+    """
     outcome = _outcome(call)
     if call.op is Verb.DELETE or outcome.failed:
         return None

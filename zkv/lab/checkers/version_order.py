@@ -18,7 +18,10 @@ from zkv.lab.checkers.verdict import Evidence, Status
 
 
 def version_order_is_linearizable(known: list[Known], unknown: list[Unknown]) -> bool:
-    """Whether the order of the versions is a linearization. Both lists are sorted by start."""
+    """Whether the order of the versions is a linearization. Both lists must be sorted by start.
+
+    False proves no violation. It is also the result if any known operation has returned no version.
+    """
     versioned: list[tuple[int, int, Known]] = []
     absent: deque[Known] = deque()
     for number, op in enumerate(known):
@@ -44,9 +47,10 @@ def version_order_is_linearizable(known: list[Known], unknown: list[Unknown]) ->
 
 
 def find_contradiction(key: str, known: list[Known]) -> Evidence | None:
-    """Return two calls that contradict each other in every order, or None if there is no such pair.
+    """Return a violation with two calls whose versions contradict each other in every order, or None.
 
-    Either they show one version with different content, or a version is older than one that was returned before.
+    Two calls contradict each other if they show one version with different values, or both wrote it. They also do if a
+    call shows an older version than was returned before it began, or writes that same version.
     """
     returned = [op for op in known if op.step.version]
     by_version: dict[int | None, Known] = {}
@@ -103,7 +107,11 @@ class _Order:
         return True
 
     def _explain(self, step: Step) -> State | None:
-        """Place unknown operations until they explain the step's result. Return the state after the step, or None."""
+        """Place unknown operations until they explain the step's result. Return the state after the step, or None.
+
+        It tries the writes of the value that a get has seen, or else the increments, in the order of their starts. Each
+        operation that it tries is used up, even if the result is None.
+        """
         by_value = self._by_value.get(step.seen) if step.verb is Verb.GET else None
         candidates = by_value or self._increments
         state: State | None = self.state

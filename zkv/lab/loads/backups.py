@@ -22,7 +22,10 @@ async def backup(client: AsyncClient, table: str) -> list[SavedRow]:
 
 
 async def restore(client: AsyncClient, table: str, rows: Sequence[SavedRow]) -> None:
-    """Drop the table, create it again and write these rows. After a ZkvError, a request may still take effect."""
+    """Drop the table, create it again as a range table with the delimiter "/", and write these rows.
+
+    The rows that `restore_catalogue` must write come last. After a ZkvError, a request may still take effect.
+    """
     with suppress(NoSuchTable):
         await client.drop_table(table)
     await client.create_table(table, "range", delimiter=b"/", if_not_exists=True)

@@ -54,7 +54,7 @@ async def prepare(loads: Sequence[Load]) -> None:
 
 
 async def run(loads: Sequence[Load], stopping: asyncio.Event) -> None:
-    """Run the loads until `stopping` is set, and their last steps have ended."""
+    """Run the loads until `stopping` is set and their last steps have ended. A load with a failure stops earlier."""
     await asyncio.gather(*[load.run(stopping) for load in loads])
 
 

@@ -87,7 +87,7 @@ class Load:
         """Close the connections."""
 
     def pause_s(self) -> float:
-        """The time until the next step of a client. Most steps begin near the same moments, so that they overlap."""
+        """Return the seconds until a client's next step. Most steps begin at similar times, so that they overlap."""
         interval_s, spread_s = self.scale.pause_s, self.rng.expovariate(1 / _SPREAD_S)
         if self.rng.random() < _AT_ONCE:
             return spread_s
@@ -113,7 +113,11 @@ class Load:
 
     @contextmanager
     def recorded(self, outcome: Outcome) -> Iterator[None]:
-        """Record in `outcome` the effect and the end time of the command that the block sends."""
+        """Record in `outcome` the effect and the end time of the command that the block sends.
+
+        Unanswered is recorded and raised again; an unknown effect gets no end time. Any other error leaves `outcome`
+        unchanged.
+        """
         try:
             yield
         except Unanswered as error:
@@ -123,7 +127,7 @@ class Load:
         outcome.effect, outcome.ended_ns = "done", self.driver.now_ns()
 
     async def together(self, steps: Sequence[Step]) -> None:
-        """Run steps at the same time. Raises the first error, after all have ended."""
+        """Run steps at the same time, and wait for all. Then raise the error of the first listed step that failed."""
         for result in await asyncio.gather(*[step() for step in steps], return_exceptions=True):
             if isinstance(result, BaseException):
                 raise result

@@ -92,7 +92,10 @@ class Growth(MongoLoad):
             await self._follow(self.rng.choice(self._all[-2:]), self.rng.randint(1, 5))
 
     async def _follow(self, watched: _Watched, most: int, wait_ms: int = _WAIT_MS) -> None:
-        """Resume the change stream, apply at most `most` events to the copy, and close the stream again."""
+        """Resume the change stream, apply at most `most` events to the copy, and close the stream again.
+
+        It waits up to `wait_ms` for events, and saves the new resume token in `watched`.
+        """
         async with self.session() as session:
             cursor = (await session.command(_watch(watched.name, {"resumeAfter": watched.token})))["cursor"]
             more = {"getMore": Int64(cursor["id"]), "collection": watched.name, "batchSize": most, "maxTimeMS": wait_ms}

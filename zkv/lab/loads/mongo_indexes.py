@@ -85,7 +85,10 @@ async def validate(load: MongoLoad, collection: str) -> None:
 
 
 async def check_indexes(load: MongoLoad, collection: str) -> None:
-    """Compare each listed index with a scan, while no client writes. Raises WrongReply."""
+    """Validate the collection, and compare each ascending index except `_id_` with a scan. Raises WrongReply.
+
+    No client may write meanwhile, and the first field of each index must hold strings.
+    """
     await validate(load, collection)
     indexes = list(filter(_is_ordinary, await load.read({"listIndexes": collection})))
     documents = await load.read({"find": collection})
@@ -107,7 +110,7 @@ async def check_indexes(load: MongoLoad, collection: str) -> None:
 
 
 def _is_ordinary(index: Document) -> bool:
-    """Whether a query can read the whole index. Text and wildcard indexes are left to `validate`."""
+    """Whether the index is neither a text nor a wildcard index. Only `validate` can check those two kinds."""
     return "weights" not in index and not any(path.endswith("$**") for path in index["key"])
 
 

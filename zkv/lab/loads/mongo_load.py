@@ -52,7 +52,8 @@ class MongoLoad(Load):
     async def transact(self, run: Callable[[MongoSession], Awaitable[T]], repetitions: int = 0) -> T:
         """Call `run` in a transaction at a random gateway, commit, and return its result.
 
-        After a write conflict, the transaction is repeated up to `repetitions` times in the same session.
+        After a write conflict, the transaction is repeated up to `repetitions` times in the same session. If `run` gets
+        no answer or writes too large a document, Unanswered is raised with the effect "none".
         """
         async with self.session(is_hasty=self.rng.random() < self.hasty_share / 2) as session:
             return await _repeated(session, run, repetitions)

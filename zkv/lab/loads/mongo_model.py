@@ -108,7 +108,10 @@ class Model(MongoLoad):
             model.documents |= {number: old | change} if old else {}
 
     async def _change_and_back(self) -> None:
-        """Send two updates in one command. Together, they can leave the document as a gateway has cached it."""
+        """Set a document's state to "busy" and then "idle" in one command, and check the count of changes.
+
+        Together, the two updates can leave the document as a gateway has cached it.
+        """
         number = self.rng.randrange(_IDS)
         updates = [{"q": {"_id": number}, "u": {"$set": {"state": state}}} for state in ("busy", "idle")]
         reply = await self.write({"update": self._collection, "updates": updates})
@@ -176,7 +179,10 @@ class Model(MongoLoad):
         expect(sorted((document["_id"], document["ids"]) for document in found), sorted(wanted), pipeline)
 
     async def _read_view(self) -> None:
-        """Define a view, and read it through any gateway. Another view or a collection had its name before."""
+        """Replace the view with a new one, and compare it with the model through a random gateway.
+
+        Sometimes a collection briefly takes the name of the view in between.
+        """
         name, state = f"{self._collection}_view", self.rng.choice(("idle", "failed"))
         await self.command({"drop": name})
         if self.rng.random() < 0.3:
@@ -242,7 +248,10 @@ class Model(MongoLoad):
             await self.together([partial(restore, self.driver.client, TABLE, self._saved[1]), self._create_meanwhile])
 
     async def _create_meanwhile(self) -> None:
-        """Create the collection during its restore, as the first insert of an application does."""
+        """Create and read the collection during its restore, as an application's first insert would create it.
+
+        It does nothing if the backup lacks the collection, and ignores a refusal.
+        """
         if self._model.exists:
             await asyncio.sleep(self.rng.random() * _RESTORE_S)
             with suppress(Refused):

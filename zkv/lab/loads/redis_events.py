@@ -80,9 +80,10 @@ class Events(RedisLoad):
             subscriber.connection = None
 
     def _wrong(self, subscriber: _Subscriber) -> dict[str, list[str]]:
-        """Return, by key, the events that the subscriber has got wrong so far.
+        """Return, by key, the events that the subscriber has received, where they are not the expected ones.
 
-        Keys from before it subscribed are exempt.
+        Events that are still to come count as missing, unless the connection is lost. Keys from before the subscription
+        are exempt.
         """
         wrong = {}
         for key, write in self._writes.items():

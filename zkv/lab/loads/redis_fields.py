@@ -115,7 +115,7 @@ class Fields(RedisLoad):
             expect(await self.call(*words), wanted, words[0])
 
     async def check(self) -> None:
-        """Check that expired fields are deleted although no client uses their hash."""
+        """Write a new hash whose fields expire, and check that they are deleted although no client uses the hash."""
         await persist(self._leave_fields)
         await persist(self._require_deleted)
 

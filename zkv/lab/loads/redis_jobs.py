@@ -56,7 +56,10 @@ class Jobs(RedisLoad):
                 await connection.send([("PING",)], self.timeout_s())
 
     async def check(self) -> None:
-        """Work until the lists are empty, and check that exactly the pushed jobs were done."""
+        """Work until the lists and the copies of held jobs are empty, and compare the done jobs with the pushes.
+
+        Each acknowledged job must have been done, and no job whose push had no effect.
+        """
         loop, keys = asyncio.get_running_loop(), [*_LISTS, *[held_key(key.encode()).decode() for key in _LISTS]]
         end_s = loop.time() + _DRAIN_S
         while await persist(partial(self.call, "EXISTS", *keys)):

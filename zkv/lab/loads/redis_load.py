@@ -13,7 +13,10 @@ _TIMEOUTS_S: Final = (0.3, 1.0, 5.0, 5.0)
 
 
 def result_of(reply: Any) -> Any:
-    """Return the reply, or raise Unanswered if it says that the cluster is unavailable or full."""
+    """Return the reply, which may be an error reply, unless it says that the cluster could not serve the command.
+
+    LOADING and OOM raise Unanswered with the effect "none", and UNKNOWN raises it with an unknown effect.
+    """
     if isinstance(reply, ErrorReply) and reply.text.startswith(("LOADING", "OOM")):
         raise Unanswered(reply.text, "none")
     if isinstance(reply, ErrorReply) and reply.text.startswith("UNKNOWN"):
@@ -22,9 +25,10 @@ def result_of(reply: Any) -> Any:
 
 
 def success_of(reply: Any, command: object) -> Any:
-    """Return the reply if it has no error. Raises Unanswered if the cluster is unavailable, else WrongReply.
+    """Return the reply if it is no error and, for a list, has no error among its items.
 
-    `command` only names the command in the message.
+    An error raises WrongReply, unless `result_of` raises Unanswered for the reply as a whole. `command` only names the
+    command in the message.
     """
     for one in result_of(reply) if isinstance(reply, list) else [result_of(reply)]:
         if isinstance(one, ErrorReply):

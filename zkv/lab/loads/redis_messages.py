@@ -207,7 +207,10 @@ class Channel(RedisLoad):
         return subscriber.connection is not None and not set(self._due(subscriber)[-1:]) <= set(subscriber.messages)
 
     async def check(self) -> None:
-        """Wait for the last messages, and check that each subscriber has got them in order and without gaps."""
+        """Wait for the last messages, and check that each subscriber has got them in order and without gaps.
+
+        Only acknowledged messages from after the subscription count. A disconnected subscriber may lack the last ones.
+        """
         loop = asyncio.get_running_loop()
         end_s = loop.time() + _DELIVERY_S
         for subscriber in self._subscribers:

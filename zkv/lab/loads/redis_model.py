@@ -72,8 +72,8 @@ class Model(RedisLoad):
     async def _apply(self, before: Value, words: Words, after: Value | None, reply: object) -> None:
         """Send a command that expects a value of the type of `before`, and require the reply `reply`.
 
-        The model then stores `after` as the key's value, unless that is None. A key of another type must cause
-        WRONGTYPE.
+        The model then stores `after` as the key's value: None leaves the key unchanged, and an empty list or hash
+        deletes it. A key of another type must cause WRONGTYPE instead.
         """
         key = str(words[1])
         if type(self._values.get(key, before)) is not type(before):
@@ -150,7 +150,10 @@ class Model(RedisLoad):
         self._values = {key: 21}
 
     async def _expire(self) -> None:
-        """Give a key a TTL, and use the key right after it has expired. A restore must not revive it."""
+        """Give a key a TTL, wait until it has expired, and send a command that usually uses that key.
+
+        Sometimes a backup from before the expiry is restored first, which must not revive the key.
+        """
         kind, action = self.rng.choice([("list", self._list), ("hash", self._hash), ("number", self._number)])
         key = self._key(kind)
         await self._expect(int(self._values.pop(key, None) is not None), "PEXPIRE", key, _TTL_MS)

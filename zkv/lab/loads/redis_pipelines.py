@@ -116,7 +116,7 @@ class PipelinesByShard(Pipelines):
         """Return, for each command, the indexes of the commands that must take effect before it.
 
         A run is a sequence of SETs, and of GETs of keys that it has set. Within a run, only commands with the same hash
-        tag keep their order.
+        tag, or the same key, keep their order. Any other GET ends the run and follows all earlier commands.
         """
         order: list[list[int]] = []
         start = 0  # where the current run begins
@@ -131,7 +131,7 @@ class PipelinesByShard(Pipelines):
 
 
 def _tag(key: str | int) -> str:
-    """The hash tag of a key that begins with one, or else the whole key."""
+    """Return the key up to its first "}", which identifies a leading hash tag, or the whole key if it has none."""
     return str(key).partition("}")[0]
 
 

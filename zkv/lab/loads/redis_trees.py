@@ -82,7 +82,10 @@ class Trees(RedisLoad):
         await persist(self._count)
 
     async def _count(self) -> None:
-        """Compare DBSIZE with KEYS until they agree. Other loads may still write, but a wrong count stays wrong."""
+        """Compare DBSIZE with KEYS once a second until they agree, and raise WrongReply after 30 tries.
+
+        Other loads may still write, but a wrong count stays wrong.
+        """
         for _ in range(_COUNTS_MAX):
             count, keys = await self.call("DBSIZE"), await self.call("KEYS", "*")
             if count == len(keys):

@@ -23,7 +23,10 @@ _SHARDS_MAX: Final = 10  # a table with so many shards is not split
 
 
 async def cut_at_rows(client: AsyncClient, table: str, rng: Random) -> None:
-    """Cut a table of the gateways at two random rows, as if their key groups had outgrown a shard."""
+    """Cut a table of the gateways at up to two random rows, as if their key groups had outgrown a shard.
+
+    It chooses among the first 500 rows. In the table of the documents, it skips a row of a bucket root.
+    """
     catalogue = Catalogue(environment, ALL_RIGHTS)
     keys = [key async for key, _ in client.scan(table=table, limit=_ROWS_MAX) if not key.endswith(b"\0")]
     for key in rng.sample(keys, min(len(keys), 2)):

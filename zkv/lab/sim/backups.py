@@ -72,7 +72,7 @@ class Files:
         yield BytesIO(self.content[name])
 
     def restored(self, point: Point) -> State:
-        """Return the rows that a restore of this point would write."""
+        """Return the rows that a restore of this point would write. Raises InvariantViolation for a repeated row."""
         header, contents = read_point(self.reading, Timeline(self.content).chain(point.name), set())
         state: State = {}
         for content in contents:
@@ -198,7 +198,7 @@ class BackupLoad:
     def compare_last(self) -> Steps[str]:
         """Take a point between two equal snapshots, and return how it differs from them, or "" if it is equal.
 
-        If no such point can be taken in 20 tries, the result says why.
+        Rows that expire soon are not compared. If no such point can be taken in 20 tries, the result says why.
         """
         detail = "the rows keep changing"
         for _ in range(_FINAL_TRIES):
@@ -216,7 +216,10 @@ class BackupLoad:
 
 
 def check_backups(world: World, client: SimClient, load: BackupLoad) -> str:
-    """Take a last backup point after the faults. Return how it differs from the cluster, or "" if it is equal."""
+    """Take a last backup point after the faults, and compare it with the cluster.
+
+    Return "" if both are equal. Otherwise return how they differ, or why no point could be taken.
+    """
     operation = SimOperation(world, client, load.compare_last(), lambda: 10_000)
     has_ended = world.run(world.now_us + _FINAL_US, lambda: not operation.is_running)
     return str(operation.result) if has_ended else "the last point of the continuous backup does not end"

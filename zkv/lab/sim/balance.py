@@ -149,7 +149,10 @@ class BalanceSimulation:
         self.ask(self._loads)
 
     def step(self) -> None:
-        """Simulate 10 seconds: finish due moves, report the load, and start the moves that the balancer decides."""
+        """Simulate 10 seconds: finish due moves, report the load, and let the balancer decide.
+
+        Its leadership transfers take effect at once, and its moves begin.
+        """
         self.now_ms += ROUND_MS
         self._finish()
         noise = self.day.noise

@@ -52,7 +52,10 @@ class Consumer:
         self._period += 1
 
     def read_rest(self, client: SimClient) -> None:
-        """Stop the regular reads, and start to read the rest with `client`. `is_complete` shows the end."""
+        """Stop the regular reads, and start to read the rest of the feed with `client`, without waiting for it.
+
+        `is_complete` becomes true at the first reply without changes.
+        """
         self.stop()
         self.is_complete = False
         self._client, self._feed = client, self._continued(self._cursor)
@@ -109,9 +112,10 @@ class Consumer:
 def check_changefeeds(
     world: World, clients: Sequence[SimClient], consumers: Sequence[Consumer], calls: Sequence[Call]
 ) -> list[str]:
-    """Return a failure for each change that a consumer has missed, or has received twice or out of order.
+    """Read the rest of each feed, and return a failure for each missed, repeated or reordered change.
 
-    Another client reads the rest of each feed first. It connects to every node, if there is such a client.
+    It is also a failure if the last change of a key differs from its final row, or if the rest cannot be read. A client
+    that connects to every node does the reading, if there is one.
     """
     client = next((client for client in clients if client.router.endpoints.direct), clients[0])
     begun = [consumer for consumer in consumers if consumer.begun_ns is not None]
@@ -140,7 +144,10 @@ def _failures(consumer: Consumer, calls: Sequence[Call]) -> Iterator[str]:
 
 
 def _written(consumer: Consumer, calls: Iterable[Call]) -> Iterator[tuple[str, int]]:
-    """Yield the key and version of each acknowledged write that began after the feed."""
+    """Yield the key and version of each acknowledged write to the feed's table that began after the feed.
+
+    Failed conditions, and deletes that found no row, are left out.
+    """
     assert consumer.begun_ns is not None
     for call in calls:
         outcome = call.outcome

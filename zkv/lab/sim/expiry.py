@@ -140,7 +140,10 @@ class ExpiryLoad:
             hold.lost_ns = self._client.moment_ns()
 
     def _confirm(self, hold: Hold, request: object) -> Script:
-        """Send a renewal or release of the lock, and note in `hold` that the lock was still held, or was lost."""
+        """Send a renewal or release of the lock, and record the result in `hold`.
+
+        Success sets `confirmed_ns`, and the first ConditionFailed sets `lost_ns`. Other errors leave `hold` unchanged.
+        """
         asked_ns = self._client.moment_ns()
         result = yield self._step(request)
         if isinstance(result, ConditionFailed):
@@ -217,7 +220,7 @@ class ExpiryLoad:
         row.reads.append(RowRead(asked_ns, self._client.moment_ns(), is_found))
 
     def _wait(self, table: str, key: bytes, version: int, row: ExpiringRow) -> Script:
-        """Wait for a change of the row, which can only be its expiry, and record that as a read without a row."""
+        """Wait for the row to change, which can only be its expiry. If it does, record a read that found no row."""
         asked_ns, request = self._client.moment_ns(), wait_for_row(table, key, version)
         has_changed = yield (request, _ENDLESS_MS) if self._rng.random() < _ENDLESS else self._step(request)
         if has_changed is True:
@@ -230,7 +233,10 @@ class ExpiryLoad:
 
 
 def check_expiry(world: World, client: SimClient, loads: Sequence[ExpiryLoad], wait_us: int) -> list[str]:
-    """Wait until each row has expired. Return the violations in the locks and rows of all clients."""
+    """Wait until each row has expired, and return the violations in the locks and rows of all clients.
+
+    If a request or a row outlasts `wait_us`, that is the only failure returned.
+    """
 
     def run_scripts() -> bool:
         return world.run(world.now_us + wait_us, lambda: not any(load.running for load in loads))

@@ -113,7 +113,11 @@ class MixedTransactions:
         written: Sequence[Key] | None,
         limit_ms: int,
     ) -> None:
-        """Read the registers and ranges concurrently, then write and commit. If `written` is None, write nothing."""
+        """Read the registers and ranges concurrently, and then commit writes to `written`. A failed read ends it.
+
+        The transaction sometimes also adds a row to a range. If `written` is None, it only validates its reads.
+        `limit_ms` is the deadline of each request.
+        """
         transaction, buffer = self._new(), TransactionBuffer()
         errors: list[object] = []
         unread = [*registers, *ranges]
@@ -190,7 +194,10 @@ class MixedTransactions:
 
 
 def check_transactions(world: World, loads: Sequence[MixedTransactions], wait_us: int) -> list[str]:
-    """Let each client read all rows once more. Then return the violations of strict serializability."""
+    """Let each client read all rows once more, and return the violations of strict serializability.
+
+    If none of these reads succeeds within `wait_us`, that is the only failure returned.
+    """
     for load in loads:
         load.read_all()
     last = [load.history[-1] for load in loads]

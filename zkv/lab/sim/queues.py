@@ -180,7 +180,10 @@ class QueueLoad:
             yield from queue.requeue(letter.id)
 
     def _reshard(self, queue: WorkQueue[str]) -> Steps[None]:
-        """Split the table between the queues, try to split it inside a queue, or merge its shards."""
+        """Split the table between the queues, try to split it inside a queue, or merge its shards.
+
+        It does nothing unless the run has the fault "split shard".
+        """
         if "split shard" in self._swarm.kinds:
             yield from queue.counts()  # so the table exists
             order = self._rng.choice([admin.split_table, admin.split_table, admin.merge_shards])

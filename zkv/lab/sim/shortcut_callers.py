@@ -36,9 +36,9 @@ class ShortcutCallers:
         self._is_undisturbed = True
 
     def continues(self, caller: object) -> bool:
-        """Whether this caller must send its next request without a pause.
+        """Whether this caller has the current series, and so must send its next request without a pause.
 
-        When a new series is due, the first caller that asks gets it.
+        When a new series is due and no node has a waiting transaction, this call begins it for the caller.
         """
         now_us = self._world.now_us
         self._due_us = self._due_us or now_us + _FIRST_MS * MS
@@ -50,13 +50,13 @@ class ShortcutCallers:
 
     @property
     def holds_others(self) -> bool:
-        """Whether the other callers must wait: during a series, and for a while when the next one is due."""
+        """Whether the other callers must wait: during most series, and for a while when the next one is due."""
         now_us = self._world.now_us
         is_due = self._due_us <= now_us < self._due_us + _PATIENCE_MS * MS
         return is_due or (self._is_undisturbed and now_us < self._end_us)
 
     def run_next_series(self) -> None:
-        """Run the world until the next series has ended, unless it is overdue."""
+        """Run the world until the next series has ended, but for at most three simulated seconds."""
         world, last_end_us = self._world, self._end_us
         limit_us = world.now_us + 2 * _PATIENCE_MS * MS
         world.run(limit_us, lambda: last_end_us < self._end_us <= world.now_us)

@@ -173,7 +173,11 @@ class Transfers:
         self._client.send_admin(commit_request(_checks(rows), writes), deadline_ms, on_result)
 
     def _abandon(self, rows: dict[Account, Receipt[bytes | None]], deadline_ms: int) -> None:
-        """Prepare a write in one shard, and never commit it."""
+        """Prepare a write in one shard, and never commit it.
+
+        It does nothing if the first two accounts are in one table, or the client has no map or no free sequence
+        numbers.
+        """
         (table, key), (other_table, other_key) = list(rows)[:2]
         shard_map = self._client.router.map_cache.map
         session = self._client.router.sessions.current

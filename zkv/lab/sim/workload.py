@@ -118,7 +118,10 @@ class ClientWorkload:
         self._recorded = 0
 
     def start(self, *, rest: bool = False) -> None:
-        """Start to send requests. With `rest`, send only basic requests, minutes apart."""
+        """Start to send requests, and to read the changefeed if the run has one.
+
+        With `rest`, the requests are minutes apart, and loads with a schedule of their own, such as queues, stay off.
+        """
         self._period += 1
         self._rest = rest
         self._later(self._rng.randrange(self._pause_us))
@@ -159,7 +162,7 @@ class ClientWorkload:
         self._later(int(self._rng.expovariate(1.0) * pause_us) + MS // 10)
 
     def _continue_series(self) -> None:
-        """Send one request, if the last one has ended."""
+        """As the lone caller, send one request if the last one has ended, and schedule the next step very soon."""
         if self._client.alive and not self._client.pending_calls:
             self._record_versions()
             self.asked += 1

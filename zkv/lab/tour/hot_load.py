@@ -37,7 +37,7 @@ class HotKeyLoad:
         self._threads = [threading.Thread(target=self._run, args=(seed,), daemon=True) for seed in range(_THREADS)]
 
     def answered(self, since: float) -> list[bytes]:
-        """Return the keys that were read since then (`time.monotonic`), but at most KEPT_S ago."""
+        """Return the key of each correct read after `since` (`time.monotonic`), within the last KEPT_S seconds."""
         with self._lock:
             return [key for at, keys in self._answered if at > since for key in keys]
 

@@ -170,7 +170,10 @@ class HotSpot:
         return load_sample(shard_map, load.answered(now - _WINDOW_S), _WINDOW_S)
 
     def _is_balanced(self, sample: LoadSample) -> bool:
-        """Whether the load is high, no node has much more than the mean, and the coordinator runs no operator."""
+        """Whether the load is high, no node has much more than the mean, and the coordinator runs no operator.
+
+        It is False if no leading coordinator answers.
+        """
         try:
             has_operators = placement_stats.operators(self._client) > 0
         except ZkvError:

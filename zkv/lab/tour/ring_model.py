@@ -31,7 +31,7 @@ def node_names(count: int) -> list[str]:
 class ModelRing:
     """A consistent-hash ring with `virtual_nodes` points for each node.
 
-    A key belongs to the node of the first point at or after its token.
+    A key belongs to the node of the first point at or after its token. Past the last point, the ring wraps around.
     """
 
     def __init__(self, nodes: Sequence[str], virtual_nodes: int) -> None:
@@ -49,7 +49,7 @@ class ModelRing:
         return {node: counts[node] for node in self.nodes}
 
     def arcs(self) -> list[tuple[float, str]]:
-        """The end of each arc as a part of the circle, with its node. Each begins where the one before ends."""
+        """Return the end of each arc, as a fraction of the circle, and its node. Each begins where the last ends."""
         return [*((token / _TOKENS, node) for token, node in self._points), (1.0, self._points[0][1])]
 
 

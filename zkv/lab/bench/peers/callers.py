@@ -116,8 +116,8 @@ def _keys_of(calls: Calls) -> list[bytes]:
 def _prepare(job: Job, connection: _Connection) -> list[tuple[Callable[[bytes], object], bytes]]:
     """Return the calls that this process repeats, as pairs of function and key.
 
-    For a load with reads, it first writes this process's share of the keys if they are missing, and reads them once to
-    fill the caches.
+    For a load with reads, it first writes this process's share of the keys if the last of them is missing. Then it
+    reads that share once, to fill the caches.
     """
     operation, rng = job.calls.operation, Random(job.part)
     keys = _keys_of(job.calls)

@@ -82,7 +82,8 @@ def measure(
 ) -> Iterator[RowResult]:
     """Start a cluster for each build, measure the named rows, and yield a result for each row and build.
 
-    A row with more requests in flight than the row before it first warms each cluster up, for at most `warmup_s`.
+    A row with more requests in flight than the row before it first warms each cluster up, for about `warmup_s` or until
+    one node leads all shards. A row that measures a wait has no warm-up.
     """
     with ExitStack() as stack:
         others = _Others(stack, seconds)
@@ -145,7 +146,10 @@ class _Others:
 
 
 def markdown(results: Sequence[RowResult], *, with_targets: bool = True) -> str:
-    """Return the results as a table. If several runs have a row, the last one gives the other store and the floor."""
+    """Return the results as a Markdown table, with a line for each measured row and columns for each build.
+
+    If a row has several results, the last one gives the figures of the other store and of bare pyzmq.
+    """
     builds = [build for build in Build if any(result.build is build for result in results)]
     width = 2 if with_targets else 1  # the columns of one build
     columns = ["load", "unit", "Redis", "bare pyzmq", *(word for build in builds for word in (build, "target")[:width])]

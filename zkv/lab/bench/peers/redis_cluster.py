@@ -21,9 +21,9 @@ _FILL: Final = 500
 
 @contextmanager
 def redis_nodes(name: str, *, always: bool, primaries: int, replicas: int) -> Iterator[PeerStore]:
-    """Run a Redis Cluster. Each primary has an equal part of the slots and `replicas` replicas.
+    """Run a Redis Cluster during the block. Each primary has an equal part of the slots and `replicas` replicas.
 
-    With `always`, a primary flushes each write before it acknowledges it.
+    With `always`, each server flushes each write before it acknowledges it. Otherwise the data is only in memory.
     """
     count = primaries * (1 + replicas)
     nodes = StoreProcesses("redis", 2 * count)
@@ -75,7 +75,7 @@ def _replicate(nodes: StoreProcesses, primary: int, replicas: list[int]) -> None
 
 
 def load(addresses: list[str], plan: Plan) -> Outcome:
-    """Run the plan's workload against the Redis primaries at `addresses`, and return the statistics.
+    """Fill the Redis primaries at `addresses` with the plan's keys, run its workload, and return the statistics.
 
     Each primary gets an equal share of the requests in flight, as pipelines from a thread of its own. Each command
     counts with the latency of its pipeline. A client for each primary is faster than the cluster client of redis-py.
@@ -99,7 +99,7 @@ def load(addresses: list[str], plan: Plan) -> Outcome:
 
 
 class _PrimaryLoad:
-    """A client of one primary, which sends pipelines of `share` commands."""
+    """A client of one primary. It first writes all of `keys`, and then sends pipelines of `share` commands."""
 
     def __init__(self, address: str, keys: list[bytes], plan: Plan, share: int) -> None:
         import redis  # an optional extra
@@ -146,7 +146,7 @@ def _keys_by_primary(plan: Plan, primaries: int) -> list[list[bytes]]:
 
 
 def _first_slots(primaries: int) -> list[int]:
-    """The first slot of each primary, and the number of all slots."""
+    """Return the first hash slot of each primary, followed by the number of all slots."""
     return [_SLOTS * part // primaries for part in range(primaries + 1)]
 
 

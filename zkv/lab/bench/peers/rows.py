@@ -108,7 +108,8 @@ class Row:
     def floor(self) -> Calls | None:
         """The same calls on bare sockets, as a lower bound of their cost.
 
-        It is None for cached reads, which need no request to a node, and for loads that are not `Calls`.
+        It is None for loads that are not `Calls`, and for loads with reads through a cache or a gateway, because those
+        reads need no request to a node.
         """
         own = self.own
         if not isinstance(own, Calls) or (

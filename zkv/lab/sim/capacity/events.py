@@ -76,7 +76,7 @@ class CapacitySimulation:
         return self._process.core.state
 
     def costs(self) -> Iterator[EventCost]:
-        """Run each event in turn, and yield the CPU time that it has cost. Raises InvariantViolation.
+        """Cause one event after the other, and yield the CPU time that each has cost. Raises InvariantViolation.
 
         Meanwhile the garbage collector has the settings of a server.
         """

@@ -95,7 +95,11 @@ class ModelCluster:
         return frames
 
     def receive(self, name: NodeId, message: Message) -> None:
-        """Let the node `name` handle a message of the coordinator. An order, such as a split, takes effect at once."""
+        """Let the node `name` react to an acknowledgement or an order of the coordinator.
+
+        A membership change, leadership transfer, split or deletion takes effect at once, unless it is outdated. Other
+        messages are ignored.
+        """
         node = self.nodes[name]
         match message:
             case m.HeartbeatAck():

@@ -74,7 +74,7 @@ class MemoryCoordinator:
             self.is_flushing = True
 
     def apply(self, effects: Effects) -> None:
-        """Apply the changes of a turn to the rows, and flush them at once."""
+        """Write a turn's row changes to the engine in memory, and flush them at once. Range deletions are ignored."""
         self._rows.apply(effects.changes)
         self._rows.flush()
         if effects.flush_engine:

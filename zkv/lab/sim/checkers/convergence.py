@@ -50,7 +50,7 @@ def _unready_nodes(cluster: Cluster) -> list[str]:
 
 
 def leaked_bytes(nodes: Iterable[SimNode]) -> Iterator[str]:
-    """Describe the nodes that still count bytes of pending writes although no request is open.
+    """Describe the nodes that still count bytes of pending writes. Call it only when no request is open.
 
     Such a leak would in the end make a node reject all writes.
     """
@@ -61,7 +61,10 @@ def leaked_bytes(nodes: Iterable[SimNode]) -> Iterator[str]:
 
 
 def replica_errors(nodes: Iterable[SimNode]) -> list[str]:
-    """Describe voters on lost disks, open transactions, differences between replicas, and undeleted expired rows."""
+    """Describe voters on lost disks, open transactions, and differences between replicas.
+
+    If the replicas are equal, it also describes expired rows that were not deleted.
+    """
     return _unreplaced_voters(nodes) + _open_transactions(nodes) + (replica_differences(nodes) or undeleted_rows(nodes))
 
 
@@ -121,7 +124,10 @@ def _can_be_empty(shard_map: ShardMap) -> bool:
 
 
 def _leftovers(process: SimNode, shard_map: ShardMap) -> Iterator[str]:
-    """Describe the node's replicas that are not members of their shards, and a row outside all its replicas' ranges."""
+    """Describe the node's replicas that are not voters of their shards, and the first row that no replica owns.
+
+    The rows of a partly received snapshot are allowed.
+    """
     for hosted in process.node.host.hosted.values():
         info = shard_map.shards.get(hosted.shard)
         voters = info.membership.voters if info is not None else ()
@@ -153,7 +159,7 @@ def contents(hosted: LocalReplica[ShardStateMachine], process: SimNode) -> dict[
 
 
 def replica_differences(nodes: Iterable[SimNode]) -> list[str]:
-    """Describe the replicas of a shard that have applied up to different indexes, or whose contents differ."""
+    """Describe the replicas that have no state yet, or differ from another in their applied index or contents."""
     first: dict[ShardId, tuple[str, int, dict[bytes, bytes]]] = {}
     found = []
     for process in nodes:

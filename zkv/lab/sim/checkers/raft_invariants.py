@@ -203,9 +203,9 @@ class RaftInvariants:
             self._check_epoch(process, hosted, group)
 
     def _check_lease(self, process: Server, hosted: LocalReplica[M]) -> None:
-        """Check that no other replica holds a lease beside this leader.
+        """If this leader holds a lease, raise InvariantViolation if another replica of its shard holds one too.
 
-        Also, no later term may have committed an entry before the leader's turn read the clock.
+        It also raises if a later term had committed an entry before the leader's turn read the clock.
         """
         replica, group = hosted.replica, self._groups[hosted.shard]
         if (len(group.leading) == 1 and group.latest_commit <= replica.term) or not replica.holds_lease():
@@ -315,7 +315,7 @@ class RaftInvariants:
         return table not in tables or table in dropping_tables(self._state().map)
 
     def _on_disk(self, node: str, replica: ReplicaId, index: int, term: int | None) -> bool:
-        """Whether the node's disk has the entry, or had it when the disk was lost."""
+        """Whether the node's log has the entry or is compacted past it, on its current disk or on a lost one."""
         machine = self._nodes[node].machine
         return any(_holds(folder, replica, index, term) for folder in (machine.data_dir, *machine.lost_data_dirs))
 

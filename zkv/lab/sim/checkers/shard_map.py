@@ -57,9 +57,10 @@ class MapChecker:
         self._term_published_us.clear()
 
     def published(self, name: str, term: int, now_us: int, as_of_us: int) -> None:
-        """Check that a leader publishes only if no later term had published when its turn read the clock.
+        """Record that a coordinator has broadcast in this term.
 
-        A process may be paused between the two. What it then sends is outdated and harmless.
+        Raises InvariantViolation if a later term had published before `as_of_us`, when the turn read the clock. A
+        process may be paused between that reading and the broadcast. What it then sends is outdated and harmless.
         """
         later = [other for other, since_us in self._term_published_us.items() if other > term and since_us < as_of_us]
         if later:
@@ -98,7 +99,7 @@ class MapChecker:
 
 
 def _check_ranges(shard_map: ShardMap) -> None:
-    """Check that each key of a table is in exactly one of its shards, and so is each slot of a hash table."""
+    """Raise InvariantViolation if the shards of a table overlap or leave a gap, or if a hash slot is split."""
     for table in shard_map.tables.values():
         shards = shard_map.shards_of(table.table)
         ends = [info.end for info in shards]
@@ -126,7 +127,7 @@ def _matches(published: _PublishedMap, shard_map: ShardMap) -> bool:
 
 
 def _is_kept(info: ShardDescriptor, shard_map: ShardMap) -> bool:
-    """Whether the map has the published shard, or one that has replaced it by a merge."""
+    """Whether the map has the published shard in the same or a later epoch, or a shard that has absorbed it."""
     known = shard_map.shards.get(info.shard)
     if known is not None:
         return descriptor_epoch(known) >= descriptor_epoch(info)

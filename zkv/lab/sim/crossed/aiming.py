@@ -119,7 +119,10 @@ class Aiming:
             self._fire(shot, Moment.ANY, self._busy_shards(shot.rng))
 
     def _busy_shards(self, rng: Random) -> list[Shard]:
-        """Return shards on which a random use is in progress. If no use is, return a shard of a random table."""
+        """Pick a random use in progress, and return one shard for each row or table on which it works.
+
+        If no use is in progress, return a shard of a random table. The list is empty if the tables are being dropped.
+        """
         scene = self._scene
         choices = [activity.places for activity in scene.coverage.activities] or [
             [Place(name)] for name in scene.tables

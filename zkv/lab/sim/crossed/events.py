@@ -36,7 +36,7 @@ def split(scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
 
 
 def merge(scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
-    """Merge the shard with a neighbour. A table with one shard is split first."""
+    """Merge the shard with a random neighbour, if it has one. A table with one shard is split first, if possible."""
     if len(scene.shards(Place(shard.table))) == 1:
         yield from split(scene, shard, rng)
     shards = scene.shards(Place(shard.table))
@@ -49,7 +49,7 @@ def merge(scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
 
 
 def move(scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
-    """Move a replica, often that of the leader, to a node without one."""
+    """Move a replica of the shard, often the leader's, to a live node without one. Do nothing without such a node."""
     voters = _voters(scene, shard)
     others = [node for node in scene.cluster.alive() if node not in voters]
     if not others or not voters:
@@ -108,7 +108,7 @@ def fill_disks(scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
 
 
 def drop(scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
-    """Drop the table of the shard, and create it again."""
+    """Drop the table of the shard, unless it is being dropped. Then create it again, unless its users do that."""
     name = shard.table
     if scene.is_dropped(name, scene.now_ns()):
         return
@@ -122,7 +122,10 @@ def drop(scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
 
 
 def refuse_writes(scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
-    """Put the table of the shard, or all tables, above a quota that refuses writes, for a while."""
+    """Put the shard's table above a quota that refuses writes, for a while.
+
+    In half of the calls, all other tables that allow this event get such a quota too.
+    """
     others = [
         name for name, table in scene.tables.items() if name != shard.table and matrix.QUOTA not in table.excluded
     ]

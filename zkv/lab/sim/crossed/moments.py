@@ -58,7 +58,7 @@ STEPS: Final[dict[Moment, Callable[[ShardStateMachine], list[PartitionKey]]]] = 
 
 
 def shards_at(moment: Moment, node: SimNode, shard_map: ShardMap) -> list[Shard]:
-    """If a shard that the node leads is at this moment of an operation, return the shards that take part in it."""
+    """Return the shards of an operation that is at this moment on a shard that the node leads, or an empty list."""
     for hosted in node.node.host.hosted.values():
         is_led = hosted.replica.role is Role.LEADER
         if is_led and hosted.machine is not None and (keys := STEPS[moment](hosted.machine)):

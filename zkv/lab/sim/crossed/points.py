@@ -50,7 +50,10 @@ class Points:
         self._is_busy = False
 
     def take(self, scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
-        """Take and check a point, unless one is being taken. A point covers all tables, so `shard` is ignored."""
+        """Take a backup point and compare its rows with a later snapshot, unless one is being taken.
+
+        A point covers all tables, so `shard` is ignored. Errors that other events can cause end the attempt silently.
+        """
         del scene, shard, rng
         if not self._is_busy:
             self._is_busy = True

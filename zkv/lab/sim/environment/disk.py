@@ -54,7 +54,7 @@ class SimulatedDisk(Disk):
     # Faults
 
     def cut_power_within(self, calls: int) -> None:
-        """Let this many more calls change the disk. Each later one raises PowerLoss, until the restart."""
+        """Let `calls` more calls change the disk. Later ones raise PowerLoss, until `lose_power` or `end_process`."""
         self._calls_left = calls
 
     def lose_power(self) -> None:

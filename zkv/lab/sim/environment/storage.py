@@ -243,7 +243,7 @@ class SimulatedStore:
         return self._finished
 
     def is_stalled(self, now_ms: int) -> bool:
-        """Whether the current batch has been in flight for longer than any flush should take."""
+        """Whether a batch has been in flight, or has waited for free space, for at least DISK_STALL_MS."""
         return self._in_flight and now_ms - self._flushed_ms >= limits.DISK_STALL_MS
 
     def writes_at_once(self, now_ms: int) -> bool:
@@ -267,7 +267,10 @@ class SimulatedStore:
                 self._submit(Kind.BATCH, effects.log)
 
     def apply(self, effects: Effects) -> None:
-        """Apply the turn's changes to the engine. A requested engine flush starts in `run_background_work`."""
+        """Write the turn's changes to the engine, and delete its ranges, some at once and some after a delay.
+
+        A requested engine flush starts in `run_background_work`.
+        """
         if effects.changes:
             self.engine.apply(effects.changes)
         for start, end in effects.delete_now:
@@ -301,9 +304,9 @@ class SimulatedStore:
             self._submit(Kind.BATCH, batch)
 
     def _flushes_inline(self) -> bool:
-        """Draw whether this batch is flushed within its turn.
+        """Draw whether this batch is flushed within its turn. It never is while another write is in flight.
 
-        A failing flush never is: it ends the process, which the simulator can do only between turns.
+        Nor is a failing flush: it ends the process, which the simulator can do only between turns.
         """
         speed = self._speed
         if not speed.inline_us or self._jobs or self.data_dir.disk.failing:
@@ -311,7 +314,10 @@ class SimulatedStore:
         return speed.draw_us(self._rng) < speed.inline_us
 
     def _is_log_due(self) -> bool:
-        """Whether a checkpoint is due. No batch may be in flight during one, so the next batch waits for it."""
+        """Whether the next step of a checkpoint is due: its start, or its write after the engine's flush.
+
+        No batch may be in flight during such a step, so the next batch waits. It is False while a write is in flight.
+        """
         if self._jobs:
             return False
         is_due = self.log.bytes_since_checkpoint >= self.checkpoint_bytes
@@ -340,7 +346,10 @@ class SimulatedStore:
         return max(confirm_ms, self._background_work_ms + _POLL_MS) if self._jobs else confirm_ms
 
     def crash(self, *, power: bool) -> None:
-        """End the process at once; with `power`, its machine loses power. Some unflushed data is lost."""
+        """End the process at once, during its current log write. The engine loses some of its unflushed batches.
+
+        With `power`, the machine loses power, so unflushed log writes may be lost or torn too.
+        """
         self._closed = True
         if self._jobs:
             job = self._jobs[0]
@@ -374,7 +383,7 @@ class SimulatedStore:
 
     @property
     def writing(self) -> bool:
-        """Whether a batch is being written."""
+        """Whether a batch is being flushed or waits for free space. It is False once the process has ended."""
         return self._in_flight and not self._closed
 
     @property
@@ -388,7 +397,7 @@ class SimulatedStore:
                 self.on_drop(start, end)
 
     def _flush_for(self, host: Owner) -> None:
-        """Flush the engine as the host requested, and report the end of the flush."""
+        """Tell the host if its engine flush has ended, and start the next one if the host has requested it."""
         if self._host_flush_ended:
             self._host_flush_runs = self._host_flush_ended = False
             host.engine_flushed()
@@ -411,7 +420,7 @@ class SimulatedStore:
             self._submit(Kind.CHECKPOINT, host.checkpoint(points))
 
     def _flush_engine(self, mark: int) -> None:
-        """Flush only what the engine held when the flush began."""
+        """End the engine flush of a checkpoint: make the changes up to `mark` durable, and wake the process."""
         if not self._closed:
             self.engine.flush_to(mark)
             self._engine_flushed = True

@@ -109,7 +109,10 @@ class Clock:
         self.jumped = True
 
     def until_us(self, moment_ms: int) -> int:
-        """Return the true time, in microseconds, until this clock shows `moment_ms`. The result is at most a minute."""
+        """Return the true microseconds until this clock shows `moment_ms`, which is negative for a past moment.
+
+        For a moment more than a minute ahead, the result is one minute.
+        """
         now_us = self._world.now_us
         shown_ms = moment_ms - self.offset_ms
         if shown_ms - int(now_us * self.rate) // MS > MINUTE_MS:

@@ -168,7 +168,7 @@ class AvailabilityTest:
             self._ask(f"a read of {key!r} in {table}", op.get(key, table=table), required=required)
 
     def _places(self, tables: Sequence[str]) -> Iterator[tuple[str, bytes, ShardDescriptor]]:
-        """Some keys of each existing table, with their shards."""
+        """Yield the table name, key and shard for a few fixed keys. Missing tables and inactive shards are skipped."""
         shard_map = self._cluster.coordinator.core.state.map
         for table in [known for name in tables if (known := shard_map.table(name)) is not None]:
             for key in _KEYS:
@@ -217,7 +217,10 @@ def _is_result_lost(error: ZkvError) -> bool:
 
 
 def _has_majority(info: ShardDescriptor, nodes: Iterable[SimNode]) -> bool:
-    """Whether these nodes include a majority of the shard's voters, even if its learners have just become voters."""
+    """Whether these nodes include a majority of the shard's voters, and also of its voters and learners together.
+
+    The second condition covers learners that have just become voters.
+    """
     names, members = {node.name for node in nodes}, info.membership
     either = (members.voters, members.voters + members.learners)
     return all(sum(voter.node in names for voter in voters) >= majority(len(voters)) for voters in either)

@@ -29,7 +29,10 @@ class ClockFaults:
         return self._move(process, by_ms)
 
     def leap(self, rng: Random) -> str:
-        """Jump further than a lease tolerates: back by any amount, or ahead by more than half an election timeout."""
+        """Move a random server's clock back or ahead by more than half an election timeout.
+
+        That is more than a lease tolerates. Return a description, or "" if the server is paused or down.
+        """
         process = rng.choice(self._cluster.servers())
         min_ms = self._swarm.timing.election_ms_min // 2
         size_ms = rng.choice([min_ms, 1_500, 5_000]) + rng.randrange(20, 200)

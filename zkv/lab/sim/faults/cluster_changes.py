@@ -270,7 +270,10 @@ class ClusterChangeFaults:
             self._later(MS, lambda: self._await_plan(delay_ms, until_us))
 
     def _kill_in_move(self) -> str:
-        """Kill the source, target or leader of a replica move, or the coordinator, and restart it soon."""
+        """Kill the source, target or leader of a replica move, or the coordinator, and restart it soon.
+
+        Return a description, or "" if no replica is moving or no such process runs.
+        """
         state = self._cluster.coordinator.core.state
         plans = list(state.operators.values())
         if not plans:
@@ -291,7 +294,10 @@ class ClusterChangeFaults:
         return f"{victim.name} is down for {back_ms} ms (shard {plan.shard} moves to {plan.target.node})"
 
     def _kill_in_snapshot(self) -> str:
-        """Wait for a snapshot that has transferred some rows. Then kill its sender or receiver."""
+        """Watch for up to two seconds for a snapshot that has transferred rows, and kill its sender or receiver.
+
+        The victim restarts soon. The description is returned at once, even if no snapshot comes.
+        """
         rng = self._rng
         delay_ms, back_ms = rng.choice([0, 5, 20, 50]), rng.choice([20, 300, 1_500])
         self._await_snapshot(rng, delay_ms, back_ms, self._cluster.world.now_us + _WAIT_MS * MS)
@@ -330,7 +336,11 @@ class ClusterChangeFaults:
             self._later(back_ms * MS, lambda: self._cluster.restart(victim))
 
     def _split_shard(self, name: str = _RANGE_TABLE) -> str:
-        """Split at a key that clients use. In half of the cases, also kill a node that takes part."""
+        """Request a split of the table at a key that clients use, and return a description.
+
+        In half of the cases, a voter of the shard or the coordinator is killed soon after. If the table is missing or
+        has eight shards, nothing happens and the result is "".
+        """
         state = self._cluster.coordinator.core.state
         table = state.map.table(name)
         if table is None or len(state.map.shards_of(table.table)) >= _SHARDS_MAX:
@@ -343,7 +353,10 @@ class ClusterChangeFaults:
         return f"{name} at {at!r} and {self._kill_soon([voter.node for voter in info.membership.voters])}"
 
     def _merge_shards(self, name: str = _RANGE_TABLE) -> str:
-        """Merge two adjacent shards. In half of the cases, also kill a node that takes part."""
+        """Request a merge of two adjacent shards of the table. Return a description, or "" if it has no such pair.
+
+        In half of the cases, one of their voters or the coordinator is killed soon after.
+        """
         state = self._cluster.coordinator.core.state
         table = state.map.table(name)
         shards = state.map.shards_of(table.table) if table is not None else ()

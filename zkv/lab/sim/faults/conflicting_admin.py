@@ -108,7 +108,10 @@ class ConflictingAdminFaults:
         self._later(ms * MS, action)
 
     def _recreate_table(self) -> str:
-        """Drop a table while its shards are created, split, merged or moved, and create it again at once."""
+        """Request a split or merge of a table of this fault's own, drop the table soon after, and create it again.
+
+        If the table does not exist, it is only created. Return a description.
+        """
         rng, state = self._rng, self._cluster.coordinator.core.state
         table = state.map.table(_TABLE)
         if table is None:
@@ -145,7 +148,10 @@ class ConflictingAdminFaults:
         return f"operators {found}, {apart_ms} ms apart"
 
     def _drain_several(self) -> str:
-        """Drain as many nodes as the cluster can do without, or one more, and undrain them soon."""
+        """Drain two or three nodes, and undrain them soon. As few as two may remain, too few for three replicas.
+
+        Return a description, or "" if fewer than four nodes serve.
+        """
         serving, rng = self._cluster.serving(), self._rng
         if len(serving) < 4:
             return ""
@@ -158,7 +164,10 @@ class ConflictingAdminFaults:
         return f"{[node.name for node in leaving]} for {back_ms} ms"
 
     def _return_removed_node(self) -> str:
-        """Remove a failed node, and restart it with its old data directory before, during or after the removal."""
+        """Kill a node, request its removal, and restart it with its old data directory after a random time.
+
+        That may be before, during or after the removal. Return a description, or "" if the cluster cannot spare a node.
+        """
         serving, rng = self._cluster.serving(), self._rng
         if len(serving) < 4 or not self._cluster.can_lose_disk():
             return ""
@@ -171,7 +180,10 @@ class ConflictingAdminFaults:
         return f"{node.name} is removed, and restarts after {back_ms} ms"
 
     def _replace_and_kill(self) -> str:
-        """Replace one node by another. Then one of them fails, or another node's weight and zone change."""
+        """Request that one node replace another, kill one of the two for a while, and then undrain the replaced node.
+
+        Meanwhile a random node gets a new weight and zone. Return a description, or "" if fewer than four nodes serve.
+        """
         serving, rng = self._cluster.serving(), self._rng
         if len(serving) < 4:
             return ""
@@ -208,7 +220,10 @@ class ConflictingAdminFaults:
         return f"shard {info.shard} from {source} to one of {free}; {leader} is to lead it {delay_ms} ms later"
 
     def _lose_transfer(self) -> str:
-        """Stop the leading coordinator and cut its links, so that its leadership transfer may fail."""
+        """Stop the leading coordinator and cut its links to the others, so that its leadership transfer may fail.
+
+        It restarts after three seconds. Return a description, or "" if it is down or the only coordinator.
+        """
         leader, rng = self._cluster.coordinator, self._rng
         others = [other.name for other in self._cluster.coordinators if other is not leader]
         if not others or not leader.alive:

@@ -117,7 +117,10 @@ class FaultInjector:
                 self._schedule(kind)
 
     def stop(self) -> None:
-        """Stop injecting faults, repair everything and start all processes."""
+        """Cancel the scheduled faults, repair the links and disks, and resume or start all servers.
+
+        A node that refuses its data directory gets an empty one. Nodes that were removed for good stay down.
+        """
         self._period += 1
         cluster = self._cluster
         self._world.log("faults end")
@@ -267,7 +270,10 @@ class FaultInjector:
         return self._cluster.coordinator if self._rng.random() < 0.6 else self._rng.choice(group)
 
     def _start(self, node: SimNode) -> None:
-        """Restart a node. Like an operator, first replace an unusable data directory with an empty one."""
+        """Restart a node, and try again later if it stays down. First replace an unusable data directory.
+
+        It does nothing if the node runs, was removed, or must stay down until `stop`.
+        """
         if node.alive or node.name in self._stopped or node not in self._cluster.nodes:
             return
         if node.broken:
@@ -280,7 +286,7 @@ class FaultInjector:
         return self._join().name if len(self._cluster.nodes) < _NODES_MAX and self._cluster.has_map else ""
 
     def _leave(self) -> str:
-        """Stop one node until `stop`. It is marked down, and the others continue without it."""
+        """Stop one node until `stop`, and return its name. Return "" without a fault if any node is down already."""
         if self._stopped or len(self._cluster.alive()) < len(self._cluster.nodes):
             return ""
         node = self._rng.choice(self._cluster.nodes)
@@ -382,7 +388,10 @@ class FaultInjector:
         return f"{node.name}: {effect or 'no damage'}, down {self.undo_later(1_000, lambda: self._start(node))}"
 
     def _fail_flush(self) -> str:
-        """Fail the node's next flush, if one is soon. The node then exits and must not use its data directory again."""
+        """Let a node's flush fail if it makes one within 200 ms. The node then exits, and rejoins without its data.
+
+        Return its name, or "" if the cluster cannot lose a disk now.
+        """
         node = self._random_node()
         if node is None or not self._cluster.can_lose_disk():
             return ""

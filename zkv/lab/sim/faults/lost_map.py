@@ -55,7 +55,11 @@ class MapLoss:
         return "all coordinators lose their disks"
 
     def _check(self) -> None:
-        """Act as the administrator: recover the map if the coordinators wait for that."""
+        """Act as the administrator: check once a second while the map is lost, and order its recovery when it can.
+
+        A coordinator must lead and all nodes must run. After twelve such checks, it gives the order even if the
+        coordinator reports that something is missing.
+        """
         cluster = self._cluster
         if cluster.has_map:
             return

@@ -48,7 +48,10 @@ class RaftFaultScenarios:
         ]
 
     def start(self, rng: Random) -> str:
-        """Start a scenario. Returns its description, or "" if no node leads or another scenario is running."""
+        """Start a random scenario against a random leader, and return its description.
+
+        Return "" if no node leads, another scenario is running, or the cluster does not fit the drawn one.
+        """
         now_us = self._cluster.world.now_us
         if now_us < self._until_us:
             return ""
@@ -142,7 +145,7 @@ class RaftFaultScenarios:
         return f"{rival.name} is cut off from {node.name}; when it campaigns, all peers are{restart}"
 
     def _transfer_and_cut(self, node: SimNode, shard: ShardId) -> str:
-        """Start a leadership transfer, and then drop all messages to the old leader."""
+        """Start a leadership transfer, and then drop all messages from other nodes to the old leader for a while."""
         hosted = node.node.host.hosted[shard]
         others = [voter for voter in hosted.replica.membership.voters if voter.node != node.name]
         if not others:

@@ -143,7 +143,7 @@ def draw(rng: Callable[[str], Random], without: tuple[str, ...], include: tuple[
     """Draw a seed's kinds of fault, their pace, and its network, disk, timing and limits.
 
     `rng` returns the random generator for a purpose. The kinds in `include` are added, and those in `without` are left
-    out.
+    out. Without `include`, some seeds replace all timed faults by the scripted Raft scenarios.
     """
     probability = rng("swarm").choice([0.2, 0.4, 0.7])
     kinds = tuple(

@@ -92,7 +92,10 @@ class Gateways:
             self._repair(gateway)
 
     def check(self) -> None:
-        """Check the loads after the cluster has recovered. Then delete all data, and check that no garbage remains."""
+        """Check the loads after the cluster has recovered, and add their failures to the report.
+
+        If the run has passed so far, also delete all data, and check that no garbage remains.
+        """
         self._wait_for_loads()
         for failure in self._processes.complete(kinds.finish(self._loads)):
             self._report.fail(failure)

@@ -207,12 +207,13 @@ class Cluster:
         process.kill(power=power)
 
     def can_lose_disk(self) -> bool:
-        """Whether each shard survives the loss of one more disk, and the shard map is known.
+        """Whether each shard survives the loss of one more disk, all nodes run, and the shard map is known.
 
         Each replica must know at least three voters, none of them on a lost disk, and no membership change in progress.
         During a replacement, a Raft group of three has four voters and needs three of them. Losing another disk would
         then stop the shard permanently, which is no violation. The replacement ends when all replicas have applied the
-        removal (rule 11). A voter counts as lost if it was never created, or has no state yet.
+        removal (rule 11). A voter counts as lost if it was never created, or has no state yet. No flush may be about to
+        fail.
         """
         incarnations = {node.name: node.machine.data_dir.incarnation for node in self.nodes}
         members = [
@@ -234,7 +235,11 @@ class Cluster:
         return whole and healthy and bool(members) and self.has_map
 
     def can_lose_coordinator(self) -> bool:
-        """Whether all coordinators run and agree on at least three members with their present data directories."""
+        """Whether the coordinator group survives the loss of one disk.
+
+        All its members must run, and agree on at least three voters with their present data directories, and no
+        learner.
+        """
         members = self.members()
         incarnations = {coordinator.name: coordinator.machine.data_dir.incarnation for coordinator in members}
         known = [coordinator.core.hosted for coordinator in members if coordinator.alive]

@@ -72,7 +72,10 @@ class SimLanes:
         self._router.receive(address, message, now_ms)
 
     def advance(self, send: Callable[[str, Message], bool], now_ms: int) -> None:
-        """Send the new calls. Hand those that have waited too long for their replies over to the router."""
+        """Send the new calls of the shortcuts, and give calls that cannot continue there to the router.
+
+        These are the calls that `send` refuses, and those that have waited too long for their replies.
+        """
         for call in list(self._calls.values()):
             path, message, call.message = call.path, call.message, None
             if message is not None and not send(path.address, message):

@@ -271,7 +271,10 @@ class Twin:
         store.on_drop = engine.delete_range
 
     def repeat_turn(self, *, stopping: bool, took_shortcut: bool) -> None:
-        """Let the twin repeat the turn that the node has just run. Raises InvariantViolation if the two differ."""
+        """Let the twin repeat the turn that the node has just run. Raises InvariantViolation if the two differ.
+
+        Their messages and writes are always compared, and their whole states only with `took_shortcut`.
+        """
         run_turn(self.node, self._replay, stopping=stopping)
         own, twins = self.recorder.done, self._replay.done
         if own != twins:

@@ -78,7 +78,10 @@ class Documents(Use, MongoLoad):
             await self._mirror.step()
 
     async def _index(self) -> None:
-        """Shard and index the collections, if an event may have removed one."""
+        """Shard one collection and index both, unless that is done and no event may have removed one since.
+
+        It also looks up where their rows are stored. Raises Unanswered; the next call then tries again.
+        """
         if self._indexed_ns is not None and not self.scene.has_loss(keys.TABLE, self._indexed_ns):
             return
         self._indexed_ns = self.scene.now_ns()
@@ -102,7 +105,10 @@ class Documents(Use, MongoLoad):
             await self.shard(_SHARDED)
 
     async def _create_index(self, collection: str) -> None:
-        """Build the unique index on the emails. That fails if clients have written duplicates while it was missing."""
+        """Build the unique index on the emails, and record that for the model.
+
+        If clients have written duplicates while the index was missing, the refusal is ignored.
+        """
         began_ns = self.scene.now_ns()
         with allowed(Code.DuplicateKey):
             await self.command(create_indexes(collection, "email", unique="email"))
@@ -163,7 +169,10 @@ class Documents(Use, MongoLoad):
             await self._transact(run)
 
     async def _move(self) -> None:
-        """In one transaction, find a document and move it to the other collection, with a random email."""
+        """In one transaction, delete a document from one collection and upsert it in the other with a random email.
+
+        The upsert also happens if the transaction finds no document to move.
+        """
         family, (source, target) = self.family(), self.rng.sample((_SHARDED, _PLAIN), 2)
         wanted = self._user(family)
         operation = Operation("", model.atomically([]), self.scene.now_ns())
@@ -250,7 +259,10 @@ class Documents(Use, MongoLoad):
             self._record({collection: users}, began_ns, self.scene.now_ns())
 
     async def check_restore(self, rows: Rows, began_ns: int, ended_ns: int) -> None:
-        """Replace the table of the documents by the rows of a point, and add its contents to the histories as reads."""
+        """Replace the table of the documents by the rows of a point, and add its contents to the histories as reads.
+
+        It does nothing if the point lacks the table because it was being dropped.
+        """
         if self.is_left_out(keys.TABLE, rows, began_ns, ended_ns):
             return
         saved = [SavedRow(key, row.value, row.ttl_ms) for (name, key), row in rows.items() if name == keys.TABLE]
@@ -301,7 +313,10 @@ def _deletion(collection: str, user: User) -> tuple[Document, Change]:
 
 @contextmanager
 def _passing(effect: Effect) -> Iterator[None]:
-    """Turn the errors that events may cause into Unanswered. `effect` is the effect of a command refused by them."""
+    """Turn the refusals that events may cause into Unanswered with this effect. Other errors pass unchanged.
+
+    A missing collection always gives an unknown effect, because other clients may have seen the write before the drop.
+    """
     try:
         yield
     except Refused as error:

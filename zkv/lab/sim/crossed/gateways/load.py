@@ -118,9 +118,9 @@ class GatewayLoad:
             self._restorable.append((rows, began_ns, ended_ns))
 
     def _command(self, event: str, scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
-        """Run a flush or a rename.
+        """Let the use that owns the shard's table run the event, a flush or a rename, and wait for its end.
 
-        Sometimes a gateway is killed meanwhile, which may be the one that executes the command.
+        Sometimes a gateway is killed and restarted meanwhile, which may be the one that executes the command.
         """
         use = next(use for use in self._uses if shard.table in use.tables())
         with scene.coverage.occurring(event, scene.shards(Place(shard.table))) as occurrence:
@@ -143,7 +143,7 @@ class GatewayLoad:
             occurrence.took_effect = len(scene.shards(Place(shard.table))) > len(before)
 
     def _begin(self, call: Callable[[], Coroutine[Any, Any, None]]) -> "asyncio.Task[bool]":
-        """Start a task that returns whether the call has succeeded."""
+        """Start a task for the call. Its result is True on success, and False after Unanswered or a ZkvError."""
 
         async def attempt() -> bool:
             with suppress(Unanswered, ZkvError):

@@ -66,7 +66,10 @@ class Mirror:
             await self._transact()
 
     async def check(self) -> None:
-        """Read the remaining events. Raises WrongReply if the mirror stays different."""
+        """Read the remaining events. Raises WrongReply if the mirror stays different or a message has no event.
+
+        It checks nothing if the stream has ended or the table may have been dropped.
+        """
         empty_waits = 0
         while self._is_followed:
             found = await persist(lambda: self._load.read({"find": self._name}))
@@ -127,7 +130,7 @@ class Mirror:
         return {"aggregate": self._name, "pipeline": [stage], "cursor": {"batchSize": 0}}
 
     async def _follow(self, most: int, wait_ms: int) -> int:
-        """Resume the stream, and apply its next events. Returns their number."""
+        """Resume the stream, apply at most `most` events to the copy, and return how many events were read."""
         events: list[Document] = []
         with self._unless_lost():
             async with self._load.session() as session:

@@ -92,7 +92,10 @@ class Use(Load):
         raise NotImplementedError
 
     def family(self) -> Family:
-        """Return a random family in use. A new family replaces one that has too many writes of unknown effect."""
+        """Return one of the two families in use, at random. It creates families if fewer than two are usable.
+
+        A family is no longer used once it has two writes of unknown effect.
+        """
         while len(usable := [family for family in self.families if family.unknown < _UNKNOWN_MAX]) < _FAMILIES:
             self.families.append(Family(len(self.families)))
         return self.rng.choice(usable)

@@ -136,10 +136,11 @@ class NativeLoad:
         """Do nothing, because this load holds nothing to release."""
 
     def _add_state(self, name: str, state: State, began_ns: int, ended_ns: int) -> None:
-        """Add a read of all rows at one moment. The rows of the queue have a model of their own.
+        """Record the rows of a snapshot or restored point in the model, as one read of all rows.
 
-        A snapshot omits a table during its drop, while other reads may still find the rows. Its versions are not
-        always those that the rows have or get.
+        The rows of the queue are left out, because they have a model of their own. A missing row counts as absent
+        unless its table was being dropped: a snapshot omits such a table, while other reads may still find the rows.
+        The versions are ignored, because they are not always those that the rows have or get.
         """
         operation = self._model.add(name, began_ns)
         operation.ended_ns, operation.effect = ended_ns, "done"

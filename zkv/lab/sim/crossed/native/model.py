@@ -104,7 +104,10 @@ class Model:
         return settled
 
     def failures(self) -> list[str]:
-        """Describe the reads that no write explains. If there are none, describe the violations of serializability."""
+        """Describe, for each row, the first read that no write explains.
+
+        If there is none, describe the violations of serializability.
+        """
         readers: dict[Key, list[Operation]] = {}
         writers: dict[Key, list[Operation]] = {}
         for operation in self.operations:
@@ -200,7 +203,10 @@ class Model:
 
 
 def _replaced_ns(row: Key, change: _Change, changes: Sequence[_Change], readers: Sequence[Operation]) -> int:
-    """Return the time by which `change` was certainly replaced: a later change was settled, or a read showed that."""
+    """Return the time by which `change` was certainly replaced, or ENDLESS_NS if it never was.
+
+    That is when a later change was settled, or a later read had shown another value.
+    """
     after_ns = change.settled_ns
     shown = (change.value,) if change.expiring is None else (None, change.expiring)
     times = [other.settled_ns for other in changes if other.is_certain and other.began_ns > after_ns]

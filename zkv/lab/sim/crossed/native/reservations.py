@@ -44,7 +44,7 @@ def contend(worker: Worker) -> Steps[None]:
 
 
 def fail_while_holding(worker: Worker) -> Steps[None]:
-    """Reserve rows for a transaction of a random age. Then kill the client, or pause it and commit afterwards."""
+    """Reserve rows for a transaction of a random age. Then kill the client, or pause it and then try to commit."""
     rng, client = worker.rng, worker.client
     rows = list(dict.fromkeys([worker.shared_row(), worker.shared_row()]))
     reservation, operation = Reservation(rng.choice([0, 0.5, 60])), worker.begin("paused")
@@ -72,10 +72,10 @@ def watch_waits(scene: Scene) -> None:
 
 
 def check_progress(scene: Scene, workers: Sequence[Worker], holder: Worker) -> None:
-    """Check that reservations starve neither transactions nor writes.
+    """Run a scenario in which reservations must starve neither transactions nor writes. Raises InvariantViolation.
 
     Slow transactions on one row must commit within a few attempts, beside the reservation of a killed client and a busy
-    writer. No write of that writer may wait too long.
+    writer. No write of that writer may wait too long, and all reservations must end.
     """
     row, other = holder.shared_row(TABLES[0]), holder.shared_row(TABLES[1])
 
@@ -117,7 +117,10 @@ def _put(worker: Worker, row: Key) -> Steps[Operation]:
 
 
 def _until_written(worker: Worker, rows: list[Key]) -> Steps[None]:
-    """Write each row, and retry: a leader refuses writes until it has learnt that a full disk has room again."""
+    """Write each row and remove it from `rows`, retrying after Overloaded.
+
+    A leader refuses writes until it has learnt that a full disk has room again.
+    """
     while rows:
         try:
             yield from _put(worker, rows[-1])

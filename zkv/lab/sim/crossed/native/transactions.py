@@ -22,7 +22,10 @@ _LOCK_TTLS_MS: Final = (100, 400)
 
 
 def transact(worker: Worker) -> Steps[None]:
-    """Read a shared row. Then delete or replace it in a transaction that also writes rows of another table."""
+    """Delete or replace a shared row in a transaction that also writes two rows of another table.
+
+    The transaction often reads shared rows first, and then requires their versions.
+    """
     rng, operation = worker.rng, worker.begin("transaction")
     first, second = rng.sample(TABLES, 2)
     source, target, value = worker.shared_row(first), worker.shared_row(second), operation.value()
@@ -68,7 +71,10 @@ class Locks:
         self._holds: list[tuple[Hold, int]] = []  # each with the end of its last request
 
     def hold(self, worker: Worker) -> Steps[None]:
-        """Run one round: take a lock as `client.lock` does, write under it, and perhaps renew or release it."""
+        """Run one round: take a lock as `client.lock` does, write under it, and perhaps renew or release it.
+
+        It does not wait for a lock that is taken, but raises ConditionFailed.
+        """
         rng, operation = worker.rng, worker.begin("lock")
         (table, other), ttl_ms, value = rng.sample(TABLES, 2), rng.choice(_LOCK_TTLS_MS), operation.value()
         row = table, _LOCK

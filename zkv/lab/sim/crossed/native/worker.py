@@ -77,7 +77,11 @@ class Worker:
                     yield Pause(_ERROR_PAUSE_S)
 
     def is_expected(self, error: ZkvError) -> bool:
-        """Whether an event or another worker can cause the error."""
+        """Whether an event or another worker can cause the error, so that it is no failure of the run.
+
+        These are temporary errors, conflicts, failed conditions and exceeded quotas, and a missing table after any
+        loss.
+        """
         if isinstance(error, NoSuchTable):
             return bool(self.scene.losses)
         return is_temporary(error) or isinstance(error, Conflict | ConditionFailed | QuotaExceeded)

@@ -39,7 +39,10 @@ class ClusterProtocol:
         changeset.put_protocol(self._wanted([info.node for info in changeset.nodes()]))
 
     def of_coordinators(self) -> dict[str, int]:
-        """Return the protocol that each other coordinator has stated, or else the recorded one. 0: unknown."""
+        """Return the protocol that each other coordinator has stated.
+
+        One that has stated none gets the protocol that is recorded for the whole cluster, or 0 if none is recorded.
+        """
         return {name: stated or self._state.protocol for name, stated in of_coordinators(self.stated()).items()}
 
     def _wanted(self, nodes: Collection[NodeId]) -> int:

@@ -127,7 +127,7 @@ class Use(Load):
         return is_dropping and all(name != table for name, _ in rows)
 
     def check_histories(self) -> None:
-        """Record a failure for each family that contradicts the model."""
+        """Record a failure for each family of keys whose replies no order of its commands and events explains."""
         losses = [loss for loss in self.scene.losses if loss.table in self.tables()]
         for family in self.families:
             lost = [operation for loss in losses for operation in self.operations_of(loss, family)]

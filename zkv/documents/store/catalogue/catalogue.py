@@ -5,7 +5,7 @@ index rows new versions. So there are three ways to get a collection:
 
 - `current` reads it. Commands about collections and indexes use it.
 - `find` returns the cached one, for a write that requires these versions. If they differ, the writer calls `forget`.
-- `sources.open_collection.read_checked` starts a read with the cached one, and checks it before any result or error.
+- `dropped_collection_checks.read_checked` starts a read with the cached one, and checks it before any result or error.
 
 Only the catalogue knows the keys of a collection. It gives them out, also from its cache, only if its authority has the
 right. Each write needs `find_to_write`, or a method here that changes the collection.

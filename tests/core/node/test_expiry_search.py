@@ -92,6 +92,7 @@ def test_wait_ends_on_time_and_not_at_a_renewal(condition: CheckVersion | CheckR
     assert len(stored_keys(trio)) > 100, "the scan has not reached the row"
 
 
+@pytest.mark.interpreted  # compiled code does not see a replaced constant
 def test_stored_old_records_expire_and_move_into_the_rows(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -25,10 +25,10 @@ class CutMemory(MemoryStore):
         answer = super().administer(command)
         if command is None:
             voters = SimpleNamespace(voters=())
-            answer.shards = [
+            answer.shards = tuple(
                 SimpleNamespace(shard=n, table=1, start=start, end=end, membership=voters, leader_member=lambda: None)
                 for n, (start, end) in enumerate(pairwise([b"", *self.cuts, b""]))
-            ]
+            )
         return answer
 
     def on_rows(self, request: Request[Any]) -> Any:

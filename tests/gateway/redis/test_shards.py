@@ -18,6 +18,7 @@ from zkv.gateway.redis.cluster.table_drops import TableDrops
 from zkv.gateway.redis.engine.shortcut.group_commit import WriteGroups
 from zkv.gateway.redis.engine.sweeper import Sweeper
 from zkv.gateway.redis.model import rows as r
+from zkv.gateway.redis.model.tables import has_table
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.server.service import RedisService
 from zkv.gateway.service import Listener
@@ -454,7 +455,7 @@ def test_a_flush_of_few_but_large_rows_drops_the_table(on_shards, loop, monkeypa
     async def run():
         await one("MSET", "a", "x" * 6_000, "b", "x" * 6_000)
         assert await other("FLUSHDB") == b"OK"
-        assert table not in await client.tables()
+        assert not await has_table(client, table)  # this client's shard map can lag
         assert await one("EXISTS", "a", "b") == 0
 
     loop.run_until_complete(run())

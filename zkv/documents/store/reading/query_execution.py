@@ -33,12 +33,13 @@ from zkv.documents.store.planning.min_max import Hint
 from zkv.documents.store.planning.plan import Plan
 from zkv.documents.store.planning.plan_comparison import Contest, Goal
 from zkv.documents.store.planning.text_plans import no_text_index, with_scores
+from zkv.documents.store.reading.intercepted_requests import with_requests
 from zkv.documents.store.reading.plan_switches import Progress
 from zkv.documents.store.reading.read_consistency import at_one_moment
 from zkv.documents.store.reading.sampling import Sampler
 from zkv.documents.store.reading.sorting import SortedDocuments
 from zkv.documents.store.reading.transaction_scans import searching
-from zkv.documents.store.reading.unchecked_requests import Probing, with_requests, without_probing
+from zkv.documents.store.reading.unchecked_requests import Probing, without_probing
 from zkv.documents.store.sources.dropped_collection_checks import (
     ChangedCollection,
     OpenCollection,

@@ -1,15 +1,13 @@
-"""Marks requests whose answers need no consistency check, and intercepts the requests of an operation.
+"""Marks requests whose answers need no consistency check.
 
 The probes of the planner only choose a plan. So neither `at_one_moment` nor a transaction has to check their answers.
 """
 
-from collections.abc import Callable
-from typing import Any, TypeVar, cast
+from typing import Any, TypeVar
 
 from zkv.core.client.request import Request
-from zkv.core.client.steps import result_of
 from zkv.documents.store.layout.requests import Steps
-from zkv.errors import ZkvError
+from zkv.documents.store.reading.intercepted_requests import with_requests
 
 T = TypeVar("T")
 
@@ -27,25 +25,3 @@ class Probing(Request[Any]):
 def without_probing(steps: Steps[T]) -> Steps[T]:
     """Run the steps, and send each `Probing` that they yield as the ordinary request inside it."""
     return with_requests(steps, lambda request: request.request if type(request) is Probing else request)
-
-
-def with_requests(steps: Steps[T], change: Callable[[Any], Any]) -> Steps[T]:
-    """Run the steps, and send `change(request)` in place of each request that they yield."""
-    return with_answers(steps, lambda request: result_of(change(request)))
-
-
-def with_answers(steps: Steps[T], answer_to: Callable[[Any], Steps[Any]]) -> Steps[T]:
-    """Run the steps, and answer each of their requests by running `answer_to(request)`.
-
-    A ZkvError of `answer_to` is thrown into the steps, as if their own request had failed.
-    """
-    answer: Any = None
-    while True:
-        try:
-            request = steps.throw(answer) if isinstance(answer, ZkvError) else steps.send(answer)
-        except StopIteration as end:
-            return cast(T, end.value)
-        try:
-            answer = yield from answer_to(request)
-        except ZkvError as error:
-            answer = error

@@ -15,7 +15,7 @@ from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.keys import TABLE
 from zkv.documents.store.layout.requests import LOCKED, Outcome, Steps
 from zkv.documents.store.layout.stored_documents import Stored, document_name
-from zkv.documents.store.reading.unchecked_requests import with_answers
+from zkv.documents.store.reading.intercepted_requests import with_answers
 from zkv.errors import Conflict
 
 T = TypeVar("T")

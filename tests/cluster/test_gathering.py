@@ -33,10 +33,16 @@ def test_leaders_gather_under_load_and_spread_when_that_is_turned_off(capsys: py
 
             wait_until(writes, what, within_s=60)
 
-        write_until(lambda: len(leaders()) == 1, "one node leads all shards")
+        def is_gathered() -> bool:
+            """One node can also lead all shards by chance, as after the start."""
+            only, *others = leaders()
+            if others or not only:
+                return False
+            assert run(["explain", "node", only, "--address", cluster.address]) == 0
+            return f"gather on {only}, because" in " ".join(capsys.readouterr().out.split())
+
+        write_until(is_gathered, "one node leads all shards, and `zkv explain` says why")
         (home,) = leaders()
-        assert run(["explain", "node", home, "--address", cluster.address]) == 0
-        assert f"gather on {home}, because" in " ".join(capsys.readouterr().out.split())
         cluster.kill(home)
         assert client.mget(list(rows)) == rows
         write_until(lambda: home not in leaders(), "the other nodes lead")

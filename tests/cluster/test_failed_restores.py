@@ -196,10 +196,15 @@ def test_table_whose_majority_is_down_is_refused(tmp_path: Path, capsys: pytest.
 def test_table_whose_majority_has_lost_its_disks_is_replaced(tmp_path: Path) -> None:
     with Cluster(nodes=3) as cluster, cluster.client(timeout_s=30) as client:
         fill(client, replicas=3)
+        before = {node.incarnation for node in client.shard_map().nodes}
         for name in ("node2", "node3"):
             cluster.kill(name)
             shutil.rmtree(cluster.folder_of(name))
         cluster.start("node2", "node3")
+        wait_until(
+            lambda: sum(node.incarnation not in before for node in client.shard_map().nodes) == 2,
+            "both nodes have joined with their new disks",
+        )
         assert run(restore_words(tmp_path, cluster.address)) == 0
         assert contents(client) == [SAVED, SAVED]
 

@@ -87,6 +87,12 @@ def test_a_repeated_or_unknown_sequence_is_refused(secured: Secured, body: Docum
     assert secured.documents("shop.people") == [{"_id": 1}]
 
 
+def test_an_undefined_pipeline_is_refused(secured: Secured) -> None:
+    message = frame({"aggregate": "d", "pipeline": None, "cursor": {}, "$db": "shop"})
+    reply = secured.loop.run_until_complete(secured.send("admin", message.replace(b"\npipeline", b"\x06pipeline")))
+    assert reply["code"] in (Code.TypeMismatch, Code.FailedToParse), reply
+
+
 def test_each_command_is_listed_with_its_help(secured: Secured) -> None:
     listed = secured.ok("none", {"listCommands": 1})["commands"]
     assert listed.keys() == COMMANDS.keys()

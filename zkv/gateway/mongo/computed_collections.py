@@ -40,7 +40,8 @@ def handler_of(call: Call) -> Handler:
 
 def _with_first_stage(call: Call) -> Handler:
     stages = call.command.get("pipeline")
-    first = stages[0] if stages and isinstance(stages[0], Mapping) and len(stages[0]) == 1 else {}
+    first = stages[0] if isinstance(stages, list) and stages else None
+    first = first if isinstance(first, Mapping) and len(first) == 1 else {}
     sources: dict[str, Source] = {"$currentOp": _operations, "$listLocalSessions": _sessions}
     if call.peer.is_mongos:
         sources |= {"$collStats": sharding_reports.collection_stats, "$shardedDataDistribution": _distribution}

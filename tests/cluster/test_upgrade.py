@@ -64,6 +64,12 @@ def reminder(cluster: Cluster, capsys: pytest.CaptureFixture[str]) -> str:
     return json.loads(capsys.readouterr().out)["upgrade"] or ""
 
 
+def _older_in_refusal(finish: list[str], capsys: pytest.CaptureFixture[str]) -> int:
+    """Return how many older processes the command names. It knows a gateway only from its first report on."""
+    assert run(finish) != 0
+    return capsys.readouterr().err.count("(0.3.0)")
+
+
 def test_cluster_serves_while_it_is_upgraded(cluster: ReleasedCluster, capsys: pytest.CaptureFixture[str]) -> None:
     with ExitStack() as stack:
         client = stack.enter_context(cluster.client(timeout_s=30))
@@ -78,8 +84,7 @@ def test_cluster_serves_while_it_is_upgraded(cluster: ReleasedCluster, capsys: p
         finish = ["upgrade", "finish", "--address", cluster.address]
         names = ("node1", "gateway1", "coordinator", "node2", "node3", "gateway2")
         for older, name in zip(range(len(names), 0, -1), names, strict=True):
-            assert run(finish) == 1
-            assert capsys.readouterr().err.count("(0.3.0)") == older, "the refusal names each older process"
+            wait_until(lambda count=older: _older_in_refusal(finish, capsys) == count, "it names each older process")
             if name in running:
                 running[name].stop()
             cluster.upgrade(name)

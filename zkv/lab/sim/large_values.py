@@ -17,7 +17,7 @@ from zkv.core.client.scan import Scan
 from zkv.core.client.steps import Pause, Steps, Together
 from zkv.core.client.transactions.transaction import commit_request
 from zkv.core.shard.key_layout import SPACE_BYTES, unpack_row_with_ttl
-from zkv.core.shard.large_values.messages import decode_header
+from zkv.core.shard.large_values.messages import LargeValue, decode_header
 from zkv.core.shard.large_values.rows import has_header, is_piece, piece_key, upload_key
 from zkv.core.shard.space_map import scan
 from zkv.core.shard.state_machine import ShardStateMachine
@@ -153,6 +153,8 @@ class LargeValueLoad:
 
     def _was_read(self, table: str, row: tuple[bytes, int, bytes], began_ns: int) -> None:
         key, version, value = row
+        if isinstance(cast(object, value), LargeValue):
+            raise InvariantViolation(f"a read of {table}/{key!r} has returned a header in place of the value")
         name = value[: value.find(b";") + 1]
         if not name[:1].isdigit() or value != name * int(name[:1]) or not name.endswith(b" %s;" % key):
             raise InvariantViolation(f"a read of {table}/{key!r} has returned {value!r}, which was never written")

@@ -36,7 +36,7 @@ class FailedLogins:
         self._by_address.add(network)
 
     def withdraw(self, host: str, user: str) -> None:
-        """Take back one failure of `add`, for a login that was counted in advance and has then succeeded."""
+        """Undo one call of `add`, for a login that was counted as failed in advance and has then succeeded."""
         network = network_of(host)
         self._by_user.withdraw(hash((network, user)))
         self._by_address.withdraw(network)

@@ -86,7 +86,7 @@ class Files:
 
 
 class BackupLoad:
-    """Takes backup points with two competing writers, and changes rows meanwhile.
+    """Saves backup points with two competing writers, and changes rows meanwhile.
 
     `transfers` has the transfer loads of all clients. A point must contain the transfers that they have completed
     before it.

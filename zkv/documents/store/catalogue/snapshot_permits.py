@@ -32,5 +32,5 @@ class SnapshotPermits:
         self._next_ms = now_ms + limits.WASTED_SNAPSHOT_MS
 
     def end(self, holder: object) -> None:
-        """Take back the permit of `holder`, if it has one."""
+        """Release the permit of `holder`, if it has one."""
         self._holders.discard(holder)

@@ -28,7 +28,7 @@ _EXPECTED: Final = (Timeout, Unavailable, Overloaded, NoSuchTable, SnapshotGone,
 
 
 class Points:
-    """Takes backup points during a crossed run, and compares each with a later snapshot.
+    """Saves backup points during a crossed run, and compares each with a later snapshot.
 
     `on_state` receives the rows of each point and snapshot, with a name and the times between which they were read.
     """

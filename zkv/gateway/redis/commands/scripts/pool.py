@@ -58,7 +58,7 @@ class Pool:
             self._waiting_bytes[job.user] -= size
 
     def give_back(self, worker: Worker) -> None:
-        """Take back a worker that is idle or stopped, and start the waiting jobs that now have room."""
+        """Return an idle or stopped worker to the pool, and start the waiting jobs that now have room."""
         job, _ = self._busy.pop(worker)
         if worker.is_usable:
             self._idle.append(worker)

@@ -80,7 +80,6 @@ def test_semicolons_and_decimal_commas_make_points_ambiguous() -> None:
         read(b"a,b\n1,2\n", Format.csv, None, ("c",))
 
 
-@pytest.mark.slow
 def test_key_does_not_discard_a_field_of_a_document_with_an_id() -> None:
     content = b'{"email": "a"}\n{"_id": 1, "email": "b"}\n'
     with read_documents(io.BytesIO(content), Format.jsonl, Reading(key="email"), Typing(), print) as lines:
@@ -89,6 +88,7 @@ def test_key_does_not_discard_a_field_of_a_document_with_an_id() -> None:
     assert "has an `_id` already" in second.fault
 
 
+@pytest.mark.slow
 def test_last_row_of_a_long_pipe_decides_in_bounded_memory(monkeypatch: pytest.MonkeyPatch) -> None:
     class Pipe(io.BytesIO):
         def seek(self, *_: int) -> int:

@@ -32,7 +32,7 @@ def _check_number(name: str, value: Any, code: int = 28765) -> None:
 def _function(
     name: str,
     calculate: Callable[[float], float],
-    is_defined: Callable[[float], bool] = lambda value: True,
+    is_defined: Callable[[Decimal | float], bool] = lambda value: True,
     code: int = 0,
     domain: str = "",
 ) -> Function:
@@ -46,7 +46,7 @@ def _function(
             return None
         _check_number(name, value)
         number = numbers.to_double(value)
-        if not math.isnan(number) and not is_defined(number):
+        if not math.isnan(number) and not is_defined(numbers.comparable(value)):
             raise DocumentError(f"{name}'s argument must be {domain}, but is {shown(value)}", code)
         if isinstance(value, Decimal128):
             of_decimal = _DECIMAL_FUNCTIONS.get(name)
@@ -188,7 +188,7 @@ def _inverse_tangent(value: float) -> float:
     return math.copysign(math.inf, value) if abs(value) == 1 else math.atanh(value)
 
 
-def _is_unit(value: float) -> bool:
+def _is_unit(value: Decimal | float) -> bool:
     return -1 <= value <= 1
 
 

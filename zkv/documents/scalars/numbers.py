@@ -24,6 +24,7 @@ LONG_MIN, LONG_MAX = -(1 << 63), (1 << 63) - 1
 
 DECIMAL_CONTEXT = create_decimal128_context()
 _DIGITS_OF_DOUBLE = decimal.Context(prec=15)
+_ANY_QUOTIENT = decimal.Context(prec=12_400, traps=[])  # holds the largest Decimal128 divided by the smallest
 
 
 class Width(IntEnum):
@@ -120,7 +121,7 @@ def multiply(one: Number, other: Number) -> Number:
 
 def remainder(one: Number, other: Number) -> Number:
     """Return what a division leaves, with the sign of the dividend. The divisor is not 0."""
-    return _combine(one, other, _remainder, DECIMAL_CONTEXT.remainder)
+    return _combine(one, other, _remainder, _ANY_QUOTIENT.remainder)
 
 
 def _remainder(one: float, other: float) -> float:

@@ -105,6 +105,7 @@ class InMemory:
         ]
         for gateway in self._gateways:
             gateway.replica_set.set_topology(Topology((_ADDRESS,), _ADDRESS, 1))
+            gateway.replica_set.has_others = gateways > 1
 
     def link(self, gateway: int = 0) -> Link:
         chosen = self._gateways[gateway % len(self._gateways)]

@@ -11,7 +11,10 @@ from tests.gateway.mongo.secured import Document, Secured, frame
 from zkv.core.client.request import SCAN, KeyRequest
 from zkv.core.client.scan import VersionedRow
 from zkv.documents.errors import Code
+from zkv.documents.store.changes.cluster_time import Clock, is_before, stamp_of, time_of_snapshot, timestamp_of, wall_ms
 from zkv.documents.store.layout.keys import GATEWAY_MEMBERS
+from zkv.gateway.mongo.call import Gateway
+from zkv.gateway.mongo.replica_set import ReplicaSet
 from zkv.gateway.mongo.time_limits import Allowance, run_steps
 from zkv.net import machine
 
@@ -45,6 +48,7 @@ def hold_first_write(shop: Secured, monkeypatch: pytest.MonkeyPatch) -> tuple[as
 def shop(secured: Secured) -> Secured:
     secured.insert("shop.people", {"_id": 0})
     for gateway in (0, 1):
+        secured.gateways[gateway].replica_set.has_others = False
         watch(secured, gateway)
     return secured
 
@@ -66,13 +70,87 @@ def test_a_write_in_progress_is_not_before_the_time_of_a_reply(
     assert 1 in watch(shop, startAtOperationTime=read["$clusterTime"]["clusterTime"])
 
 
+def test_a_gateway_that_has_not_joined_shares_no_tag_with_one_that_is_alone(
+    shop: Secured, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    shop.gateways[0] = Gateway(shop, ReplicaSet(shop, ["a:1"]), access=shop.access)
+    for gateway in shop.gateways:
+        gateway.store.clock.choose_tag(7)
+    watch(shop)
+    is_sent, may_commit = hold_first_write(shop, monkeypatch)
+    slow = shop.loop.create_task(shop.send("admin", frame(insert(1))))
+    shop.loop.run_until_complete(is_sent.wait())
+    follows = {"insert": "pets", "$clusterTime": shop.ok("admin", {"ping": 1})["$clusterTime"]}
+    shop.ok("admin", insert(2) | follows, gateway=1)
+    read = shop.ok("admin", {"find": "people"}, gateway=1)
+    may_commit.set()
+    shop.loop.run_until_complete(slow)
+    assert watch(shop, startAtOperationTime=read["operationTime"]) == [1]
+
+
+def test_no_snapshot_leaves_out_a_write_that_can_be_in_progress(shop: Secured) -> None:
+    stamp = stamp_of(shop.ok("admin", insert(1))["operationTime"])
+    times = [time_of_snapshot(wall_ms(stamp) + 10, number) for number in range(2**15)]
+    assert not any(is_before(stamp, time, 1_000) for time in times)
+
+
+def test_a_stream_just_after_an_event_has_another_commit_with_the_same_time(
+    shop: Secured, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    last = max(gateway.store.clock.stamp(int(machine.wall_s() * 1_000)) for gateway in shop.gateways)
+    monkeypatch.setattr(Clock, "stamp", lambda *_: last)
+    shop.ok("admin", insert(1))
+    shop.ok("admin", insert(2), gateway=1)
+    assert 2 in watch(shop, startAtOperationTime=timestamp_of(last + 1))
+
+
+@pytest.mark.parametrize(("is_transaction", "expected"), [(False, [2, 3, 4, 5]), (True, [5])])
+def test_a_stream_just_after_an_event_has_the_rest_of_its_command_but_not_of_its_transaction(
+    shop: Secured, is_transaction: bool, expected: list[int]
+) -> None:
+    """In MongoDB, only the events of a transaction share their time."""
+    session = {"lsid": {"id": Binary(bytes(16), 4)}, "txnNumber": Int64(1), "autocommit": False}
+    several = insert(2) | {"documents": [{"_id": 2}, {"_id": 3}, {"_id": 4}]}
+    shop.ok("admin", insert(1))
+    if is_transaction:
+        shop.ok("admin", several | session | {"startTransaction": True})
+    command = {"commitTransaction": 1, "$db": "admin", **session} if is_transaction else several
+    time = shop.ok("admin", command)["operationTime"]
+    shop.ok("admin", insert(5))
+    assert watch(shop, startAtOperationTime=Timestamp(time.time, time.inc + 1)) == expected
+
+
+@pytest.mark.parametrize(
+    ("command", "watched", "is_refused"),
+    [
+        ({"drop": "people"}, "people", True),
+        ({"drop": "pets"}, "people", False),
+        ({"drop": "people"}, 1, False),
+        ({"dropDatabase": 1}, 1, True),
+        ({"renameCollection": "shop.people", "to": "shop.new", "$db": "admin"}, "people", True),
+        ({"renameCollection": "shop.people", "to": "shop.new", "$db": "admin"}, "new", True),
+    ],
+)
+def test_a_stream_at_the_time_of_a_read_does_not_end_with_what_the_read_has_seen(
+    shop: Secured, command: Document, watched: str | int, is_refused: bool
+) -> None:
+    shop.insert("shop.pets", {"_id": 0})
+    shop.ok("admin", {"aggregate": 1, "pipeline": [{"$changeStream": {}}], "cursor": {}})
+    shop.gateways[0].replica_set.has_others = True
+    shop.ok("admin", command)
+    shop.ok("admin", insert(1))
+    stage = {"$changeStream": {"startAtOperationTime": shop.ok("admin", {"find": "people"})["operationTime"]}}
+    reply = shop.run("admin", {"aggregate": watched, "pipeline": [stage], "cursor": {}})
+    assert reply.get("code") == (Code.ChangeStreamHistoryLost if is_refused else None)
+
+
 def test_a_stream_just_after_an_event_has_the_later_events_with_earlier_times(
     shop: Secured, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     is_sent, may_commit = hold_first_write(shop, monkeypatch)
     slow = shop.loop.create_task(shop.send("admin", frame(insert(1))))
     shop.loop.run_until_complete(is_sent.wait())
-    follows = {"$clusterTime": shop.ok("admin", {"ping": 1})["$clusterTime"], "documents": [{"_id": 2}, {"_id": 3}]}
+    follows = {"$clusterTime": shop.ok("admin", {"ping": 1})["$clusterTime"]}
     time = shop.ok("admin", insert(2) | follows, gateway=1)["operationTime"]
     may_commit.set()
     assert shop.loop.run_until_complete(slow)["operationTime"] < time

@@ -48,13 +48,13 @@ class ReplyTimes:
     def start(self, has_others: bool) -> Start:
         """Return the Start of a command that begins now, from which `fields` later computes its reply's times.
 
-        `has_others` says whether this gateway knows of other gateways.
+        `has_others` says whether other gateways can be running.
         """
         clock, now_ms = self._clock, int(machine.wall_s() * 1_000)
         since = next(iter(self._writes.values())) if self._writes else clock.now
         if has_others:  # to the millisecond, so that a stream one increment later leaves out their earlier writes
             return since, time_of_read(NO_TAG, since.stamp, clock.last, now_ms)
-        return since, time_of_read(clock.tag, since.stamp, clock.last, now_ms - now_ms % 1_000)
+        return since, time_of_read(clock.claim_tag(), since.stamp, clock.last, now_ms - now_ms % 1_000)
 
     def begin_write(self, call: object, command: Mapping[str, Any]) -> None:
         """Register a command that may write, until `end`.

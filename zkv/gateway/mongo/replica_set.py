@@ -86,7 +86,7 @@ class ReplicaSet:
         self.topology = Topology(tuple(sorted(addresses)))
         self.process = ObjectId(machine.token_bytes(12))
         self.changes = 0  # of the topology
-        self.has_others = False  # whether another gateway has a row
+        self.has_others = True  # whether another gateway has a row, or the rows have not been read yet
         self._client = client
         self._addresses = addresses
         name = GATEWAY_MARK + machine.token_bytes(8).hex().encode()

@@ -12,6 +12,7 @@ from zkv.documents.store.catalogue.access_rights import ALL, ALL_DOCUMENTS
 from zkv.documents.store.catalogue.name_rules import check_database
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken, other_collection, parse_token
 from zkv.documents.store.changes.cluster_time import stamp_of
+from zkv.documents.store.changes.descriptions import DROP, DROP_DATABASE, RENAME
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.keys import COLLECTION_ID_BYTES
 
@@ -35,6 +36,12 @@ class Scope(NamedTuple):
     def has(self, namespace: Namespace) -> bool:
         """Whether the stream has the changes of this collection."""
         return self.database in ("", namespace.database) and self.collection in ("", namespace.collection)
+
+    def ends_with(self, event_type: str) -> bool:
+        """Whether an event of this type ends the stream, if it concerns the watched collections."""
+        if self.collection:
+            return event_type in (DROP, RENAME)
+        return event_type == DROP_DATABASE and bool(self.database)
 
     @property
     def namespace(self) -> Namespace:

@@ -9,7 +9,8 @@ A write gets its stamp before it commits. So a read in another gateway can miss 
 If the wanted time is that of such a read, the stream skips only writes that must have ended by then.
 
 The stream is refused if there is no such checkpoint, if the changes since then are no longer kept, or if a write
-without a stamp could be on either side of the time.
+without a stamp could be on either side of the time. It is also refused if a drop or a rename that would end it could be
+on either side: a program that applied that drop again would delete what it has copied since.
 """
 
 from contextlib import suppress
@@ -26,8 +27,8 @@ from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.change_streams.options import Scope, history_lost
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken
 from zkv.documents.store.change_streams.row_events import Event, RowEvents
-from zkv.documents.store.changes.cluster_time import AHEAD_MS_MAX, is_before, is_reading_time, wall_ms
-from zkv.documents.store.changes.descriptions import DROP, RENAME, SHARD
+from zkv.documents.store.changes.cluster_time import AHEAD_MS_MAX, is_before, is_reading_time, is_time_of_read, wall_ms
+from zkv.documents.store.changes.descriptions import DROP, DROP_DATABASE, RENAME, SHARD
 from zkv.documents.store.changes.feed import RowFeed, moved, present_position
 from zkv.documents.store.changes.reused_names import watch_row
 from zkv.documents.store.layout import requests
@@ -132,7 +133,8 @@ class _Search:
         self._present: dict[bytes, Namespace] = {}
         self._read: dict[bytes, bytes] = {}  # by bucket, the position after all of its rows so far
         self._reached: set[bytes] = set()  # the buckets with an event from the time on
-        self._resumed: set[bytes] = set()  # the buckets with an event whose stamp is the time less one increment
+        # By bucket: its first event whose stamp is the time less one increment, and `skipped` before that event.
+        self._resumed: dict[bytes, tuple[Event, bytes | None]] = {}
         self._untimed: set[bytes] = set()  # the buckets whose last event has no stamp
 
     @property
@@ -143,14 +145,16 @@ class _Search:
     def add(self, change: Change) -> Steps[None]:
         """Take the next changed row, and move the start of its bucket past each event before the wanted time.
 
-        After the bucket's first event from that time on, its start moves no further. Raises DocumentError if a write
-        without a stamp makes the start ambiguous.
+        After the bucket's first event from that time on, its start moves no further. Raises DocumentError if the start
+        is ambiguous.
         """
         key_group = key_group_of(change.key) + SLASH
         self._read[key_group] = position_of(change.version + 1)
         for event in self._rows.add(change.key, None if change.stored is None else as_bytes(change.stored)):
-            if self._is_left_out(event.stamp, key_group) and key_group not in self._reached:
+            if key_group not in self._reached and self._is_left_out(event, key_group):
                 self._skip(event, key_group)
+            elif 0 < event.stamp < self._stamp and is_time_of_read(self._stamp) and self._ends_stream(event):
+                raise history_lost(f"{self._scope} was dropped or renamed around that time; open the stream, then read")
             elif event.stamp:
                 self._reached.add(key_group)
             elif key_group not in self._reached and (yield from self._can_concern(event)):
@@ -158,17 +162,31 @@ class _Search:
             if key_group in self._untimed and key_group in self._reached:
                 raise _untimed()
 
-    def _is_left_out(self, stamp: int, key_group: bytes) -> bool:
-        """Return whether the stream skips this bucket's next event, which has this stamp.
+    def _is_left_out(self, event: Event, key_group: bytes) -> bool:
+        """Return whether the stream skips this bucket's next event.
 
-        Programs resume one increment after the time of their last event. The events that follow its commit then belong
-        to the stream, although a concurrent write can have an earlier stamp. So the bucket of that event is noted in
-        `_resumed`.
+        Programs resume one increment after the time of their last event, which is noted in `_resumed`. The events that
+        follow it belong to the stream, although a concurrent write can have an earlier stamp. If several events have
+        that time, the program may have seen only some. So this moves the bucket's start back before them.
         """
+        stamp = event.stamp
         if stamp and stamp + 1 == self._stamp:
-            self._resumed.add(key_group)
-            return True
+            first, start = self._resumed.setdefault(key_group, (event, self.skipped.get(key_group)))
+            if event is first or _are_one_operation(first, event):
+                return True
+            self.skipped.pop(key_group, None)
+            if start is not None:
+                self.skipped[key_group] = start
         return stamp > 0 and key_group not in self._resumed and is_before(stamp, self._stamp, _COMMIT_MS_MAX)
+
+    def _ends_stream(self, event: Event) -> bool:
+        """Return whether this event, which has a stamp, drops or renames what the stream watches."""
+        scope, record = self._scope, event.record
+        if not scope.ends_with(event.type):
+            return False
+        if event.type == DROP_DATABASE:
+            return bool(record["database"] == scope.database)
+        return any(scope.has(Namespace(**record[name])) for name in ("ns", "to") if name in record)
 
     def _skip(self, event: Event, key_group: bytes) -> None:
         """Move the start of the stream past an event that is before the wanted time.
@@ -192,6 +210,16 @@ class _Search:
             self._present |= yield from self._state.catalogue.all_ids()
         name = self._present.get(event.collection)
         return name is None or event.type == RENAME or self._scope.has(name)
+
+
+def _are_one_operation(first: Event, second: Event) -> bool:
+    """Return whether two events with one stamp belong to one transaction, or to one command on a collection.
+
+    A stream one increment later skips all of them, as it skips a whole transaction in MongoDB.
+    """
+    if "lsid" in first.record:
+        return all(first.record[name] == second.record.get(name) for name in ("lsid", "txn"))
+    return not first.key and not second.key
 
 
 def _untimed() -> Exception:

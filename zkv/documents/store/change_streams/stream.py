@@ -282,9 +282,7 @@ class ChangeStream:
         if self._options.is_expanded and event.collection and event.type != DROP_DATABASE:
             uuid = event.record.get("uuid") or (yield from self._uuid(event.collection))
             fields = {"collectionUUID": Binary(uuid, UUID_SUBTYPE), **fields} if uuid else fields
-        scope = self._options.scope
-        is_end = (event.type in (DROP, RENAME) and scope.collection) or (event.type == DROP_DATABASE and scope.database)
-        end = (yield from self._token_of_end(event, token)) if is_end else None
+        end = (yield from self._token_of_end(event, token)) if self._options.scope.ends_with(event.type) else None
         self._emit(event, kind, fields, token)
         if end is not None:
             self._emit(event, _INVALIDATE, {}, end)

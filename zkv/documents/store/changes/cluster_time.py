@@ -9,8 +9,9 @@ changes are kept. That belief is a hint. A write without a stamp has the same ev
 refuses to begin.
 
 A write gets its stamp before it commits. A gateway knows only its own writes in progress, so the time of a read is
-exact only for the stamps that have its tag. Tags are random: two gateways have the same one with a chance of 1 in
-32,766. So a gateway that knows of other gateways gives its reads `NO_TAG`, which no stamp has.
+exact only for the stamps that have its tag, and only if no other process has that tag. So one bit of the tag is
+reserved for a gateway that has found itself alone in the list of gateways. Two running gateways have that bit only if
+the row of one has expired. The other 14 bits are random, and then tell the two apart.
 """
 
 from typing import Final
@@ -22,6 +23,7 @@ from zkv.documents.store.layout import limits
 NO_TAG: Final = 0
 _TAG_OF_CLIENTS: Final = 1
 _TAGS: Final = 2**15
+_ALONE: Final = _TAGS // 2  # the highest bit of a tag
 _KINDS: Final = 4
 _OF_READ: Final = 2  # not 1: programs add 1 to the increment of a write's time, or subtract 1
 _TICK: Final = _TAGS * _KINDS
@@ -59,8 +61,13 @@ class Clock:
         self._checkpoints: dict[bytes, int] = {}  # when each was last stored, the oldest first
 
     def choose_tag(self, random_number: int) -> None:
-        """Give this process a tag of its own. A gateway needs one, because its replies have the times of reads."""
-        self.tag = _TAG_OF_CLIENTS + 1 + random_number % (_TAGS - 2)
+        """Give this process a random tag. A gateway needs one, because its replies have the times of reads."""
+        self.tag = _TAG_OF_CLIENTS + 1 + random_number % (_ALONE - 2)
+
+    def claim_tag(self) -> int:
+        """Mark the tag as that of the only gateway, and return it. Further stamps have it."""
+        self.tag |= _ALONE
+        return self.tag
 
     def for_background(self) -> "Clock":
         """Return a clock for writes that belong to no command.
@@ -149,8 +156,14 @@ def time_of_cluster(latest: int, now_ms: int) -> int:
 
 
 def time_of_snapshot(now_ms: int, random_number: int) -> int:
-    """Return the name of a new snapshot: the time of a read in the last millisecond, with a random tick and tag."""
-    return _start_of(now_ms - 1) + random_number % (_INCREMENTS_PER_MS // _KINDS) * _KINDS + _OF_READ
+    """Return the name of a new snapshot: a random time of a read in the last millisecond, exact for no process."""
+    tick, tag = divmod(random_number, _ALONE)
+    return _start_of(now_ms - 1) + tick * _TICK % _INCREMENTS_PER_MS + tag * _KINDS + _OF_READ
+
+
+def is_time_of_read(time: int) -> bool:
+    """Return whether this is a result of `time_of_read`, `time_of_cluster` or `time_of_snapshot`."""
+    return time % _KINDS == _OF_READ and time % 2**32 >= _FIRST_INCREMENT
 
 
 def is_before(stamp: int, time: int, commit_ms_max: int) -> bool:
@@ -159,7 +172,7 @@ def is_before(stamp: int, time: int, commit_ms_max: int) -> bool:
     A read can have missed another process's write with an earlier stamp, if that write was still in progress. So for
     the time of a read, such a write must be older by `commit_ms_max`.
     """
-    is_of_read = time % _KINDS == _OF_READ and time % 2**32 >= _FIRST_INCREMENT
-    if is_of_read and stamp % _TICK // _KINDS != time % _TICK // _KINDS:
+    tag = time % _TICK // _KINDS
+    if is_time_of_read(time) and not (tag & _ALONE and tag == stamp % _TICK // _KINDS):
         return wall_ms(stamp) < wall_ms(time) - commit_ms_max
     return stamp < time

@@ -106,6 +106,18 @@ def test_reports_neither_prevent_a_restore_nor_return_with_it(cluster: Cluster, 
         assert [client.get(key, table=gateways.TABLE) for key in (old, running, b"setting")] == [None, b"", b"1"]
 
 
+def test_a_failed_gateway_stays_known_when_a_restore_replaces_its_table(cluster: Cluster, tmp_path: Path) -> None:
+    file, address = str(tmp_path / "settings.zkv"), ["--address", cluster.address]
+    with cluster.client(timeout_s=30) as client:
+        client.create_table(gateways.TABLE, "range", delimiter=b"/", if_not_exists=True)
+        assert run(["backup", file, "--table", gateways.TABLE, *address]) == 0
+        report = json.dumps({"name": "failed", "version": zkv.__version__, "addresses": {}})
+        key = gateways.key_of(client.shard_map().cluster, "failed")
+        client.put(key, report, table=gateways.TABLE, ttl_s=gateways.KEPT_S - 600)
+    assert run(["restore", file, "--replace", *address]) == 0
+    assert run(["gateways", "forget", "failed", *address]) == 0  # only a gateway that is known and down
+
+
 def test_name_differs_between_machines(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("socket.gethostname", lambda: "pod-7")
     names = [gateway_name(None, {"redis": [Listener(host, 6379)]}) for host in ("0.0.0.0", "localhost", "10.0.0.1")]

@@ -12,6 +12,7 @@ from zkv.backup import obstacles
 from zkv.backup.archives import Archive
 from zkv.backup.collection_writer import CollectionWriter, namespace_of
 from zkv.backup.format import ArchivedAccess, ArchivedRow, ArchivedTable, Content, Header, LargePart, Rows, rows_in
+from zkv.backup.gateway_reports import keeping_reports
 from zkv.backup.obstacles import TableSize
 from zkv.backup.page_order import PageOrder
 from zkv.backup.queues import RestoredQueues, saved_clocks
@@ -154,8 +155,9 @@ class Restore:
                     self._start_queue_clocks(table)
             restore_quotas(self._client, self._quotas, with_limits=False)  # likewise
             for table in replaced:
-                self._drop(table)
-                self._create(table)
+                with keeping_reports(self._client, table.name):
+                    self._drop(table)
+                    self._create(table)
                 self._start_queue_clocks(table)
             for table in self._checked.tables.values():
                 raise_versions(self._client, table.name, floor, self._timeout_s)

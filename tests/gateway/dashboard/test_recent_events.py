@@ -50,6 +50,13 @@ def with_first_shard(**fields: Any) -> MapSnapshot:
     return replace(MAP, shards=(replace(MAP.shards[0], **fields), *MAP.shards[1:]))
 
 
+def with_reports(number: int) -> MapSnapshot:
+    """Return MAP with the table of the gateways' reports, which has this id."""
+    table = replace(MAP.tables[0], table=number, name="gateway-settings")
+    shards = [replace(shard, table=number, shard=10 * number + shard.shard) for shard in MAP.shards]
+    return replace(MAP, tables=(*MAP.tables, table), shards=(*MAP.shards, *shards))
+
+
 def coordinator(name: str, **fields: Any) -> dict[str, Any]:
     members = [
         {"name": member, "address": "", "role": "leader" if member == name else "voter", "state": state}
@@ -74,8 +81,19 @@ def test_nodes_fail_return_restart_and_leave() -> None:
 def test_gateways_whose_reports_cannot_be_read_cause_no_event() -> None:
     watcher, report = Watcher(), GatewayReport("g", "0", {})
     looks = [[], [Gateway(report)], None, [Gateway(report, silent_s=60)], [Gateway(report)], []]
-    found = [watcher.look(gateways=gateways) for gateways in looks]
+    watcher.look(with_reports(90))
+    found = [watcher.look(with_reports(90), gateways) for gateways in looks]
     assert found == [[], ["g has started"], [], ["g is down"], ["g is up again"], ["g has stopped"]]
+
+
+def test_no_gateway_stops_when_a_restore_replaces_the_table_of_reports() -> None:
+    watcher, running = Watcher(), [Gateway(GatewayReport("g", "0", {}))]
+    watcher.look(with_reports(90), running)
+    looks = [(MAP, []), (MAP, []), (with_reports(91), []), (with_reports(91), running)]
+    assert [text for look in looks for text in watcher.look(*look)] == [
+        "the table was dropped",
+        "the table was created",
+    ]
 
 
 def test_coordinators_and_backups() -> None:

@@ -13,6 +13,7 @@ from zkv.core.shard.descriptor import ShardDescriptor, ShardState, leader_of
 from zkv.core.shardmap.messages import NodeAdminState, NodeState
 from zkv.ids import ShardId, TableId
 from zkv.monitoring.cluster_state import ClusterState
+from zkv.monitoring.gateways import TABLE as REPORTS
 
 _LISTED_MAX: Final = 5  # shards in a phrase, and phrases in an event; the others are only counted
 _DUTIES: Final = {
@@ -72,6 +73,8 @@ def observe(state: ClusterState, before: Observation) -> Observation:
     now = before._replace(nodes=_nodes(state, before.nodes), tables=_tables(state, before.tables), leader="")
     if state.gateways is not None:
         gateways = {gateway.report.name: _Process(gateway.is_up, gateway.report.uptime_s) for gateway in state.gateways}
+        if not any(table.name == REPORTS and number in before.tables for number, table in now.tables.items()):
+            gateways = {**(before.gateways or {}), **gateways}  # the table is missing or new, as during a restore
         now = now._replace(gateways=gateways)
     if state.has_coordinator:
         coordinators = _coordinators(state, before.coordinators or {})

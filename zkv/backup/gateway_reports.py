@@ -1,0 +1,33 @@
+"""Keeps the list of gateways through a restore that replaces its table.
+
+The reports describe the present cluster, not the saved one. Without its report, a failed gateway would be unknown to
+`zkv health`. An error here is ignored, because it must not stop the restore of data.
+"""
+
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+
+import msgspec
+
+import zkv
+from zkv.client.runners import run
+from zkv.errors import ZkvError
+from zkv.monitoring import gateways
+
+
+@contextmanager
+def keeping_reports(client: zkv.Client, table: str) -> Iterator[None]:
+    """Read the reports before a block that drops and creates `table`, and write them with their ages after it.
+
+    A newer report stays. For any table but that of the reports, this does nothing.
+    """
+    cluster, known = 0, list[gateways.Gateway]()
+    if table == gateways.TABLE:
+        with suppress(ZkvError):
+            cluster = client.shard_map().cluster
+            known = run(client.ask, gateways.read_gateways(cluster))
+    yield
+    for gateway in known:
+        key, value = gateways.key_of(cluster, gateway.report.name), msgspec.json.encode(gateway.report)
+        with suppress(ZkvError):
+            client.put(key, value, table=table, if_version=0, ttl_s=gateways.KEPT_S - gateway.silent_s)

@@ -76,6 +76,14 @@ def test_only_queues_are_listed_and_a_long_one_is_skipped_in_one_read(monkeypatc
     assert gateway.cluster.used == [("read", "queues")] * (2 + 3 * 6)
 
 
+def test_a_queue_is_found_behind_other_rows_of_its_key_group() -> None:
+    gateway = MemoryGateway()
+    store_jobs(gateway, "orders", "dead", 1)
+    for number in range(250):
+        gateway.cluster.store(b"orders/%d" % number, b"", "queues")
+    assert [(item["queue"], item["dead"]) for page in pages_of(gateway, "queues") for item in page] == [("orders", 1)]
+
+
 def test_a_request_ends_after_its_time_and_the_next_continues(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "CONSOLE_SEARCH_S", 0)
     gateway = MemoryGateway()

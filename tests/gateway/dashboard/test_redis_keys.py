@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Iterator
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -9,13 +10,14 @@ import pytest
 from tests.gateway.access.policies import access_of, login_of, rules_of
 from tests.gateway.redis.memory_rows import MemoryRows
 from zkv.core.access.rules import Right
-from zkv.errors import AccessDeniedError, ConditionFailed, InvalidRequest
+from zkv.errors import AccessDeniedError, ConditionFailed, InvalidRequest, QuotaExceeded
 from zkv.gateway.dashboard import redis_keys
 from zkv.gateway.dashboard.redis_commands import RedisCommands, redis_commands
 from zkv.gateway.dashboard.redis_keys import RedisKeys
 from zkv.gateway.dashboard.sources import Edit
 from zkv.gateway.http import limits
 from zkv.gateway.redis.cluster.pubsub import Channels
+from zkv.gateway.redis.engine.error_replies import error_reply
 from zkv.gateway.redis.server.service import RedisServer
 
 RULES = rules_of(writer=(Right.WRITE, "redis-0"), reader=(Right.READ, "redis-0"))
@@ -54,6 +56,15 @@ class Database:
 def redis() -> Iterator[Database]:
     with asyncio.Runner() as runner:
         yield Database(runner.get_loop())
+
+
+def test_a_reached_quota_is_no_overload(redis: Database, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def refuse(*_: object) -> bytes:
+        return f"-{error_reply(QuotaExceeded('the table is full'))}\r\n".encode()
+
+    monkeypatch.setattr(redis.other, "session", SimpleNamespace(handle=refuse))
+    with pytest.raises(QuotaExceeded, match="raise the quota"):
+        redis("SET", "k", "v")
 
 
 def test_a_string_keeps_its_bytes_and_its_expiry_time(redis: Database) -> None:

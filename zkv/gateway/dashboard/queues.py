@@ -144,12 +144,18 @@ def _after_group(name: bytes) -> bytes:
 
 
 def _cursor_after(page: ScanPage) -> str | None:
-    """Return the cursor after the page and after the key group of its last row, or None at the end of the table."""
+    """Return the cursor at which the search continues after the page, or None at the end of the table.
+
+    That is after the key group of the last row. If that row can precede bodies of jobs, it is at these bodies.
+    """
     if page.position is None:
         return None
     last = page.rows[-1][0] if page.rows else b""
-    after_group = _after_group(name_of(last)) if DELIMITER in last else b""
-    return encode_cursor(max(page.position, after_group), reverse=False)
+    start = b""
+    if DELIMITER in last:
+        bodies = name_of(last) + b"/body/"
+        start = bodies if last < bodies else _after_group(name_of(last))
+    return encode_cursor(max(page.position, start), reverse=False)
 
 
 def _letter(rows: QueueRows, key: bytes, value: StoredValue) -> Shown:

@@ -120,6 +120,13 @@ def test_a_stream_just_after_an_event_has_the_rest_of_its_command_but_not_of_its
     assert watch(shop, startAtOperationTime=Timestamp(time.time, time.inc + 1)) == expected
 
 
+def test_a_stream_just_after_an_event_has_the_rest_of_its_command_in_other_buckets(secured: Secured) -> None:
+    secured.ok("admin", {"shardCollection": "shop.people", "key": {"_id": "hashed"}, "$db": "admin"})
+    watch(secured)
+    time = secured.ok("admin", insert(0) | {"documents": [{"_id": number} for number in range(6)]})["operationTime"]
+    assert sorted(watch(secured, startAtOperationTime=Timestamp(time.time, time.inc + 1))) == [*range(6)]
+
+
 @pytest.mark.parametrize(
     ("command", "watched", "is_refused"),
     [

@@ -9,8 +9,8 @@ A write gets its stamp before it commits. So a read in another gateway can miss 
 If the wanted time is that of such a read, the stream skips only writes that must have ended by then.
 
 The stream is refused if there is no such checkpoint, if the changes since then are no longer kept, or if a write
-without a stamp could be on either side of the time. It is also refused if a drop or a rename that would end it could be
-on either side: a program that applied that drop again would delete what it has copied since.
+without a stamp could be on either side of the time. It is also refused if it would end with a drop or a rename from
+before that time: a program that applied that drop again would delete what it has copied since.
 """
 
 from contextlib import suppress
@@ -133,8 +133,8 @@ class _Search:
         self._present: dict[bytes, Namespace] = {}
         self._read: dict[bytes, bytes] = {}  # by bucket, the position after all of its rows so far
         self._reached: set[bytes] = set()  # the buckets with an event from the time on
-        # By bucket: its first event whose stamp is the time less one increment, and `skipped` before that event.
-        self._resumed: dict[bytes, tuple[Event, bytes | None]] = {}
+        self._last_seen: Event | None = None  # an event whose stamp is the time less one increment
+        self._resumed: dict[bytes, bytes | None] = {}  # the buckets with such an event, and `skipped` before it
         self._untimed: set[bytes] = set()  # the buckets whose last event has no stamp
 
     @property
@@ -151,7 +151,7 @@ class _Search:
         key_group = key_group_of(change.key) + SLASH
         self._read[key_group] = position_of(change.version + 1)
         for event in self._rows.add(change.key, None if change.stored is None else as_bytes(change.stored)):
-            if key_group not in self._reached and self._is_left_out(event, key_group):
+            if self._is_left_out(event, key_group) and key_group not in self._reached:
                 self._skip(event, key_group)
             elif 0 < event.stamp < self._stamp and is_time_of_read(self._stamp) and self._ends_stream(event):
                 raise history_lost(f"{self._scope} was dropped or renamed around that time; open the stream, then read")
@@ -167,17 +167,24 @@ class _Search:
 
         Programs resume one increment after the time of their last event, which is noted in `_resumed`. The events that
         follow it belong to the stream, although a concurrent write can have an earlier stamp. If several events have
-        that time, the program may have seen only some. So this moves the bucket's start back before them.
+        that time, the program may have seen only some. So the stream then repeats all of them.
         """
         stamp = event.stamp
         if stamp and stamp + 1 == self._stamp:
-            first, start = self._resumed.setdefault(key_group, (event, self.skipped.get(key_group)))
-            if event is first or _are_one_operation(first, event):
+            self._resumed.setdefault(key_group, self.skipped.get(key_group))
+            if self._last_seen is None or _are_one_operation(self._last_seen, event):
+                self._last_seen = event
                 return True
+            self._repeat_resumed()
+        return stamp > 0 and key_group not in self._resumed and is_before(stamp, self._stamp, _COMMIT_MS_MAX)
+
+    def _repeat_resumed(self) -> None:
+        """Move the start of each bucket in `_resumed` back before its first event at the time less one increment."""
+        for key_group, start in self._resumed.items():
+            self._reached.add(key_group)
             self.skipped.pop(key_group, None)
             if start is not None:
                 self.skipped[key_group] = start
-        return stamp > 0 and key_group not in self._resumed and is_before(stamp, self._stamp, _COMMIT_MS_MAX)
 
     def _ends_stream(self, event: Event) -> bool:
         """Return whether this event, which has a stamp, drops or renames what the stream watches."""

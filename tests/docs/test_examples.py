@@ -20,6 +20,7 @@ from typing import NamedTuple
 import pytest
 from typer.main import get_command
 
+from tests.cluster.waits import wait_until
 from tests.docs.addresses import PORT, refusal
 from tests.docs.pages import PAGES, ROOT, blocks_of, name_of
 from tests.docs.runner import is_shown
@@ -122,10 +123,13 @@ class TestPagesOnOneCluster:
 
     @pytest.mark.parametrize("page", pages, ids=name_of)
     def test_examples_run(self, page: Path, shared_workplace: Workplace) -> None:
+        kills_node = page == ROOT / "docs/start/getting-started.md"
         try:
             run_examples(page, shared_workplace)
+            if kills_node:  # on a busy machine, a killed process can take seconds to end
+                wait_until(lambda: "node1" in shared_workplace.cluster.died(), "node1 has ended")
         finally:
-            if page == ROOT / "docs/start/getting-started.md" and "node1" in shared_workplace.cluster.died():
+            if kills_node and "node1" in shared_workplace.cluster.died():
                 shared_workplace.cluster.start("node1")  # the page does this with `zkv up start`, which needs `zkv up`
         assert shared_workplace.cluster.died() == {}
 

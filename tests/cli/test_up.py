@@ -21,7 +21,7 @@ from zkv.cli.processes import up as up_module
 from zkv.exit_codes import Exit
 from zkv.local import gateway as local_gateway
 from zkv.local.cluster import LocalCluster
-from zkv.local.orders import Action, Order, give_order
+from zkv.local.orders import Action, Done, Order, give_order
 from zkv.testing.ports import ClaimedPorts
 
 pytestmark = pytest.mark.cluster
@@ -135,6 +135,28 @@ def test_up_serves_starts_killed_node_and_keeps_data(start: Callable[..., Up], b
     with zkv.connect(f"127.0.0.1:{base_port}") as client:
         assert client.get("kept") == b"still"
     assert second_run.stop(signal.SIGTERM) == 0
+
+
+def test_a_node_is_started_although_its_killed_process_ends_late(
+    start: Callable[..., Up], base_port: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    up = start(base_port)
+    up.wait_until_serving()
+    killed = up.pid("node1")
+    restarter = int(subprocess.check_output(["ps", "-o", "ppid=", "-p", str(killed)]))
+    os.kill(restarter, signal.SIGSTOP)
+    os.kill(killed, signal.SIGKILL)
+
+    def order_and_resume(data: Path, order: Order) -> Done:
+        monkeypatch.undo()
+        try:
+            return give_order(data, order)
+        finally:
+            os.kill(restarter, signal.SIGCONT)
+
+    monkeypatch.setattr("zkv.cli.processes.up_nodes.give_order", order_and_resume)
+    assert run(["up", "start", "node1", "--data", str(up.data)]) == 0
+    up.wait_for(lambda: up.pid("node1") != killed, "node1 restarts")
 
 
 @pytest.mark.release

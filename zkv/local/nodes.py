@@ -47,12 +47,14 @@ class LocalNodes:
         if name not in self._cluster.nodes:
             advice = f"there are {', '.join(self._cluster.nodes)}; `zkv up add` adds one"
             raise NotPossible(f"`zkv up` has no node {name!r}", advice=advice)
+        was_running = False
         if order.action in (Action.ADD, Action.START):
-            self._processes.start(name, self._cluster.commands(self._data)[name])
+            was_running = not self._processes.start(name, self._cluster.commands(self._data)[name])
         elif not self._processes.stop(name, KILL_CHILD if order.action is Action.KILL else signal.SIGTERM, _STOP_S):
             raise NotPossible(f"{name} has not ended within {_STOP_S:g} s", advice=f"run `zkv up kill {name}`")
         coordinators = [f"{HOST}:{port}" for port in self._cluster.coordinators.values()]
-        return Done(name, coordinators, self._course_port and self._course_port + int(name.removeprefix("node")) - 1)
+        course_port = self._course_port and self._course_port + int(name.removeprefix("node")) - 1
+        return Done(name, coordinators, course_port, was_running)
 
     def _add(self) -> str:
         """Choose a name for a further node, record it in `up.nodes`, and return it. Raises NotPossible.

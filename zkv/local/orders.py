@@ -38,11 +38,15 @@ class Order(msgspec.Struct):
 
 
 class Done(msgspec.Struct, tag=True):
-    """The process has started or ended. `course_port`: the node's port for the course's routes; 0: none."""
+    """The process has started or ended. `course_port`: the node's port for the course's routes; 0: none.
+
+    `was_running`: an order to start the node has found its process still there, and has done nothing.
+    """
 
     node: str
     coordinators: list[str]
     course_port: int
+    was_running: bool = False
 
 
 class _Refused(msgspec.Struct, tag=True):

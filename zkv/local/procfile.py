@@ -78,10 +78,12 @@ class Processes:
         """Print the warnings that were held back during the start, and from now on print each at once."""
         self._log.show_warnings()
 
-    def start(self, name: str, command: Command) -> None:
-        """Start `command` as the process `name`, unless a process of that name is running."""
-        if name not in self._running or self._running[name].poll() is not None:
-            self._launch(name, command)
+    def start(self, name: str, command: Command) -> bool:
+        """Start `command` as the process `name`. Returns False instead if a process of that name is running."""
+        if name in self._running and self._running[name].poll() is None:
+            return False
+        self._launch(name, command)
+        return True
 
     def stop(self, name: str, number: int, within_s: float) -> bool:
         """Send the signal `number` to the process, and wait up to `within_s`. Returns whether it has exited."""

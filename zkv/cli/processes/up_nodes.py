@@ -33,6 +33,9 @@ def change_node(data: Path, action: Action, node: str | None) -> None:
     keys = data / ADMIN_FILE if (data / ADMIN_FILE).exists() else None
 
     def has_state() -> bool:
+        nonlocal done
+        if done.was_running:  # a killed process can take seconds to end, and only then can another start
+            done = give_order(data, Order(Action.START, done.node))
         try:
             with zkv.connect(*done.coordinators, timeout_s=2.0, keys=keys) as client:
                 nodes = client.shard_map().nodes

@@ -37,8 +37,23 @@ def test_node_that_no_peer_reaches_is_down_and_named_once() -> None:
     assert unreachable_by(cluster, "n3") == []
 
 
+def test_reports_about_an_outage_do_not_mark_the_node_down_after_its_return() -> None:
+    """A table that was created meanwhile would get no replica on it."""
+    cluster = serving_cluster("n1", "n2", "n3")
+    cluster.kill("n3")
+    cluster.run(10_000)
+    report(cluster, "n1", "n3", ms=0)
+    report(cluster, "n2", "n3", ms=0)
+    cluster.restart("n3")
+    cluster.run(1_000)
+    report(cluster, "n1", "n3", ms=0)  # their links have not reconnected yet
+    report(cluster, "n2", "n3", ms=2 * REPORT_VALID_MS)
+    assert (state_of(cluster, "n3"), [event for event in cluster.events if "reachable" in event]) == (NodeState.UP, [])
+
+
 def test_node_that_one_leader_reaches_stays_up() -> None:
     cluster = serving_cluster("n1", "n2", "n3")
+    cluster.run(REPORT_VALID_MS)
     report(cluster, "n1", "n3")
     leaders = {leader.node for info in cluster.map.shards if (leader := info.leader_member()) is not None}
     assert (state_of(cluster, "n3") == NodeState.UP) is (leaders != {"n1"})

@@ -16,7 +16,7 @@ from zkv.net.keys import ADMIN_FILE
 
 _STATE_S: Final = 30.0
 _PORT_S: Final = 3.0  # the gateway follows the shard map; another program can have the port
-_STAYS_UP_S: Final = 2.0  # a node that returns is marked down again if its peers have not reconnected yet
+_STAYS_UP_S: Final = 2.0  # the map still shows a node as up for a moment after it was killed
 _POLL_S: Final = 0.2
 
 

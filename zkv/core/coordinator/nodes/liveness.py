@@ -20,13 +20,17 @@ CONFLICT_MS: Final = 2 * limits.REGISTER_MS  # earlier heartbeats of the current
 
 @dataclass(slots=True)
 class NodeConnection:
-    """A registered node: its routing id, incarnation, address and protocol, and when it was last heard."""
+    """A registered node: its routing id, incarnation, address and protocol, and when it was last heard.
+
+    `heard_since_ms` is the time of its registration, or of its first heartbeat after it was down.
+    """
 
     source: bytes
     incarnation: int
     address: str
     last_heard_ms: int
     protocol: int
+    heard_since_ms: int = 0
 
 
 @dataclass(slots=True)
@@ -155,7 +159,7 @@ class Liveness:
         """Accept the registration. The node is reached at `source` from now on."""
         self.conflicts.pop(register.node, None)
         self.connections[register.node] = NodeConnection(
-            source, register.incarnation, register.address, self.now_ms, register.protocol
+            source, register.incarnation, register.address, self.now_ms, register.protocol, self.now_ms
         )
 
     def heartbeat_received(self, source: bytes, node: NodeId, incarnation: int) -> bool:
@@ -163,6 +167,8 @@ class Liveness:
         connection = self.connections.get(node)
         if connection is None or connection.incarnation != incarnation:
             return False
+        if self.now_ms - connection.last_heard_ms > limits.NODE_DOWN_MS:
+            connection.heard_since_ms = self.now_ms
         connection.source = source
         connection.last_heard_ms = self.now_ms
         return True

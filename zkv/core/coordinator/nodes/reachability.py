@@ -13,6 +13,7 @@ from zkv.core.shardmap.messages import NodeInfo
 from zkv.ids import NodeId
 
 REPORT_VALID_MS: Final = 5_000  # nodes repeat their reports every 2 s
+_RECONNECT_MS: Final = 4_000  # after the return of a node, its peers reconnect, send a probe, and get its echo
 _CHECK_MS: Final = 500
 _UNKNOWN: Final = NodeId("")  # a node that receives nothing cannot tell whether its peers are reachable
 
@@ -64,6 +65,7 @@ class Reachability:
         """Drop expired reports and update `Liveness.unreachable_since_ms`, at most every _CHECK_MS.
 
         A node becomes unreachable when all peers that must send to it report it, and stays so until no peer does.
+        Their reports must be from at least _RECONNECT_MS after its return, because earlier ones describe its outage.
         """
         now_ms, unreachable = self._liveness.now_ms, self._liveness.unreachable_since_ms
         if now_ms < self._check_at_ms or not (self._reports or unreachable):
@@ -79,7 +81,8 @@ class Reachability:
             del unreachable[node]
         for node, reporters in by_node.items():
             senders = self._senders(node, shards_on(node)) if node not in unreachable else set()
-            if senders and senders <= reporters:
+            from_ms = self._liveness.connections[node].heard_since_ms + _RECONNECT_MS
+            if senders and senders <= {one for one in reporters if self._reports[one][0] >= from_ms}:
                 unreachable[node] = now_ms
 
     def _hears(self, node: NodeId) -> bool:

@@ -10,6 +10,7 @@ from bson import Decimal128
 from zkv.documents.errors import DocumentError
 from zkv.documents.scalars.numbers import is_number
 from zkv.documents.scalars.types import type_name
+from zkv.documents.values.order import decimal_of
 
 EARTH_RADIUS_M: Final = 6_378_100.0  # MongoDB's
 
@@ -22,7 +23,7 @@ class InvalidGeometry(DocumentError):
 
 def as_float(value: Any) -> float:
     """Return a number of any BSON type as a float."""
-    return float(value.to_decimal() if isinstance(value, Decimal128) else value)
+    return float(decimal_of(value) if isinstance(value, Decimal128) else value)
 
 
 def first_items(value: Any, count: int) -> list[Any]:

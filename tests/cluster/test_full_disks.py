@@ -82,6 +82,7 @@ def test_disk_without_free_bytes_loses_no_data(small_disk: SmallDisk, tmp_path: 
 
 @pytest.mark.release  # the simulator has full disks in every run
 @pytest.mark.timeout(600)
+@pytest.mark.timing  # a full follower gets entries while the other one does not answer in time
 def test_full_follower_keeps_its_reserve_and_catches_up(small_disk: SmallDisk, tmp_path: Path) -> None:
     data = with_node1_on(small_disk, tmp_path)
     rows = {b"row-%06d" % number: os.urandom(500) * 20 for number in range(6_000)}

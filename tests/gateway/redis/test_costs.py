@@ -44,11 +44,11 @@ def allocates_below(size):
 
 @contextmanager
 def runs_below(lines):
-    """Counts the lines of Python that run, which does not depend on the machine."""
+    """Fails as soon as more lines of Python have run."""
     ran = count()
 
     def trace(frame, event, argument):
-        if next(ran) > lines:
+        if sys.gettrace() is trace and next(ran) > lines:  # an idle greenlet keeps the function of an earlier test
             pytest.fail(f"more than {lines} lines have run")
         return trace
 
@@ -265,7 +265,8 @@ NUMBERS = [str(number) for number in range(2_000)]
     ],
     ids=lambda words: words[0],
 )
-def test_the_work_of_a_command_is_linear_or_refused(redis, before, words):
+def test_the_work_of_a_command_is_linear_or_refused(redis, monkeypatch, before, words):
+    monkeypatch.setattr(limits, "BRIEF_S", 1e9)  # the lines of an abandoned first execution depend on the machine
     assert not isinstance(redis(*before), str)
     with runs_below(500_000):
         reply = redis(*words)

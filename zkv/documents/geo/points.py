@@ -5,12 +5,9 @@ from itertools import islice
 from math import atan2, cos, hypot, isfinite, radians, sin
 from typing import Any, Final
 
-from bson import Decimal128
-
 from zkv.documents.errors import DocumentError
-from zkv.documents.scalars.numbers import is_number
+from zkv.documents.scalars.numbers import is_number, to_double
 from zkv.documents.scalars.types import type_name
-from zkv.documents.values.order import decimal_of
 
 EARTH_RADIUS_M: Final = 6_378_100.0  # MongoDB's
 
@@ -19,11 +16,6 @@ Point = tuple[float, float]  # x and y; on the sphere, longitude and latitude in
 
 class InvalidGeometry(DocumentError):
     """A value is no geometry. In a filter this is an error; a document with it does not match."""
-
-
-def as_float(value: Any) -> float:
-    """Return a number of any BSON type as a float."""
-    return float(decimal_of(value) if isinstance(value, Decimal128) else value)
 
 
 def first_items(value: Any, count: int) -> list[Any]:
@@ -50,7 +42,7 @@ def pair_of(value: Any, *, allows_more: bool = False) -> Point:
         raise InvalidGeometry("Point must only contain numeric elements")
     if len(value) > 2 and not allows_more:
         raise InvalidGeometry("Point must only contain two numeric elements")
-    x, y = map(as_float, first_items(value, 2))
+    x, y = map(to_double, first_items(value, 2))
     if not (isfinite(x) and isfinite(y)):
         raise InvalidGeometry("Point coordinates must be finite numbers")
     return x, y
@@ -72,9 +64,9 @@ def distance_of(value: Any, name: str) -> float:
     """Return the radius or distance `name` as a float. Raises InvalidGeometry unless it is a number from 0 on."""
     if not is_number(value):
         raise InvalidGeometry(f"{name} must be a number")
-    if not as_float(value) >= 0:
+    if not to_double(value) >= 0:
         raise InvalidGeometry(f"{name} must be non-negative")
-    return as_float(value)
+    return to_double(value)
 
 
 def angle(one: Point, other: Point) -> float:

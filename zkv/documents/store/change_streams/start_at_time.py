@@ -165,7 +165,7 @@ class _Search:
     def _is_left_out(self, event: Event, key_group: bytes) -> bool:
         """Return whether the stream skips this bucket's next event.
 
-        Programs resume one increment after the time of their last event, which is noted in `_resumed`. The events that
+        Programs resume one increment after the time of their last event; `_resumed` notes its bucket. The events that
         follow it belong to the stream, although a concurrent write can have an earlier stamp. If several events have
         that time, the program may have seen only some. So the stream then repeats all of them.
         """

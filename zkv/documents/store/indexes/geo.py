@@ -9,13 +9,13 @@ from typing import Any, Final
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.geo.boxes import boxes_around
 from zkv.documents.geo.cells import LEVELS, SHAPES, Cell, Grid, at_most
-from zkv.documents.geo.points import InvalidGeometry, as_float, first_items
+from zkv.documents.geo.points import InvalidGeometry, first_items
 from zkv.documents.geo.shape_limits import too_complex
 from zkv.documents.geo.shapes import parts_of
 from zkv.documents.geo.sphere import Shape, Spot
 from zkv.documents.meter import each
 from zkv.documents.query.path_search import values_at
-from zkv.documents.scalars.numbers import is_number
+from zkv.documents.scalars.numbers import is_number, to_double
 from zkv.documents.store.indexes.kind import Definition, Field, Kind, check_path, ordered_field
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.bson_codec import Document
@@ -67,7 +67,7 @@ def _define_flat(spec: Mapping[str, Any]) -> Definition:
     options: dict[str, Any] = {name: spec[name] for name in ("bits", "min", "max") if name in spec}
     if not all(map(is_number, options.values())):
         raise DocumentError("bits, min and max of a 2d index must be numbers", Code.TypeMismatch)
-    options = {name: as_float(value) for name, value in options.items()}
+    options = {name: to_double(value) for name, value in options.items()}
     if not 1 <= options.get("bits", 1) <= LEVELS:
         raise DocumentError(f"bits for hash must be 1 to {LEVELS}", Code.InvalidOptions)
     low, high, bits = _flat_grid(options)
@@ -145,7 +145,7 @@ def _flat_cell(grid: Grid, pair: list[Any]) -> Cell:
         raise DocumentError("geo field only has 1 element", 13068)
     if not all(map(is_number, pair)):
         raise DocumentError("geo values must be 'legacy coordinate pairs' for 2d indexes", 13026)
-    x, y = map(as_float, pair)
+    x, y = map(to_double, pair)
     if not (grid.low <= x <= grid.high and grid.low <= y <= grid.high):
         raise DocumentError(f"point not in interval of [ {grid.low:g}, {grid.high:g} ]", 13027)
     return grid.cell_of((x, y))

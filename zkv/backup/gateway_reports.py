@@ -2,6 +2,7 @@
 
 The reports describe the present cluster, not the saved one. Without its report, a failed gateway would be unknown to
 `zkv health`. An error here is ignored, because it must not stop the restore of data.
+A restore that ends between the drop and the writes loses the reports; running gateways then write theirs again.
 """
 
 from collections.abc import Iterator

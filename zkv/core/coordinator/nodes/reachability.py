@@ -66,6 +66,7 @@ class Reachability:
 
         A node becomes unreachable when all peers that must send to it report it, and stays so until no peer does.
         Their reports must be from at least _RECONNECT_MS after its return, because earlier ones describe its outage.
+        A new leader cannot know of an outage, so it counts each registration as a return.
         """
         now_ms, unreachable = self._liveness.now_ms, self._liveness.unreachable_since_ms
         if now_ms < self._check_at_ms or not (self._reports or unreachable):

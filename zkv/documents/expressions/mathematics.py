@@ -4,14 +4,15 @@ import decimal
 import math
 from collections.abc import Callable
 from decimal import Decimal
+from functools import partial
 from typing import Any, Final
 
 from bson import Decimal128
 
 from zkv.documents.errors import DocumentError
 from zkv.documents.expressions.evaluation import Form, Function, Named, is_null
-from zkv.documents.scalars import numbers
-from zkv.documents.scalars.numbers import DECIMAL_CONTEXT, LONG_MIN, Number, Width, is_number, to_integer
+from zkv.documents.scalars import decimal_trigonometry, numbers
+from zkv.documents.scalars.numbers import DECIMAL_CONTEXT, LONG_MIN, Width, is_number, to_integer
 from zkv.documents.scalars.types import shown, type_name
 from zkv.documents.values.order import decimal_of
 
@@ -20,6 +21,12 @@ _DECIMAL_FUNCTIONS: Final[dict[str, Callable[[Decimal], Decimal]]] = {
     "$exp": DECIMAL_CONTEXT.exp,
     "$ln": DECIMAL_CONTEXT.ln,
     "$log10": DECIMAL_CONTEXT.log10,
+    "$degreesToRadians": decimal_trigonometry.radians,
+    "$radiansToDegrees": decimal_trigonometry.degrees,
+    **{
+        f"${name}": partial(decimal_trigonometry.calculate, name)
+        for name in ("sin", "cos", "tan", "asin", "acos", "atan", "sinh", "cosh", "tanh", "asinh", "acosh", "atanh")
+    },
 }
 _PRECISION_MIN, _PRECISION_MAX = -20, 100
 
@@ -49,10 +56,7 @@ def _function(
         if not math.isnan(number) and not is_defined(numbers.comparable(value)):
             raise DocumentError(f"{name}'s argument must be {domain}, but is {shown(value)}", code)
         if isinstance(value, Decimal128):
-            of_decimal = _DECIMAL_FUNCTIONS.get(name)
-            if of_decimal is not None:
-                return Decimal128(of_decimal(decimal_of(value)))
-            return numbers.from_decimal(Decimal(_or_nan(calculate, number)))
+            return Decimal128(_DECIMAL_FUNCTIONS[name](decimal_of(value)))
         return _or_nan(calculate, number)
 
     return Function(evaluate)
@@ -176,16 +180,17 @@ def _arc_tangent(one: Any, other: Any) -> Any:
         return None
     _check_number("$atan2", one, 51044)
     _check_number("$atan2", other, 51045)
-    return _like(one, other, math.atan2(numbers.to_double(one), numbers.to_double(other)))
-
-
-def _like(one: Number, other: Number, result: float) -> Any:
-    is_decimal = Width.DECIMAL in (numbers.width(one), numbers.width(other))
-    return numbers.from_decimal(Decimal(result)) if is_decimal else result
+    if Width.DECIMAL in (numbers.width(one), numbers.width(other)):
+        return Decimal128(decimal_trigonometry.atan2(numbers.to_decimal(one), numbers.to_decimal(other)))
+    return math.atan2(one, other)
 
 
 def _inverse_tangent(value: float) -> float:
     return math.copysign(math.inf, value) if abs(value) == 1 else math.atanh(value)
+
+
+def _is_finite(value: Decimal | float) -> bool:
+    return value not in (math.inf, -math.inf)  # `math.isfinite` would take a huge decimal for infinity
 
 
 def _is_unit(value: Decimal | float) -> bool:
@@ -205,9 +210,9 @@ _TRIGONOMETRY: Final[dict[str, Callable[[float], float]]] = {
 
 OPERATORS: Final[dict[str, Function | Named | Form]] = {
     **{name: _function(name, calculate) for name, calculate in _TRIGONOMETRY.items()},
-    "$sin": _function("$sin", math.sin, math.isfinite, 50989, "in (-inf,inf)"),
-    "$cos": _function("$cos", math.cos, math.isfinite, 50989, "in (-inf,inf)"),
-    "$tan": _function("$tan", math.tan, math.isfinite, 50989, "in (-inf,inf)"),
+    "$sin": _function("$sin", math.sin, _is_finite, 50989, "in (-inf,inf)"),
+    "$cos": _function("$cos", math.cos, _is_finite, 50989, "in (-inf,inf)"),
+    "$tan": _function("$tan", math.tan, _is_finite, 50989, "in (-inf,inf)"),
     "$asin": _function("$asin", math.asin, _is_unit, 50989, "in [-1,1]"),
     "$acos": _function("$acos", math.acos, _is_unit, 50989, "in [-1,1]"),
     "$acosh": _function("$acosh", math.acosh, lambda value: value >= 1, 50989, "in [1,inf]"),

@@ -11,11 +11,12 @@ from zkv.documents.expressions import Evaluate
 from zkv.documents.expressions.date_arithmetic import add_units, time_unit
 from zkv.documents.meter import Hold, each
 from zkv.documents.scalars.dates import date_ms, is_date
-from zkv.documents.scalars.numbers import is_number, to_double, to_integer
+from zkv.documents.scalars.numbers import DECIMAL_CONTEXT, Number, is_number, to_decimal, to_double, to_integer
 from zkv.documents.scalars.sizes import (
     size_of,
 )
 from zkv.documents.scalars.types import shown, type_name
+from zkv.documents.values.order import SortKey, number_key, sort_key
 from zkv.limits import WORK_BYTES_MAX
 
 Window = Callable[[int], tuple[int, int]]  # from the place of a document to the places in its window: start, end
@@ -67,6 +68,7 @@ class Bounds(NamedTuple):
 
     def _by_value(self, documents: list[Document], path: str) -> Window:
         points = [_point(document.get(path), self.unit) for document in each(documents)]
+        keys = [sort_key(point) for point in each(points)]
 
         def places(place: int) -> tuple[int, int]:
             start, end = 0, len(points)
@@ -75,22 +77,25 @@ class Bounds(NamedTuple):
             if self.upper is not None:
                 end = place + 1
             if self.lower not in (None, CURRENT):
-                start = bisect.bisect_left(points, self._moved(points[place], self.lower))
+                start = bisect.bisect_left(keys, self._moved(points[place], self.lower))
             if self.upper not in (None, CURRENT):
-                end = bisect.bisect_right(points, self._moved(points[place], self.upper))
+                end = bisect.bisect_right(keys, self._moved(points[place], self.upper))
             return start, end
 
         return places
 
-    def _moved(self, point: float, distance: Any) -> float:
-        if self.unit is None:
-            return point + to_double(distance)
-        return add_units(int(point), self.unit, to_integer(distance) or 0, datetime.UTC)
+    def _moved(self, point: Any, distance: Number) -> SortKey:
+        """Return the sort key of `point + distance`. As in MongoDB, the sum is a double only if the point is one."""
+        if self.unit is not None:
+            return sort_key(add_units(point, self.unit, to_integer(distance) or 0, datetime.UTC))
+        if isinstance(point, float):
+            return number_key(point + to_double(distance))
+        return number_key(DECIMAL_CONTEXT.add(to_decimal(point), to_decimal(distance)))
 
 
-def _point(value: Any, unit: str | None) -> float:
+def _point(value: Any, unit: str | None) -> Any:
     if unit is None and is_number(value):
-        return to_double(value)
+        return value
     if unit is not None and is_date(value):
         return date_ms(value) or 0
     kind = "a number" if unit is None else "a date"
@@ -136,8 +141,8 @@ def compile_bounds(spec: Any, sort: Mapping[str, Any]) -> Bounds:
     return Bounds(lower, upper, path, time_unit("$setWindowFields", spec["unit"]))
 
 
-def _distance(bound: Any) -> float:
-    return 0 if bound == CURRENT else to_double(bound)
+def _distance(bound: Any) -> SortKey:
+    return sort_key(0 if bound == CURRENT else bound)
 
 
 def _bound(value: Any, *, is_place: bool) -> Any:

@@ -157,7 +157,8 @@ def _key_of_subclass(value: object) -> SortKey:
     raise DocumentError(f"cannot encode a value of type {type(value).__name__} as BSON", ErrorCode.TypeMismatch)
 
 
-def _float(value: float) -> SortKey:
+def number_key(value: float | Decimal) -> SortKey:
+    """Return the sort key of a double, or of a Python decimal that is no signaling NaN."""
     return (NUMBER, value if value == value else NAN)
 
 
@@ -244,7 +245,7 @@ _KEYS: dict[type, Callable[[Any], SortKey]] = {
     type(None): lambda _: (NULL, 0),
     int: lambda value: (NUMBER, value),
     Int64: lambda value: (NUMBER, value),
-    float: _float,
+    float: number_key,
     Decimal128: _decimal,
     str: lambda value: (STRING, value),
     dict: _of_container,

@@ -1,8 +1,11 @@
 """`$setWindowFields`: fields that are computed from the neighbours of a document."""
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from decimal import Decimal
 from itertools import groupby
 from typing import Any, Final, NamedTuple
+
+from bson import Decimal128
 
 from zkv.documents.aggregation.accumulation import Field
 from zkv.documents.aggregation.accumulators import ACCUMULATORS
@@ -17,7 +20,7 @@ from zkv.documents.expressions.evaluation import is_null
 from zkv.documents.meter import Hold, each, ordered
 from zkv.documents.query import compile_sort
 from zkv.documents.query.variables import NO_VARIABLES
-from zkv.documents.scalars.numbers import is_number, to_double, to_integer
+from zkv.documents.scalars.numbers import DECIMAL_CONTEXT, from_decimal, is_number, to_decimal, to_integer
 from zkv.documents.scalars.sizes import (
     OBJECT_BYTES,
     VALUE_BYTES,
@@ -101,14 +104,13 @@ def _compile_shift(argument: Any, scope: Scope) -> Results:
 
 
 def _compile_last_value(argument: Any, scope: Scope) -> Results:
-    return _running(scope.compile(argument), lambda last, value: last if is_null(value) else value)
+    value = scope.compile(argument)
 
-
-def _running(value: Evaluate, combine: Callable[[Any, Any], Any]) -> Results:
     def evaluate(partition: Partition, context: Context) -> list[Any]:
-        results: list[Any] = []
+        results, last = [], None
         for one in each(partition.values(value, context)):
-            results.append(combine(results[-1] if results else None, one))
+            last = last if is_null(one) else one
+            results.append(last)
         return results
 
     return evaluate
@@ -118,18 +120,28 @@ def _compile_moving_average(argument: Any, scope: Scope) -> Results:
     if not isinstance(argument, Mapping) or "input" not in argument or ("N" in argument) == ("alpha" in argument):
         message = "$expMovingAvg sub object must have exactly two fields: An 'input' field, and either an 'N' field"
         raise DocumentError(f"{message} or an 'alpha' field", Code.FailedToParse)
-    count, alpha = to_integer(argument.get("N")), argument.get("alpha")
-    weight = 2 / (count + 1) if count is not None and count > 0 else to_double(alpha or 0) if is_number(alpha) else 0.0
-    if not 0 < weight <= 1:
-        message = "'N' must be greater than 0, and 'alpha' must be between 0 and 1 (exclusive)"
+    count, alpha = to_integer(argument.get("N")), argument.get("alpha", 0)
+    weight = to_decimal(alpha if is_number(alpha) else 0)
+    if count is not None and count > 0:
+        weight = DECIMAL_CONTEXT.divide(2, count + 1)
+    if weight.is_nan() or not 0 < weight <= 1:
+        message = "'N' must be greater than 0, and 'alpha' must be greater than 0 and at most 1"
         raise DocumentError(f"{message}, found {shown(argument)}", Code.FailedToParse)
+    value = scope.compile(argument["input"])
+    return lambda partition, context: list(_moving_averages(partition.values(value, context), weight))
 
-    def combine(average: Any, value: Any) -> Any:
-        if not is_number(value):
-            return average
-        return to_double(value) if average is None else to_double(value) * weight + average * (1 - weight)
 
-    return _running(scope.compile(argument["input"]), combine)
+def _moving_averages(values: list[Any], weight: Decimal) -> Iterator[Any]:
+    """Yield the average after each value. It is computed as a decimal, but shown as a double before the first one."""
+    add, multiply, rest = DECIMAL_CONTEXT.add, DECIMAL_CONTEXT.multiply, DECIMAL_CONTEXT.subtract(1, weight)
+    average, result, has_decimal = None, None, False
+    for value in each(values):
+        if is_number(value):
+            number = to_decimal(value)
+            average = number if average is None else add(multiply(number, weight), multiply(average, rest))
+            has_decimal = has_decimal or isinstance(value, Decimal128)
+            result = from_decimal(average) if has_decimal else float(average)
+        yield result
 
 
 def _compile_output(name: str, spec: Any, sort: Mapping[str, Any], scope: Scope) -> Results:

@@ -38,3 +38,21 @@ def keep_running(protocol: str, work: Callable[[], Awaitable[None]]) -> "asyncio
             await asyncio.sleep(_PAUSE_S)
 
     return asyncio.create_task(run())
+
+
+async def run_together(*works: Awaitable[None]) -> None:
+    """Run each work in a task. At the first error or at a cancellation, end all of them and raise it.
+
+    Before Python 3.13, `asyncio.TaskGroup` loses a cancellation that coincides with an error. A caller that retries
+    after errors would then never end.
+    """
+    tasks = [asyncio.ensure_future(work) for work in works]
+    try:
+        done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_EXCEPTION)
+    finally:
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+    for task in tasks:
+        if task in done and not task.cancelled():
+            task.result()

@@ -19,4 +19,5 @@ async def drain(access: Access, signalled: asyncio.Event, drain_s: float) -> Non
         log.info("draining for %g s", drain_s)
         signalled.clear()
         with suppress(TimeoutError):
-            await asyncio.wait_for(signalled.wait(), drain_s)
+            async with asyncio.timeout(drain_s):
+                await signalled.wait()

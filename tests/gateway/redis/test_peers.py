@@ -329,3 +329,21 @@ def test_the_subscriptions_of_another_gateway_count_for_the_process_until_it_has
     assert PROCESS.size > before + 4_000
     others.count(Message(b"", b""), 2 * limits.GATEWAY_TTL_S)
     assert PROCESS.size <= before
+
+
+@pytest.mark.parametrize("turns", range(6))
+def test_the_relay_ends_if_it_is_cancelled_while_its_feed_fails(table, loop, turns):
+    async def run():
+        relay = pubsub_relay.Peers(table, Channels())
+        task = asyncio.create_task(relay.run())
+        await relay.catch_up()
+        table.feed_errors.append(HistoryGone("the changes are gone"))
+        table.messages.append(b"")
+        for _ in range(turns):
+            await asyncio.sleep(0)
+        task.cancel()
+        await asyncio.wait([task], timeout=2)
+        assert task.cancelled()
+        assert asyncio.all_tasks() == {asyncio.current_task()}
+
+    loop.run_until_complete(run())

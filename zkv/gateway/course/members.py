@@ -209,7 +209,8 @@ async def _in_time(moves: Awaitable[None]) -> bool:
     The result is also False if the cluster does not answer during the wait.
     """
     try:
-        await asyncio.wait_for(moves, limits.COURSE_MOVES_WAIT_S_MAX)
+        async with asyncio.timeout(limits.COURSE_MOVES_WAIT_S_MAX):
+            await moves
     except (TimeoutError, Timeout, Unavailable):
         return False
     return True

@@ -19,6 +19,7 @@ from zkv.client.aio import AsyncClient
 from zkv.client.iterators import AsyncChangeIterator
 from zkv.errors import Overloaded, Timeout, Unavailable, ZkvError
 from zkv.gateway import client_log
+from zkv.gateway.background import run_together
 from zkv.gateway.redis.cluster.other_subscribers import Report
 from zkv.gateway.redis.cluster.pubsub import Channels
 from zkv.gateway.redis.cluster.pubsub_rows import MessageReader, message_rows, report_row
@@ -202,12 +203,12 @@ class Peers:
         while True:
             try:
                 await self._follow()
-            except* ZkvError as errors:
+            except ZkvError as error:
                 if self._has_joined or not is_reported:
-                    log.warning("redis: no messages of other gateways: %s", errors.exceptions[0])
+                    log.warning("redis: no messages of other gateways: %s", error)
                 is_reported = True
-            except* Exception as errors:
-                client_log.unexpected("redis", errors.exceptions[0])
+            except Exception as error:
+                client_log.unexpected("redis", error)
             self._has_joined = False
             self._channels.disconnect_subscribers()
             await asyncio.sleep(_RETRY_S)
@@ -219,15 +220,16 @@ class Peers:
         await feed.begin()
         self._delivered = await self._last_version()
         self._registered_until_s = await self._register()
-        async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(self._receive(feed))
-            tasks.create_task(self._stay_registered())
-            if await self._scan_gateways():
-                await self._reports.ask()
-                await asyncio.sleep(limits.GATEWAYS_KNOWN_S * limits.CLOCK_MARGIN)
-            tasks.create_task(self._reports.run(self._notify, _RETRY_S))
-            self._has_joined = True
-            self._notify()
+        await run_together(self._receive(feed), self._stay_registered(), self._join_and_report())
+
+    async def _join_and_report(self) -> None:
+        """Wait until the other gateways know of this one, and then keep reporting its subscribers to them."""
+        if await self._scan_gateways():
+            await self._reports.ask()
+            await asyncio.sleep(limits.GATEWAYS_KNOWN_S * limits.CLOCK_MARGIN)
+        self._has_joined = True
+        self._notify()
+        await self._reports.run(self._notify, _RETRY_S)
 
     async def _receive(self, feed: AsyncChangeIterator) -> None:
         reader = MessageReader(self._reports.receive)

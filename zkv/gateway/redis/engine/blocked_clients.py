@@ -108,7 +108,8 @@ class BlockedClients:
         deadline_s = machine.monotonic_s() + limits.READY_POPS_S
         while attempt := next((end for one, end in self.ready.items() if _have_common_keys(one.batch, batch)), None):
             try:
-                await asyncio.wait_for(attempt.wait(), deadline_s - machine.monotonic_s())
+                async with asyncio.timeout(deadline_s - machine.monotonic_s()):
+                    await attempt.wait()
             except TimeoutError:
                 return
 

@@ -87,7 +87,8 @@ class StoredSetting:
             self._patient_until_s = now_s + _PATIENCE_S
         if now_s < self._patient_until_s:
             with suppress(TimeoutError):
-                await asyncio.wait_for(self._is_read.wait(), self._patient_until_s - now_s)
+                async with asyncio.timeout(self._patient_until_s - now_s):
+                    await self._is_read.wait()
 
     async def change(self, flags: str) -> None:
         """Store these flags, and return when each later write through any gateway has their events."""

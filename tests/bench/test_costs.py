@@ -15,6 +15,7 @@ def costs_of_put(**counts: int) -> table.Table:
 
 
 @measurable
+@pytest.mark.slow
 def test_no_count_has_risen() -> None:
     measured = table.totals(table.measure())
     if objections := table.objections(table.parsed(table.PATH.read_text()), measured):

@@ -4,6 +4,7 @@ import ast
 import importlib
 import subprocess
 import sys
+from functools import cache
 
 import msgspec
 import pytest
@@ -13,10 +14,15 @@ from tools.extensions import HOT_IN_REDIS, compilable
 from tools.with_build import missing_for_compiler
 
 
+@cache
+def all_compilable():
+    return compilable(wheels.TREE, everything=True)
+
+
 @pytest.mark.release
 def test_compiled_modules_override_no_method_of_a_built_in_collection():
     """Compiled code calls the methods of `dict`, `list` and `set` directly. So replicas would differ between builds."""
-    names = [name.removesuffix(".py").replace("/", ".") for name in compilable(wheels.TREE, everything=True)]
+    names = [name.removesuffix(".py").replace("/", ".") for name in all_compilable()]
     assert len(names) > 200
     assert {"zkv.core.raft.replica", "zkv.core.node.node"} <= set(names)
     classes = [one for name in names for one in vars(importlib.import_module(name)).values() if isinstance(one, type)]
@@ -25,7 +31,7 @@ def test_compiled_modules_override_no_method_of_a_built_in_collection():
 
 def test_no_message_is_compiled():
     """mypyc drops the options of such a class, its tag among them."""
-    files = compilable(wheels.TREE, everything=True)
+    files = all_compilable()
     modules = [importlib.import_module(name.removesuffix(".py").replace("/", ".")) for name in files]
     classes = [one for module in modules for one in vars(module).values() if isinstance(one, type)]
     names = {module.__name__ for module in modules}
@@ -34,7 +40,7 @@ def test_no_message_is_compiled():
 
 def test_no_compiled_exception_inherits_from_an_interpreted_one():
     """Before Python 3.12, mypyc puts its weak references and its attributes in one place, and the collector crashes."""
-    names = {name.removesuffix(".py").replace("/", ".") for name in compilable(wheels.TREE, everything=True)}
+    names = {name.removesuffix(".py").replace("/", ".") for name in all_compilable()}
     classes = [one for name in names for one in vars(importlib.import_module(name)).values() if isinstance(one, type)]
     errors = {one for one in classes if issubclass(one, BaseException) and one.__module__ in names}
     assert {one for one in errors if one.__base__.__module__ not in {*names, "builtins"}} == set()
@@ -43,7 +49,7 @@ def test_no_compiled_exception_inherits_from_an_interpreted_one():
 def test_no_compiled_coroutine_waits_while_it_handles_an_exception():
     """mypyc leaves the exception in the state of the thread, and a `finally` block that waits raises any from there."""
     found = []
-    for name in compilable(wheels.TREE, everything=True):
+    for name in all_compilable():
         text = (wheels.TREE / name).read_text()
         tries = [one for one in ast.walk(ast.parse(text)) if isinstance(one, ast.Try)] if "async def" in text else []
         inside = [node for one in tries for block in (*one.handlers, *one.finalbody) for node in ast.walk(block)]

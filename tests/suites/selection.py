@@ -25,6 +25,7 @@ _UNCITED_PROMISES = (
     "tests/released/**/test_*.py",
     "tests/cluster/test_*restore*.py",
     "tests/together/**/test_*.py",
+    "tests/bench/test_costs.py",  # too slow for the quick suite, but each merge needs it
 )
 ONLY_IN_FULL_SUITE = frozenset(
     {
@@ -35,6 +36,8 @@ ONLY_IN_FULL_SUITE = frozenset(
             f"tests/gateway/test_misuses.py::test_second_client_is_answered[mongodb_{name}]"
             for name in ("text_with_many_numbers", "costly_texts_for_icu", "large_statement")
         ),
+        # This test checks the measurement, not the product.
+        "tests/bench/test_costs.py::test_two_runs_count_the_same_in_each_function",
         # This case needs both cores for a minute. The smaller case of the same test guards the promise.
         "tests/cluster/test_queue_faults.py::"
         "test_each_job_is_acknowledged_once_although_workers_and_a_node_are_killed[5000]",

@@ -43,3 +43,14 @@ def test_commands_that_wait_for_a_key_get_the_error_of_their_commit():
 
     with pytest.raises(KeyError):
         asyncio.run(run())
+
+
+def test_no_work_goes_on_after_one_of_its_group_was_cancelled():
+    async def run():
+        cancelled, other = asyncio.Future(), asyncio.Future()
+        cancelled.cancel()
+        async with asyncio.timeout(10):
+            await background.run_together(cancelled, other)
+        assert other.cancelled()
+
+    asyncio.run(run())

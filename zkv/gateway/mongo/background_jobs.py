@@ -29,7 +29,7 @@ async def keep_tidy(gateway: Gateway) -> None:
         _repeat(gateway, store.finish_builds, "finish an index build"),
         _repeat(gateway, store.cut_oversized, "cut a large collection"),
         _repeat(gateway, store.collect_garbage, "delete what was dropped"),
-        _repeat(gateway, store.learn_of_streams, "read whether change streams run", is_own=True),
+        keep_running("mongo", lambda: _learn_of_streams(gateway)),
     )
 
 
@@ -47,14 +47,26 @@ async def _end_idle(gateway: Gateway) -> None:
             await run_steps(gateway.client, expired.documents.close(), Allowance())
 
 
-async def _repeat(gateway: Gateway, work: Callable[[], Steps[object]], what: str, *, is_own: bool = False) -> None:
-    """Run `work` periodically and log its errors. It runs only on the primary, or with `is_own` on every gateway."""
+async def _learn_of_streams(gateway: Gateway) -> None:
+    """Periodically read whether change streams run. The first round is at once, so that a wrong clock is noticed."""
+    while True:
+        gateway.store.clock.has_others = gateway.replica_set.has_others
+        await _run(gateway, gateway.store_without_users.learn_of_streams, "read whether change streams run")
+        await asyncio.sleep(mongo_limits.HOUSEKEEPING_S)
+
+
+async def _repeat(gateway: Gateway, work: Callable[[], Steps[object]], what: str) -> None:
+    """Run `work` periodically while this gateway is the primary."""
     while True:
         await asyncio.sleep(mongo_limits.HOUSEKEEPING_S)
-        if not (is_own or gateway.replica_set.is_primary):
-            continue
-        (outcome,) = await asyncio.gather(run_steps(gateway.client, work(), Allowance()), return_exceptions=True)
-        if isinstance(outcome, ZkvError):
-            log.warning("mongo: cannot %s: %s", what, outcome)
-        elif isinstance(outcome, BaseException):  # a bug must not end the work for the life of the process
-            client_log.unexpected(f"mongo: cannot {what}", outcome)
+        if gateway.replica_set.is_primary:
+            await _run(gateway, work, what)
+
+
+async def _run(gateway: Gateway, work: Callable[[], Steps[object]], what: str) -> None:
+    """Run `work` once, and log its error."""
+    (outcome,) = await asyncio.gather(run_steps(gateway.client, work(), Allowance()), return_exceptions=True)
+    if isinstance(outcome, ZkvError):
+        log.warning("mongo: cannot %s: %s", what, outcome)
+    elif isinstance(outcome, BaseException):  # a bug must not end the work for the life of the process
+        client_log.unexpected(f"mongo: cannot {what}", outcome)

@@ -18,7 +18,6 @@ import bson
 from bson import Int64, Timestamp
 
 from zkv.documents.store.changes.cluster_time import (
-    NO_TAG,
     Clock,
     Moment,
     reading_time,
@@ -53,8 +52,12 @@ class ReplyTimes:
         clock, now_ms = self._clock, int(machine.wall_s() * 1_000)
         since = next(iter(self._writes.values())) if self._writes else clock.now
         if has_others:  # to the millisecond, so that a stream one increment later leaves out their earlier writes
-            return since, time_of_read(NO_TAG, since.stamp, clock.last, now_ms)
-        return since, time_of_read(clock.claim_tag(), since.stamp, clock.last, now_ms - now_ms % 1_000)
+            time = time_of_read(clock.plain_tag(), since.stamp, clock.last, now_ms)
+        else:
+            time = time_of_read(clock.claim_tag(), since.stamp, clock.last, now_ms - now_ms % 1_000)
+        clock.has_others = has_others
+        clock.last = max(clock.last, time)  # later writes stay later if the machine's clock is set back
+        return since, time
 
     def begin_write(self, call: object, command: Mapping[str, Any]) -> None:
         """Register a command that may write, until `end`.

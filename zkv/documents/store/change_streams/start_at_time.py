@@ -5,6 +5,9 @@ checkpoints. A checkpoint is a position, with a stamp that is later than all cha
 reads from the last checkpoint before the wanted time. In each bucket, the stream then skips the events before the first
 event with that time or a later one.
 
+The clock of another gateway can lag, so that its checkpoint only seems to be before the time. Such a checkpoint must
+be older by the difference that `clock_comparison` allows.
+
 A write gets its stamp before it commits. So a read in another gateway can miss the write and still report a later time.
 If the wanted time is that of such a read, the stream skips only writes that must have ended by then.
 
@@ -24,10 +27,17 @@ from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import each
 from zkv.documents.store.catalogue.catalogue import read_rows
 from zkv.documents.store.catalogue.state import StoreState
+from zkv.documents.store.change_streams.clock_comparison import compare_clocks, require_reliable_time
 from zkv.documents.store.change_streams.options import Scope, history_lost
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken
 from zkv.documents.store.change_streams.row_events import Event, RowEvents
-from zkv.documents.store.changes.cluster_time import AHEAD_MS_MAX, is_before, is_reading_time, is_time_of_read, wall_ms
+from zkv.documents.store.changes.cluster_time import (
+    is_before,
+    is_reading_time,
+    is_surely_earlier,
+    is_time_of_read,
+    wall_ms,
+)
 from zkv.documents.store.changes.descriptions import DROP, DROP_DATABASE, RENAME, SHARD
 from zkv.documents.store.changes.feed import RowFeed, moved, present_position
 from zkv.documents.store.changes.reused_names import watch_row
@@ -42,6 +52,8 @@ from zkv.errors import HistoryGone, NoSuchTable, TableExists, ZkvError
 from zkv.limits import TIMEOUT_EXTENSION_MS_MAX
 
 _STAMP_BYTES: Final = 8
+_FUTURE_MS_MAX: Final = 1_000  # a later time is refused, because the stream would have the events before it
+_CANDIDATES: Final = 8  # checkpoints in one request
 _COMMIT_MS_MAX: Final = TIMEOUT_EXTENSION_MS_MAX + 60_000  # with the timeout of one request, and different clocks
 _TTL_MS: Final = round(KEEP_CHANGES_S * 1_000)
 
@@ -71,7 +83,8 @@ def store_checkpoint(state: StoreState, scope: Scope, prefix: bytes, cursor: str
             named = (yield from state.catalogue.without_view(Namespace(*scope))) if prefix else None
             if prefix and (named is None or named.id != prefix):  # the stream has yet to reach a drop or a rename
                 return
-        value = encode({"prefix": prefix, "cursor": cursor})
+        is_alone = yield from compare_clocks(state)
+        value = encode({"prefix": prefix, "cursor": cursor, "alone": is_alone})
         key = name + clock.stamp(state.environment().now_ms).to_bytes(_STAMP_BYTES, "big")
         watched = [watch_row(prefix, state.environment().now_ms)] if prefix else []
         yield requests.write(
@@ -80,15 +93,17 @@ def store_checkpoint(state: StoreState, scope: Scope, prefix: bytes, cursor: str
 
 
 def learn_of_streams(state: StoreState) -> Steps[None]:
-    """Read whether any process has a checkpoint that has not expired. If so, writes of this process get stamps."""
+    """Read whether any process has a checkpoint that has not expired. If so, compare clocks and stamp writes."""
     row = (yield from read_rows([CATALOGUE_CHECKPOINTS]))[CATALOGUE_CHECKPOINTS]
     clock = state.catalogue.clock
+    if row is not None:
+        yield from compare_clocks(state)
     clock.is_wanted = row is not None or clock.has_checkpoint(state.environment().now_ms)
 
 
 def start_at(state: StoreState, scope: Scope, stamp: int) -> Steps[ResumeToken]:
     """Find the resume token that corresponds to the time `stamp`. Raises DocumentError if that is not possible."""
-    if wall_ms(stamp) > state.environment().now_ms + AHEAD_MS_MAX:
+    if wall_ms(stamp) > max(state.environment().now_ms, wall_ms(state.catalogue.clock.last)) + _FUTURE_MS_MAX:
         raise DocumentError("startAtOperationTime in the future is not supported", Code.NotImplemented)
     if is_reading_time(stamp):
         raise history_lost("this time says only when an event or a batch was read; use a resume token")
@@ -97,6 +112,7 @@ def start_at(state: StoreState, scope: Scope, stamp: int) -> Steps[ResumeToken]:
         found += yield from _last(_name(scope, is_of_all=False), stamp)
     if not found:
         raise history_lost("no change stream had run on these collections by that time, so their changes are not kept")
+    yield from require_reliable_time(state, wall_ms(stamp))
     _, prefix, cursor = max(found)
     search = _Search(state, scope, stamp)
     feed, end = RowFeed(prefix, cursor), (yield from present_cursor(state, prefix))
@@ -239,10 +255,16 @@ def _name(scope: Scope, *, is_of_all: bool) -> bytes:
 
 
 def _last(name: bytes, stamp: int) -> Steps[list[tuple[bytes, bytes, str]]]:
-    """Read the last checkpoint up to `stamp`, as a list with its (stamp, prefix, cursor), or an empty list."""
+    """Read the last checkpoint that is surely before `stamp`. The list has its (stamp, prefix, cursor), or is empty."""
     end = name + stamp.to_bytes(_STAMP_BYTES, "big") + b"\0"
-    try:
-        page = yield from requests.first_page(name, end, limit=1, reverse=True)
-    except NoSuchTable:
-        return []
-    return [(key[-_STAMP_BYTES:], decode(value)["prefix"], decode(value)["cursor"]) for key, _, value in page.rows]
+    with suppress(NoSuchTable):
+        while rows := (yield from requests.first_page(name, end, limit=_CANDIDATES, reverse=True)).rows:
+            usable = [
+                (key[-_STAMP_BYTES:], one["prefix"], one["cursor"])
+                for key, _, value in rows
+                if (one := decode(value)).get("alone") or is_surely_earlier(int.from_bytes(key[-_STAMP_BYTES:]), stamp)
+            ]
+            if usable:
+                return usable[:1]
+            end = rows[-1][0]
+    return []

@@ -11,16 +11,17 @@ refuses to begin.
 A write gets its stamp before it commits. A gateway knows only its own writes in progress, so the time of a read is
 exact only for the stamps that have its tag, and only if no other process has that tag. So one bit of the tag is
 reserved for a gateway that has found itself alone in the list of gateways. Two running gateways have that bit only if
-the row of one has expired. The other 14 bits are random, and then tell the two apart.
+the row of one has expired. The other 14 bits then tell the two apart: `clock_comparison` makes them differ.
 """
 
+from collections.abc import Container
 from typing import Final
 
 from bson import Timestamp
 
 from zkv.documents.store.layout import limits
 
-NO_TAG: Final = 0
+_NO_TAG: Final = 0
 _TAG_OF_CLIENTS: Final = 1
 _TAGS: Final = 2**15
 _ALONE: Final = _TAGS // 2  # the highest bit of a tag
@@ -30,7 +31,7 @@ _TICK: Final = _TAGS * _KINDS
 _INCREMENTS_PER_MS: Final = 16 * _TICK  # a process that takes more stamps runs ahead of its clock
 _FIRST_INCREMENT: Final = _INCREMENTS_PER_MS  # the time of a write without a stamp has a lower one
 _OF_READING: Final = 1_000_000
-AHEAD_MS_MAX: Final = 1_000  # how far the clock of another gateway may be ahead
+SKEW_MS_MAX: Final = 30_000  # how far the clocks of two gateways can differ before `clock_comparison` notices it
 
 
 class Moment:
@@ -47,14 +48,17 @@ class Clock:
 
     - `last`: no further stamp is at or before this time. It is 0 at first.
     - `now`: the moment that the next stamp ends.
-    - `tag`: marks the stamps of this process.
+    - `tag`: marks the stamps of this process. `process` is a longer random number, which never changes.
+    - `has_others`: whether other gateways can be running.
     - `is_wanted`: the hint that changes are kept, so that writes of documents need stamps.
     """
 
-    __slots__ = ("_checkpoints", "is_wanted", "last", "now", "tag")
+    __slots__ = ("_checkpoints", "has_others", "is_wanted", "last", "now", "process", "tag")
 
     def __init__(self) -> None:
         self.is_wanted = False
+        self.has_others = False
+        self.process = 0
         self.last = 0
         self.now = Moment()
         self.tag = _TAG_OF_CLIENTS
@@ -62,7 +66,18 @@ class Clock:
 
     def choose_tag(self, random_number: int) -> None:
         """Give this process a random tag. A gateway needs one, because its replies have the times of reads."""
-        self.tag = _TAG_OF_CLIENTS + 1 + random_number % (_ALONE - 2)
+        self.process = random_number % 2**63
+        self.tag = _tag_of_gateway(random_number)
+
+    def avoid_tags(self, taken: Container[int]) -> int:
+        """Change the tag if another process has it, and return `plain_tag`."""
+        while self.plain_tag() in taken:
+            self.tag = self.tag & _ALONE | _tag_of_gateway(self.plain_tag())
+        return self.plain_tag()
+
+    def plain_tag(self) -> int:
+        """Return the tag without the mark of the only gateway."""
+        return self.tag % _ALONE
 
     def claim_tag(self) -> int:
         """Mark the tag as that of the only gateway, and return it. Further stamps have it."""
@@ -86,9 +101,17 @@ class Clock:
         return self.last
 
     def follow(self, seen: int, now_ms: int) -> None:
-        """Make further stamps later than `seen`, a time of another process, but at most AHEAD_MS_MAX ahead of now."""
-        ahead = min(max(seen, _start_of(wall_ms(seen))), _start_of(now_ms + AHEAD_MS_MAX))
+        """Make further stamps later than `seen`, a time of another process, but at most SKEW_MS_MAX ahead of now."""
+        ahead = min(max(seen, _start_of(wall_ms(seen))), _start_of(now_ms + SKEW_MS_MAX))
         self.last = max(self.last, ahead)
+
+    def reading_ms(self, now_ms: int) -> int:
+        """Return the time to compare with other gateways. No further stamp is earlier, even if the clock is set back.
+
+        It is later than `now_ms` only if the stamps are further ahead than `follow` can have taken them.
+        """
+        self.last = max(self.last, _start_of(now_ms))
+        return max(now_ms, wall_ms(self.last) - SKEW_MS_MAX)
 
     def begins_checkpoint(self, name: bytes, now_ms: int) -> bool:
         """Note that a stream runs, and return whether it is to store its position.
@@ -107,6 +130,10 @@ class Clock:
     def has_checkpoint(self, now_ms: int) -> bool:
         """Return whether a stream of this process has lately begun a checkpoint, which may not be stored yet."""
         return any(abs(now_ms - at_ms) < limits.CHECKPOINT_MS for at_ms in self._checkpoints.values())
+
+
+def _tag_of_gateway(number: int) -> int:
+    return _TAG_OF_CLIENTS + 1 + number % (_ALONE - 2)
 
 
 def _start_of(now_ms: int) -> int:
@@ -152,7 +179,7 @@ def time_of_read(tag: int, first: int, last: int, now_ms: int) -> int:
 
 def time_of_cluster(latest: int, now_ms: int) -> int:
     """Return a `$clusterTime`: later than `latest`, and the time of a read that is exact for no process."""
-    return time_of_read(NO_TAG, 0, latest + _TICK, now_ms)
+    return time_of_read(_NO_TAG, 0, latest + _TICK, now_ms)
 
 
 def time_of_snapshot(now_ms: int, random_number: int) -> int:
@@ -164,6 +191,13 @@ def time_of_snapshot(now_ms: int, random_number: int) -> int:
 def is_time_of_read(time: int) -> bool:
     """Return whether this is a result of `time_of_read`, `time_of_cluster` or `time_of_snapshot`."""
     return time % _KINDS == _OF_READ and time % 2**32 >= _FIRST_INCREMENT
+
+
+def is_surely_earlier(stamp: int, time: int) -> bool:
+    """Return whether this stamp was taken by `time`, even if the two come from clocks that differ."""
+    if stamp // _KINDS % _ALONE == time // _KINDS % _ALONE:
+        return stamp <= time
+    return wall_ms(stamp) < wall_ms(time) - SKEW_MS_MAX
 
 
 def is_before(stamp: int, time: int, commit_ms_max: int) -> bool:

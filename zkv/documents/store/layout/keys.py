@@ -38,6 +38,8 @@ on them costs one log entry. The letter after the `/` is the kind of the row:
     catalogue/ p DATABASE NUL COLLECTION NUL s SESSION    a session while the name had no collection, or a forgotten one
     catalogue/ t                           change streams have run lately; it expires
     catalogue/ t SCOPE NUL STAMP           the position of a change stream at that time; it expires
+    catalogue/ t NUL c                     the last reading of each gateway's clock; it expires
+    catalogue/ t NUL w                     the time up to which these clocks have differed too much; it expires
     catalogue/ u ID                        the UUID of a dropped collection, for change streams; it expires
     catalogue/ w ID BUCKET / o NAME        since when these pieces have no TTL and wait for their commit
     catalogue/ x NONCE DATABASE            the collections that a drop of the database must still drop
@@ -69,6 +71,8 @@ CATALOGUE_FORMER: Final = b"catalogue/p"
 CATALOGUE_SUCCESSION: Final = b"catalogue/h"
 CATALOGUE_NOTES: Final = b"catalogue/j"
 CATALOGUE_CHECKPOINTS: Final = b"catalogue/t"
+CATALOGUE_CLOCKS: Final = b"catalogue/t\0c"
+CATALOGUE_WRONG_CLOCK: Final = b"catalogue/t\0w"
 CATALOGUE_UUIDS: Final = b"catalogue/u"
 CATALOGUE_PIECES: Final = b"catalogue/w"
 CATALOGUE_DATABASE_DROPS: Final = b"catalogue/x"

@@ -89,14 +89,15 @@ def test_flush_waits_for_the_node_of_a_moved_key(cluster, monkeypatch):
         node = cluster.leader_of(metadata_key(b"order"), "redis-1")
         assert node != cluster.leader_of(metadata_key(b"order"), "redis-0")
 
-        def kill_before_the_commit(commits, part, now_ms):
+        def pause_before_the_commit(commits, part, now_ms):
             if part.participants:
                 monkeypatch.setattr(Commits, "_send", send)
-                cluster.kill(node)
+                cluster.pause(node)  # a kill waits for the process, which can outlast the time-out of the command
             send(commits, part, now_ms)
 
-        monkeypatch.setattr(Commits, "_send", kill_before_the_commit)
+        monkeypatch.setattr(Commits, "_send", pause_before_the_commit)
         assert await redis("MOVE", "order", 1) == 1
+        cluster.kill(node)
         for _ in range(2):  # together longer than any time-out of a node for a drop
             assert str(await redis("FLUSHDB")).startswith("UNKNOWN")
         assert str(await redis("SET", "later", "v")).startswith("LOADING"), "the flush would delete it"

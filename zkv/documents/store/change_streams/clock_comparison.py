@@ -11,7 +11,7 @@ The readings also have the tags of the gateways, so that no two of them keep the
 """
 
 from contextlib import suppress
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.documents.store.catalogue.catalogue import read_rows
@@ -75,7 +75,7 @@ def require_reliable_time(state: StoreState, time_ms: int) -> Steps[None]:
 def _compare(state: StoreState) -> Steps[_Comparison]:
     rows = yield from read_rows([CATALOGUE_CLOCKS, CATALOGUE_WRONG_CLOCK])
     shared, wrong, clock = rows[CATALOGUE_CLOCKS], rows[CATALOGUE_WRONG_CLOCK], state.catalogue.clock
-    stored = decode(shared.value) if shared else {"readings": [], "gap": [0, 0]}
+    stored: dict[str, Any] = decode(shared.value) if shared else {"readings": [], "gap": [0, 0]}
     readings = [_Reading(*map(int, one)) for one in stored["readings"]]
     now_ms = clock.reading_ms(state.environment().now_ms)  # taken after the read, so it is later than all of these
     latest_ms = max([one.at_ms for one in readings], default=now_ms)

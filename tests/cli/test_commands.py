@@ -13,7 +13,7 @@ from zkv.cli.main import run
 from zkv.core.shardmap.partitioner import hash_slot
 from zkv.testing import Cluster
 
-pytestmark = [pytest.mark.cluster, pytest.mark.smoke]
+pytestmark = pytest.mark.cluster
 
 Result = tuple[int, str, str]  # exit code, stdout, stderr
 Zkv = Callable[..., Result]

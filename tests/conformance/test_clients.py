@@ -8,7 +8,7 @@ import zkv
 from tests.client.client_adapters import ADAPTERS, ClientAdapter, check_errors, check_keys, check_tables
 from zkv.testing.cluster import Cluster
 
-pytestmark = [pytest.mark.cluster, pytest.mark.smoke]
+pytestmark = pytest.mark.cluster
 
 
 @pytest.fixture(scope="module")

@@ -25,7 +25,10 @@ _UNCITED_PROMISES = (
     "tests/released/**/test_*.py",
     "tests/cluster/test_*restore*.py",
     "tests/together/**/test_*.py",
-    "tests/bench/test_costs.py",  # too slow for the quick suite, but each merge needs it
+    # These are too slow for the quick suite, but each merge needs them.
+    "tests/bench/test_costs.py",
+    "tests/cli/test_commands.py",
+    "tests/conformance/test_clients.py",
 )
 ONLY_IN_FULL_SUITE = frozenset(
     {

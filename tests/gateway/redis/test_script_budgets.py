@@ -25,6 +25,8 @@ POLICY = rules_of(ada=(Right.WRITE, "redis-*"), bob=(Right.WRITE, "redis-*"), ad
 MIB = 1024 * 1024
 ENDLESS = "while true do end"
 WRITE = "redis.call('SET', KEYS[1], 'written') "
+pytestmark = pytest.mark.slow
+
 on_linux = pytest.mark.skipif(sys.platform != "linux", reason="needs /proc, or a limit of the address space")
 
 
@@ -115,7 +117,6 @@ def test_an_endless_script_is_killed_and_writes_nothing(ada, monkeypatch, script
     assert ada("GET", "k") is None
 
 
-@pytest.mark.slow
 def test_an_endless_library_is_not_stored(ada, monkeypatch):
     monkeypatch.setattr(limits, "SCRIPT_S_MAX", 0.05)
     assert "ran for too long" in ada("FUNCTION", "LOAD", f"#!lua name=endless\n{ENDLESS}")

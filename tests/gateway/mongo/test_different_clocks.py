@@ -1,9 +1,10 @@
 """A change stream that begins at a time misses no write if the clocks of the gateways differ. It may be refused."""
 
 import pytest
+from bson import Timestamp
 
+from tests.gateway.mongo.held_writes import hold_first_write, insert
 from tests.gateway.mongo.secured import Document, Secured, frame
-from tests.gateway.mongo.test_reply_times import hold_first_write, insert
 from zkv.documents.errors import Code
 from zkv.gateway.mongo.time_limits import Allowance, run_steps
 from zkv.net import machine
@@ -74,15 +75,18 @@ def test_a_checkpoint_of_a_lagging_gateway_hides_no_write(hosts, lag_s, is_succe
     assert hosts.watch(0, written) == [1]
 
 
-def test_the_first_checkpoint_of_a_lagging_gateway_does_not_count_for_an_earlier_read(hosts):
+@pytest.mark.parametrize("is_successor", [False, True])
+def test_the_first_checkpoint_of_a_lagging_gateway_does_not_count_for_an_earlier_read(hosts, is_successor):
     hosts.offsets_s[1] = -0.05
     read = hosts.run(0, FIND)
     hosts.run(0, insert(1))
+    if is_successor:
+        hosts.only(1)
     hosts.watch(1)
     assert "no change stream had run" in hosts.watch(0, read)
 
 
-@pytest.mark.parametrize(("reader", "rounds"), [(0, 0), (1, 4)])
+@pytest.mark.parametrize(("reader", "rounds"), [(0, 0), (1, 7)])
 def test_a_checkpoint_counts_at_once_for_its_own_gateway_and_later_for_all(hosts, reader, rounds):
     hosts.watch(0)
     hosts.wait(rounds)
@@ -91,12 +95,14 @@ def test_a_checkpoint_counts_at_once_for_its_own_gateway_and_later_for_all(hosts
     assert hosts.watch(0, read) == [1]
 
 
-def test_the_next_write_of_a_client_is_later_although_its_gateway_lags(hosts):
+@pytest.mark.parametrize("has_future_time", [False, True])
+def test_the_next_write_of_a_client_is_included_although_its_gateway_lags(hosts, has_future_time):
+    future = {"$clusterTime": {"clusterTime": Timestamp(int(hosts.now_s) + 3_600, 1)}} if has_future_time else {}
     hosts.offsets_s[1] = -14
     hosts.watch(0)
     hosts.wait(2)
-    written = hosts.run(0, insert(1) | {"insert": "pets"})
-    hosts.run(1, insert(2) | {"$clusterTime": written["$clusterTime"]})
+    written = hosts.run(0, insert(1) | {"insert": "pets"} | future)
+    hosts.run(1, insert(2) | {"$clusterTime": written["$clusterTime"]} | future)
     assert hosts.watch(0, written) == [2]
 
 
@@ -113,6 +119,41 @@ def test_no_write_is_missed_after_a_clock_is_set_wrong(hosts, offsets_s, rounds)
     assert events == [1] or "the clocks of the gateways" in events
 
 
+@pytest.mark.parametrize("ahead_s", [29, 3_600])
+def test_a_client_with_a_future_time_hides_no_write(hosts, ahead_s):
+    hosts.offsets_s[1] = -5
+    hosts.watch(0)
+    future = {"clusterTime": Timestamp(int(hosts.now_s) + ahead_s, 1)}
+    written = hosts.run(0, insert(1) | {"$clusterTime": future})
+    hosts.watch(1)
+    hosts.wait(2)
+    assert hosts.watch(0, written) == [1]
+
+
+@pytest.mark.parametrize("survives", [False, True])
+def test_a_time_from_a_clock_that_was_ahead_between_two_comparisons_is_refused(hosts, survives):
+    hosts.watch(0)
+    hosts.offsets_s[0] = 100
+    written = hosts.run(0, insert(1))
+    hosts.offsets_s[0] = 0
+    if not survives:
+        hosts.only(1)
+    hosts.watch(1)
+    hosts.wait(15)
+    assert "the clocks of the gateways" in hosts.watch(1, written)
+
+
+def test_a_lagging_gateway_is_noticed_although_it_ends_after_the_first_checkpoint(hosts):
+    hosts.offsets_s[1] = -100
+    hosts.wait(1)
+    read = hosts.run(0, FIND)
+    hosts.run(0, insert(1))
+    hosts.watch(1)
+    hosts.only(0)
+    hosts.wait(6)
+    assert "the clocks of the gateways" in hosts.watch(0, read)
+
+
 def test_only_the_times_before_the_correction_of_a_clock_stay_refused(hosts):
     hosts.offsets_s[1] = -600
     hosts.watch(0)
@@ -120,7 +161,7 @@ def test_only_the_times_before_the_correction_of_a_clock_stay_refused(hosts):
     before = hosts.run(0, FIND)
     hosts.run(1, insert(1))
     hosts.offsets_s[1] = 0
-    hosts.wait(5)
+    hosts.wait(7)
     after = hosts.run(1, insert(2))
     assert "the clocks of the gateways" in hosts.watch(0, before)
     assert hosts.watch(0, after) == [2]

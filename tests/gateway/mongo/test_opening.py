@@ -21,7 +21,13 @@ from zkv.documents.store.catalogue import catalogue
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken, parse_token
 from zkv.documents.store.changes.reused_names import watch_row
 from zkv.documents.store.layout.collection import decode_name_row
-from zkv.documents.store.layout.keys import CATALOGUE_CHECKPOINTS, CATALOGUE_NAMES, name_key
+from zkv.documents.store.layout.keys import (
+    CATALOGUE_CHECKPOINTS,
+    CATALOGUE_CLOCKS,
+    CATALOGUE_NAMES,
+    CATALOGUE_WRONG_CLOCK,
+    name_key,
+)
 
 SECRET = "of-another-database"
 UNKNOWN_FIELD = 40415
@@ -290,9 +296,9 @@ def test_no_command_reaches_rows_beyond_the_grant(secured: Secured, user: str) -
     assert bool(requests) == (user == "browser")
     reads = [one for one in requests if isinstance(one, KeyRequest) and one.kind in (READ, SCAN)]
     keys = {item if one.kind == READ else item.start for one in reads for item in one.items}
-    # Names are listed for `listDatabases`, and are filtered.
+    # Names are listed for `listDatabases`, and are filtered. The rows of the clocks have no data of users.
     others = {key for key in keys if not key.startswith(own) and b"transactions/" not in key}
-    assert others <= {CATALOGUE_NAMES}
+    assert others <= {CATALOGUE_NAMES, CATALOGUE_CLOCKS, CATALOGUE_WRONG_CLOCK}
 
 
 def test_a_resume_token_has_no_key_of_another_collection(secured: Secured) -> None:

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 from bson import Binary, Int64, Timestamp
 
+from tests.gateway.mongo.held_writes import hold_first_write, insert
 from tests.gateway.mongo.secured import Document, Secured, frame
 from zkv.core.client.request import SCAN, KeyRequest
 from zkv.core.client.scan import VersionedRow
@@ -19,29 +20,11 @@ from zkv.gateway.mongo.time_limits import Allowance, run_steps
 from zkv.net import machine
 
 
-def insert(number: int) -> Document:
-    return {"insert": "people", "documents": [{"_id": number}], "$db": "shop"}
-
-
 def watch(shop: Secured, gateway: int = 0, **options: Any) -> list[int]:
     command = {"aggregate": "people", "pipeline": [{"$changeStream": options}], "cursor": {}}
     cursor = shop.ok("admin", command, gateway=gateway)["cursor"]
     more = shop.ok("admin", {"getMore": cursor["id"], "collection": "people", "maxTimeMS": 20}, gateway=gateway)
     return [one["documentKey"]["_id"] for one in cursor["firstBatch"] + more["cursor"]["nextBatch"]]
-
-
-def hold_first_write(shop: Secured, monkeypatch: pytest.MonkeyPatch) -> tuple[asyncio.Event, asyncio.Event]:
-    """Return the event that the next write sets when it is sent, and the one that it waits for before it commits."""
-    is_sent, may_commit, ask = asyncio.Event(), asyncio.Event(), shop.ask
-
-    async def hold(request: Any, **options: object) -> Any:
-        if isinstance(request, KeyRequest) and request.is_atomic and not is_sent.is_set():
-            is_sent.set()
-            await may_commit.wait()
-        return await ask(request, **options)
-
-    monkeypatch.setattr(shop, "ask", hold)
-    return is_sent, may_commit
 
 
 @pytest.fixture

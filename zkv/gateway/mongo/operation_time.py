@@ -43,6 +43,7 @@ class ReplyTimes:
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._writes: dict[object, Moment] = {}  # the commands in progress, the oldest first
+        self._unordered: Moment | None = None  # when the last write began whose `$clusterTime` was too far ahead
 
     def start(self, has_others: bool) -> Start:
         """Return the Start of a command that begins now, from which `fields` later computes its reply's times.
@@ -55,7 +56,7 @@ class ReplyTimes:
             time = time_of_read(clock.plain_tag(), since.stamp, clock.last, now_ms)
         else:
             time = time_of_read(clock.claim_tag(), since.stamp, clock.last, now_ms - now_ms % 1_000)
-        clock.has_others = has_others
+        clock.has_others, clock.highest_ms = has_others, max(clock.highest_ms, now_ms)
         clock.last = max(clock.last, time)  # later writes stay later if the machine's clock is set back
         return since, time
 
@@ -68,7 +69,9 @@ class ReplyTimes:
         self._writes[call] = self._clock.now
         given = command.get("$clusterTime") if self._clock.is_wanted else None
         if isinstance(given, Mapping) and isinstance(seen := given.get("clusterTime"), Timestamp):
-            self._clock.follow(stamp_of(seen), int(machine.wall_s() * 1_000))
+            has_followed = self._clock.follow(stamp_of(seen), int(machine.wall_s() * 1_000))
+            if not has_followed:
+                self._unordered = self._clock.now
 
     def end(self, call: object) -> None:
         """Stop tracking the command as a write in progress. This does nothing for a command that is no write."""
@@ -83,6 +86,8 @@ class ReplyTimes:
         if start is None:
             return _fields(now_s, last, reading_time(now_s * 1_000))
         since, read_time = start
+        if self._unordered and not 0 < self._unordered.stamp < since.stamp:
+            return _fields(now_s, last, read_time)  # the client's next write, in another gateway, can seem earlier
         return _fields(now_s, last, since.stamp if since.stamp and command in _WRITES else read_time)
 
 

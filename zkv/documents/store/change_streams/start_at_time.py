@@ -17,7 +17,7 @@ before that time: a program that applied that drop again would delete what it ha
 """
 
 from contextlib import suppress
-from typing import Final
+from typing import Any, Final
 
 from zkv.core.client.changefeeds.changefeed import Change
 from zkv.core.client.changefeeds.cursor import decode_cursor, encode_cursor
@@ -94,10 +94,12 @@ def store_checkpoint(state: StoreState, scope: Scope, prefix: bytes, cursor: str
 
 def learn_of_streams(state: StoreState) -> Steps[None]:
     """Read whether any process has a checkpoint that has not expired. If so, compare clocks and stamp writes."""
+    clock, before_ms = state.catalogue.clock, state.environment().now_ms
     row = (yield from read_rows([CATALOGUE_CHECKPOINTS]))[CATALOGUE_CHECKPOINTS]
-    clock = state.catalogue.clock
-    if row is not None:
-        yield from compare_clocks(state)
+    if row is None:
+        clock.unwatched_ms = before_ms
+    else:
+        yield from compare_clocks(state)  # first, so that a clock that cannot be compared begins no stamps
     clock.is_wanted = row is not None or clock.has_checkpoint(state.environment().now_ms)
 
 
@@ -112,7 +114,7 @@ def start_at(state: StoreState, scope: Scope, stamp: int) -> Steps[ResumeToken]:
         found += yield from _last(_name(scope, is_of_all=False), stamp)
     if not found:
         raise history_lost("no change stream had run on these collections by that time, so their changes are not kept")
-    yield from require_reliable_time(state, wall_ms(stamp))
+    yield from require_reliable_time(state, stamp)
     _, prefix, cursor = max(found)
     search = _Search(state, scope, stamp)
     feed, end = RowFeed(prefix, cursor), (yield from present_cursor(state, prefix))
@@ -257,14 +259,18 @@ def _name(scope: Scope, *, is_of_all: bool) -> bytes:
 def _last(name: bytes, stamp: int) -> Steps[list[tuple[bytes, bytes, str]]]:
     """Read the last checkpoint that is surely before `stamp`. The list has its (stamp, prefix, cursor), or is empty."""
     end = name + stamp.to_bytes(_STAMP_BYTES, "big") + b"\0"
-    with suppress(NoSuchTable):
-        while rows := (yield from requests.first_page(name, end, limit=_CANDIDATES, reverse=True)).rows:
-            usable = [
-                (key[-_STAMP_BYTES:], one["prefix"], one["cursor"])
-                for key, _, value in rows
-                if (one := decode(value)).get("alone") or is_surely_earlier(int.from_bytes(key[-_STAMP_BYTES:]), stamp)
-            ]
-            if usable:
-                return usable[:1]
-            end = rows[-1][0]
+    while rows := (yield from _checkpoints_before(name, end)):
+        for key, one in rows:
+            if is_surely_earlier(int.from_bytes(key[-_STAMP_BYTES:]), stamp, was_alone=one.get("alone", False)):
+                return [(key[-_STAMP_BYTES:], one["prefix"], one["cursor"])]
+        end = rows[-1][0]
     return []
+
+
+def _checkpoints_before(name: bytes, end: bytes) -> Steps[list[tuple[bytes, dict[str, Any]]]]:
+    """Read the keys and fields of the last few checkpoints before the key `end`, the latest first."""
+    try:
+        page = yield from requests.first_page(name, end, limit=_CANDIDATES, reverse=True)
+    except NoSuchTable:
+        return []
+    return [(key, decode(value)) for key, _, value in page.rows]

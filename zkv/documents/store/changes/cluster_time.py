@@ -49,15 +49,29 @@ class Clock:
     - `last`: no further stamp is at or before this time. It is 0 at first.
     - `now`: the moment that the next stamp ends.
     - `tag`: marks the stamps of this process. `process` is a longer random number, which never changes.
+    - `highest_ms`: the latest time of the machine's clock that this process has used.
+    - `unwatched_ms`: when this process last found that no stream had run, or 0.
     - `has_others`: whether other gateways can be running.
     - `is_wanted`: the hint that changes are kept, so that writes of documents need stamps.
     """
 
-    __slots__ = ("_checkpoints", "has_others", "is_wanted", "last", "now", "process", "tag")
+    __slots__ = (
+        "_checkpoints",
+        "has_others",
+        "highest_ms",
+        "is_wanted",
+        "last",
+        "now",
+        "process",
+        "tag",
+        "unwatched_ms",
+    )
 
     def __init__(self) -> None:
         self.is_wanted = False
         self.has_others = False
+        self.highest_ms = 0
+        self.unwatched_ms = 0
         self.process = 0
         self.last = 0
         self.now = Moment()
@@ -72,7 +86,7 @@ class Clock:
     def avoid_tags(self, taken: Container[int]) -> int:
         """Change the tag if another process has it, and return `plain_tag`."""
         while self.plain_tag() in taken:
-            self.tag = self.tag & _ALONE | _tag_of_gateway(self.plain_tag())
+            self.tag = self.tag & _ALONE | _tag_of_gateway(self.plain_tag() // 2)
         return self.plain_tag()
 
     def plain_tag(self) -> int:
@@ -95,23 +109,25 @@ class Clock:
 
     def stamp(self, now_ms: int) -> int:
         """Return a stamp that is later than all earlier ones of this process."""
+        self.highest_ms = max(self.highest_ms, now_ms)
         tick = max(self.last, _start_of(now_ms)) // _TICK + 1
         self.last = self.now.stamp = tick * _TICK + self.tag * _KINDS
         self.now = Moment()
         return self.last
 
-    def follow(self, seen: int, now_ms: int) -> None:
-        """Make further stamps later than `seen`, a time of another process, but at most SKEW_MS_MAX ahead of now."""
-        ahead = min(max(seen, _start_of(wall_ms(seen))), _start_of(now_ms + SKEW_MS_MAX))
-        self.last = max(self.last, ahead)
+    def follow(self, seen: int, now_ms: int) -> bool:
+        """Make further stamps later than `seen`, a time of another process. Return False if it is too far ahead."""
+        seen_ms = wall_ms(seen)
+        if seen_ms > max(now_ms, self.highest_ms) + SKEW_MS_MAX:
+            return False
+        self.last = max(self.last, seen, _start_of(seen_ms))
+        return True
 
     def reading_ms(self, now_ms: int) -> int:
-        """Return the time to compare with other gateways. No further stamp is earlier, even if the clock is set back.
-
-        It is later than `now_ms` only if the stamps are further ahead than `follow` can have taken them.
-        """
+        """Return the time to compare with other gateways. No further stamp is earlier, even if the clock goes back."""
         self.last = max(self.last, _start_of(now_ms))
-        return max(now_ms, wall_ms(self.last) - SKEW_MS_MAX)
+        self.highest_ms = max(self.highest_ms, now_ms)
+        return self.highest_ms
 
     def begins_checkpoint(self, name: bytes, now_ms: int) -> bool:
         """Note that a stream runs, and return whether it is to store its position.
@@ -133,7 +149,7 @@ class Clock:
 
 
 def _tag_of_gateway(number: int) -> int:
-    return _TAG_OF_CLIENTS + 1 + number % (_ALONE - 2)
+    return _TAG_OF_CLIENTS + 2 + 2 * (number % (_ALONE // 2 - 1))  # it is odd, and that of a snapshot is even
 
 
 def _start_of(now_ms: int) -> int:
@@ -184,7 +200,7 @@ def time_of_cluster(latest: int, now_ms: int) -> int:
 
 def time_of_snapshot(now_ms: int, random_number: int) -> int:
     """Return the name of a new snapshot: a random time of a read in the last millisecond, exact for no process."""
-    tick, tag = divmod(random_number, _ALONE)
+    tick, tag = divmod(2 * random_number, _ALONE)
     return _start_of(now_ms - 1) + tick * _TICK % _INCREMENTS_PER_MS + tag * _KINDS + _OF_READ
 
 
@@ -193,11 +209,22 @@ def is_time_of_read(time: int) -> bool:
     return time % _KINDS == _OF_READ and time % 2**32 >= _FIRST_INCREMENT
 
 
-def is_surely_earlier(stamp: int, time: int) -> bool:
-    """Return whether this stamp was taken by `time`, even if the two come from clocks that differ."""
-    if stamp // _KINDS % _ALONE == time // _KINDS % _ALONE:
+def gateway_of(time: int) -> int:
+    """Return the plain tag of the gateway that gave out this time, or 0 if the time names none."""
+    tag = time // _KINDS % _ALONE
+    return tag if tag % 2 and tag != _TAG_OF_CLIENTS and time % 2**32 >= _FIRST_INCREMENT else _NO_TAG
+
+
+def is_surely_earlier(stamp: int, time: int, *, was_alone: bool) -> bool:
+    """Return whether this stamp was taken by `time`, even if the two come from clocks that differ.
+
+    A time that names no gateway counts as one of the stamp's own clock if no other was in use (`was_alone`).
+    """
+    gateway = gateway_of(time)
+    has_same_clock = gateway == gateway_of(stamp) if gateway else was_alone
+    if has_same_clock:
         return stamp <= time
-    return wall_ms(stamp) < wall_ms(time) - SKEW_MS_MAX
+    return wall_ms(stamp) < wall_ms(time) - 2 * SKEW_MS_MAX  # `follow` can add as much again to the skew
 
 
 def is_before(stamp: int, time: int, commit_ms_max: int) -> bool:

@@ -38,7 +38,8 @@ on them costs one log entry. The letter after the `/` is the kind of the row:
     catalogue/ p DATABASE NUL COLLECTION NUL s SESSION    a session while the name had no collection, or a forgotten one
     catalogue/ t                           change streams have run lately; it expires
     catalogue/ t SCOPE NUL STAMP           the position of a change stream at that time; it expires
-    catalogue/ t NUL c                     the last reading of each gateway's clock; it expires
+    catalogue/ t NUL c                     recent readings of the gateways' clocks; it expires
+    catalogue/ t NUL g TAG                 the last reading of one gateway, which can have ended; it expires
     catalogue/ t NUL w                     the time up to which these clocks have differed too much; it expires
     catalogue/ u ID                        the UUID of a dropped collection, for change streams; it expires
     catalogue/ w ID BUCKET / o NAME        since when these pieces have no TTL and wait for their commit
@@ -72,6 +73,7 @@ CATALOGUE_SUCCESSION: Final = b"catalogue/h"
 CATALOGUE_NOTES: Final = b"catalogue/j"
 CATALOGUE_CHECKPOINTS: Final = b"catalogue/t"
 CATALOGUE_CLOCKS: Final = b"catalogue/t\0c"
+CATALOGUE_LAST_READINGS: Final = b"catalogue/t\0g"
 CATALOGUE_WRONG_CLOCK: Final = b"catalogue/t\0w"
 CATALOGUE_UUIDS: Final = b"catalogue/u"
 CATALOGUE_PIECES: Final = b"catalogue/w"

@@ -79,6 +79,7 @@ def long_attempts(monkeypatch: pytest.MonkeyPatch) -> None:
 def _no_garbage_of_other_files() -> None:
     """Free what earlier files have left: its finalizers would change a count of calls, threads or memory."""
     gc.collect()
+    gc.freeze()  # otherwise this visits the same modules and caches again for each file
 
 
 @pytest.fixture

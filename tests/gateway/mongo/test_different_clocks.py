@@ -95,14 +95,14 @@ def test_a_checkpoint_counts_at_once_for_its_own_gateway_and_later_for_all(hosts
     assert hosts.watch(0, read) == [1]
 
 
-@pytest.mark.parametrize("has_future_time", [False, True])
-def test_the_next_write_of_a_client_is_included_although_its_gateway_lags(hosts, has_future_time):
-    future = {"$clusterTime": {"clusterTime": Timestamp(int(hosts.now_s) + 3_600, 1)}} if has_future_time else {}
+@pytest.mark.parametrize("ahead_s", [0, 29, 3_600])
+def test_the_next_write_of_a_client_is_included_although_its_gateway_lags(hosts, ahead_s):
     hosts.offsets_s[1] = -14
     hosts.watch(0)
     hosts.wait(2)
-    written = hosts.run(0, insert(1) | {"insert": "pets"} | future)
-    hosts.run(1, insert(2) | {"$clusterTime": written["$clusterTime"]} | future)
+    seen = Timestamp(int(hosts.now_s) + ahead_s, 1)
+    written = hosts.run(0, insert(1) | {"insert": "pets", "$clusterTime": {"clusterTime": seen}})
+    hosts.run(1, insert(2) | {"$clusterTime": {"clusterTime": max(seen, written["$clusterTime"]["clusterTime"])}})
     assert hosts.watch(0, written) == [2]
 
 
@@ -152,6 +152,36 @@ def test_a_lagging_gateway_is_noticed_although_it_ends_after_the_first_checkpoin
     hosts.only(0)
     hosts.wait(6)
     assert "the clocks of the gateways" in hosts.watch(0, read)
+
+
+def times_of_reads(hosts):
+    """Return each kind of time that gateway 0 gives to a reader, as the `operationTime` of a reply."""
+    read, snapshot = hosts.run(0, FIND), hosts.run(0, FIND | {"readConcern": {"level": "snapshot"}})
+    times = (read["operationTime"], snapshot["cursor"]["atClusterTime"], snapshot["$clusterTime"]["clusterTime"])
+    return [{"operationTime": time} for time in times]
+
+
+@pytest.mark.parametrize(("ahead_s", "has_stream"), [(5, False), (100, False), (100, True)])
+def test_no_time_counts_of_a_gateway_that_was_ahead_and_has_ended(hosts, ahead_s, has_stream):
+    if has_stream:
+        hosts.watch(0)
+    hosts.offsets_s[0] = ahead_s
+    reads = times_of_reads(hosts)
+    hosts.run(0, insert(1))
+    hosts.only(1)
+    hosts.watch(1)
+    hosts.wait(15)
+    assert all("was not possible" in hosts.watch(1, read) for read in reads)
+
+
+def test_a_checkpoint_is_later_than_all_times_that_its_gateway_has_given_out(hosts):
+    hosts.watch(0)
+    hosts.wait(1)
+    reads = times_of_reads(hosts)
+    hosts.offsets_s[0] = -1  # so that the next stamp follows the last one directly
+    hosts.run(1, insert(1))
+    hosts.run(0, {"aggregate": 1, "pipeline": [{"$changeStream": {}}], "cursor": {}})
+    assert [hosts.watch(0, read) for read in reads] == [[1]] * 3
 
 
 def test_only_the_times_before_the_correction_of_a_clock_stay_refused(hosts):

@@ -12,7 +12,7 @@ from tests.gateway.mongo.secured import Document, Secured, frame
 from zkv.core.client.request import SCAN, KeyRequest
 from zkv.core.client.scan import VersionedRow
 from zkv.documents.errors import Code
-from zkv.documents.store.changes.cluster_time import Clock, is_before, stamp_of, time_of_snapshot, timestamp_of, wall_ms
+from zkv.documents.store.changes.cluster_time import Clock, is_before, stamp_of, timestamp_of, wall_ms
 from zkv.documents.store.layout.keys import GATEWAY_MEMBERS
 from zkv.gateway.mongo.call import Gateway
 from zkv.gateway.mongo.replica_set import ReplicaSet
@@ -73,8 +73,7 @@ def test_a_gateway_that_has_not_joined_shares_no_tag_with_one_that_is_alone(
 
 def test_no_snapshot_leaves_out_a_write_that_can_be_in_progress(shop: Secured) -> None:
     stamp = stamp_of(shop.ok("admin", insert(1))["operationTime"])
-    times = [time_of_snapshot(wall_ms(stamp) + 10, number) for number in range(2**15)]
-    assert not any(is_before(stamp, time, 1_000) for time in times)
+    assert not is_before(stamp, shop.gateways[0].store.clock.time_of_snapshot(wall_ms(stamp) + 10), 1_000)
 
 
 def test_a_stream_just_after_an_event_has_another_commit_with_the_same_time(
@@ -203,13 +202,8 @@ def test_a_stream_at_the_time_of_a_read_repeats_no_write_of_a_single_gateway(sho
     assert watch(shop, startAtOperationTime=read["operationTime"]) == [2]
 
 
-@pytest.mark.parametrize("random_id", [0, 2**30 + 12_345, 2**31 - 3])
-def test_a_stream_at_the_time_of_a_snapshot_has_the_later_writes(
-    shop: Secured, monkeypatch: pytest.MonkeyPatch, random_id: int
-) -> None:
-    with monkeypatch.context() as patch:
-        patch.setattr(machine, "random_id", lambda: random_id)
-        time = shop.ok("admin", {"find": "people", "readConcern": {"level": "snapshot"}})["cursor"]["atClusterTime"]
+def test_a_stream_at_the_time_of_a_snapshot_has_the_later_writes(shop: Secured) -> None:
+    time = shop.ok("admin", {"find": "people", "readConcern": {"level": "snapshot"}})["cursor"]["atClusterTime"]
     shop.ok("admin", insert(1))
     assert 1 in watch(shop, startAtOperationTime=time)
 

@@ -25,11 +25,13 @@ from zkv.documents.store.changes.cluster_time import (
     time_of_cluster,
     time_of_read,
     timestamp_of,
+    wall_ms,
 )
 from zkv.gateway.mongo.raw_replies import RawDocument
 from zkv.net import machine
 
 _SIGNATURE: Final = {"hash": bytes(20), "keyId": Int64(0)}
+_AHEAD_MS_MAX: Final = 4_000  # with the largest lag that goes unnoticed, this stays below SKEW_MS_MAX
 _WRITES: Final = frozenset(("insert", "update", "delete", "findAndModify", "commitTransaction"))
 
 # The moment after which all writes get their stamps that a command may miss, and the command's time as a read. That
@@ -82,17 +84,27 @@ class ReplyTimes:
 
         `start` is None if the command continues a transaction, snapshot or cursor.
         """
-        last, now_s = self._clock.last, int(machine.wall_s())
+        clock, now_s = self._clock, int(machine.wall_s())
         if start is None:
-            return _fields(now_s, last, reading_time(now_s * 1_000))
-        since, read_time = start
-        if self._unordered and not 0 < self._unordered.stamp < since.stamp:
-            return _fields(now_s, last, read_time)  # the client's next write, in another gateway, can seem earlier
-        return _fields(now_s, last, since.stamp if since.stamp and command in _WRITES else read_time)
+            time = reading_time(now_s * 1_000)
+        else:
+            since, time = start
+            if since.stamp and command in _WRITES and self._can_be_followed(since.stamp, now_s):
+                time = since.stamp
+        return _fields(clock.tag, now_s, clock.last, time)
+
+    def _can_be_followed(self, stamp: int, now_s: int) -> bool:
+        """Return whether the client's next write gets a later stamp than this one, even in a gateway that lags.
+
+        If not, the reply has the time of a read, from which a stream includes the recent writes of other gateways.
+        """
+        if self._unordered and not 0 < self._unordered.stamp < stamp:
+            return False
+        return wall_ms(stamp) < now_s * 1_000 + _AHEAD_MS_MAX
 
 
 @lru_cache(maxsize=1)
-def _fields(now_s: int, last: int, operation: int) -> Mapping[str, Any]:
-    now = timestamp_of(time_of_cluster(max(last, operation), now_s * 1_000))
+def _fields(tag: int, now_s: int, last: int, operation: int) -> Mapping[str, Any]:
+    now = timestamp_of(time_of_cluster(tag, max(last, operation), now_s * 1_000))
     cluster_time = RawDocument(bson.encode({"clusterTime": now, "signature": _SIGNATURE}))
     return {"$clusterTime": cluster_time, "operationTime": timestamp_of(operation)}

@@ -12,7 +12,7 @@ from typing import Any
 
 from bson import Timestamp
 
-from zkv.documents.store.changes.cluster_time import time_of_snapshot, timestamp_of
+from zkv.documents.store.changes.cluster_time import timestamp_of
 from zkv.documents.store.document_snapshot import DocumentSnapshot, too_old
 from zkv.documents.store.document_store import DocumentStore
 from zkv.gateway.mongo import limits
@@ -78,9 +78,7 @@ class Snapshots:
     def begin(self, owner: Owner, store: DocumentStore) -> KeptSnapshot:
         """Register a new snapshot. The cluster takes it only at its first read. Raises DocumentError."""
         self._slots.add(owner.account, 1)
-        time = _new_time()
-        while time in self._open:
-            time = _new_time()
+        time = timestamp_of(store.clock.time_of_snapshot(int(machine.wall_s() * 1_000)))
         now = self._clock()
         documents = store.begin_snapshot(partial(self._files.new_file, owner.account))
         kept = self._open[time] = KeptSnapshot(time, owner, documents, now, now + limits.SNAPSHOT_S_MAX)
@@ -125,11 +123,3 @@ class Snapshots:
     def _remove(self, kept: KeptSnapshot) -> None:
         del self._open[kept.time]
         self._slots.add(kept.owner.account, -1)
-
-
-def _new_time() -> Timestamp:
-    """Return the `atClusterTime` for a new snapshot.
-
-    It has a random part, so that two gateways choose different ones.
-    """
-    return timestamp_of(time_of_snapshot(int(machine.wall_s() * 1_000), machine.random_id()))

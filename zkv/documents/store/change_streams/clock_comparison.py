@@ -73,7 +73,7 @@ def require_reliable_time(state: StoreState, time: int) -> Steps[None]:
         raise history_lost("the clocks of the gateways have not been compared since that time; try again in a minute")
     if (tag := gateway_of(time)) and tag != state.catalogue.clock.plain_tag():
         (last,) = (yield from read_rows([_last_reading_key(tag)])).values()
-        if last and time_ms > int(last.value) + SKEW_MS_MAX:
+        if last is None or time_ms > int(last.value) + SKEW_MS_MAX:
             raise history_lost("the clocks of the gateways were not compared at that time; use a resume token")
 
 

@@ -85,7 +85,7 @@ def store_checkpoint(state: StoreState, scope: Scope, prefix: bytes, cursor: str
                 return
         is_alone = yield from compare_clocks(state)
         value = encode({"prefix": prefix, "cursor": cursor, "alone": is_alone})
-        key = name + clock.stamp(state.environment().now_ms).to_bytes(_STAMP_BYTES, "big")
+        key = name + clock.stamp_of_checkpoint(state.environment().now_ms).to_bytes(_STAMP_BYTES, "big")
         watched = [watch_row(prefix, state.environment().now_ms)] if prefix else []
         yield requests.write(
             [PutWithTtl(key, value, _TTL_MS), PutWithTtl(CATALOGUE_CHECKPOINTS, b"", _TTL_MS), *watched]

@@ -115,6 +115,20 @@ class Clock:
         self.now = Moment()
         return self.last
 
+    def stamp_of_checkpoint(self, now_ms: int) -> int:
+        """Return a stamp that is also later than each `$clusterTime` so far, which can be a tick ahead."""
+        self.last = max(self.last, _start_of(now_ms)) + _TICK
+        return self.stamp(now_ms)
+
+    def time_of_snapshot(self, now_ms: int) -> int:
+        """Return the name of a new snapshot: the time of a read that is exact for no process.
+
+        It is the middle one of three unused ticks, because replies can have the other two.
+        """
+        self.reading_ms(now_ms)
+        self.last += 3 * _TICK
+        return time_of_read(self.plain_tag(), 0, self.last - _TICK, now_ms)
+
     def follow(self, seen: int, now_ms: int) -> bool:
         """Make further stamps later than `seen`, a time of another process. Return False if it is too far ahead."""
         seen_ms = wall_ms(seen)
@@ -149,7 +163,7 @@ class Clock:
 
 
 def _tag_of_gateway(number: int) -> int:
-    return _TAG_OF_CLIENTS + 2 + 2 * (number % (_ALONE // 2 - 1))  # it is odd, and that of a snapshot is even
+    return _TAG_OF_CLIENTS + 2 + 2 * (number % (_ALONE // 2 - 1))  # odd, so that a stamp less 1 names no other gateway
 
 
 def _start_of(now_ms: int) -> int:
@@ -193,19 +207,13 @@ def time_of_read(tag: int, first: int, last: int, now_ms: int) -> int:
     return tick * _TICK + tag * _KINDS + _OF_READ
 
 
-def time_of_cluster(latest: int, now_ms: int) -> int:
+def time_of_cluster(tag: int, latest: int, now_ms: int) -> int:
     """Return a `$clusterTime`: later than `latest`, and the time of a read that is exact for no process."""
-    return time_of_read(_NO_TAG, 0, latest + _TICK, now_ms)
-
-
-def time_of_snapshot(now_ms: int, random_number: int) -> int:
-    """Return the name of a new snapshot: a random time of a read in the last millisecond, exact for no process."""
-    tick, tag = divmod(2 * random_number, _ALONE)
-    return _start_of(now_ms - 1) + tick * _TICK % _INCREMENTS_PER_MS + tag * _KINDS + _OF_READ
+    return time_of_read(tag % _ALONE, 0, latest + _TICK, now_ms)
 
 
 def is_time_of_read(time: int) -> bool:
-    """Return whether this is a result of `time_of_read`, `time_of_cluster` or `time_of_snapshot`."""
+    """Return whether this is a result of `time_of_read`, `time_of_cluster` or `Clock.time_of_snapshot`."""
     return time % _KINDS == _OF_READ and time % 2**32 >= _FIRST_INCREMENT
 
 

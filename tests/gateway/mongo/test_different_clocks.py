@@ -5,7 +5,10 @@ from bson import Timestamp
 
 from tests.gateway.mongo.held_writes import hold_first_write, insert
 from tests.gateway.mongo.secured import Document, Secured, frame
+from zkv.core.client.scan import VersionedRow
 from zkv.documents.errors import Code
+from zkv.gateway.mongo.call import Gateway
+from zkv.gateway.mongo.replica_set import ReplicaSet
 from zkv.gateway.mongo.time_limits import Allowance, run_steps
 from zkv.net import machine
 
@@ -221,7 +224,7 @@ def test_a_write_is_after_an_earlier_read_although_the_clock_was_set_back(hosts)
 def test_two_gateways_that_seem_alone_do_not_keep_the_same_tag(hosts, monkeypatch):
     shop = hosts.shop
     for number, gateway in enumerate(shop.gateways):
-        gateway.store.clock.choose_tag(7 + number * 16_382)
+        gateway.store.clock.choose_tag(7 + number * 16_380)
         hosts.only(number)
         hosts.watch(number)
     is_sent, may_commit = hold_first_write(shop, monkeypatch)
@@ -232,3 +235,31 @@ def test_two_gateways_that_seem_alone_do_not_keep_the_same_tag(hosts, monkeypatc
     may_commit.set()
     shop.loop.run_until_complete(slow)
     assert hosts.watch(1, read) == [1]
+
+
+@pytest.mark.parametrize("increment", [0, 1, 999_999, 2**31 - 1, 2**32 - 1])
+def test_a_stream_begins_at_a_time_that_a_program_has_built(hosts, increment):
+    hosts.watch(0)
+    hosts.run(0, insert(1))
+    hosts.wait(9)
+    time = Timestamp(int(hosts.now_s), increment)
+    hosts.wait(1)
+    hosts.run(0, insert(2))
+    assert hosts.watch(0, {"operationTime": time}) == [2]
+
+
+def test_gateways_that_drew_the_same_tag_give_their_snapshots_different_names(hosts, monkeypatch):
+    shop, count = hosts.shop, 3
+    shop.gateways.clear()
+    for number in range(count):
+        with monkeypatch.context() as patch:
+            patch.setattr(machine, "token_bytes", (7 + number * 8_190).to_bytes)
+            member = ReplicaSet(shop, ["a:1"])
+        shop.gateways.append(Gateway(shop, member, access=shop.access))
+    assert len({gateway.store.clock.tag for gateway in shop.gateways}) == 1
+    rows = [VersionedRow(key, b"a:1", 1) for gateway in shop.gateways for key in gateway.replica_set._own_keys]
+    for gateway in shop.gateways:
+        shop.loop.run_until_complete(gateway.replica_set._apply(rows))
+    monkeypatch.setattr(machine, "wall_s", lambda: hosts.now_s)
+    replies = [hosts.run(number, FIND | {"readConcern": {"level": "snapshot"}}) for number in range(count)]
+    assert len({reply["cursor"]["atClusterTime"] for reply in replies}) == count

@@ -46,11 +46,14 @@ def test_a_write_in_progress_is_not_before_the_time_of_a_reply(
     shop.loop.run_until_complete(is_sent.wait())
     shop.ok("admin", insert(2) | {"insert": "pets"}, gateway=reader)
     read = shop.ok("admin", {"find": "people"}, gateway=reader)
+    snapshot = shop.ok("admin", {"find": "people", "readConcern": {"level": "snapshot"}}, gateway=reader)["cursor"]
     assert [one["_id"] for one in read["cursor"]["firstBatch"]] == [0]
     may_commit.set()
     for reply in (read, shop.loop.run_until_complete(slow)):
         assert 1 in watch(shop, startAtOperationTime=reply["operationTime"])
     assert 1 in watch(shop, startAtOperationTime=read["$clusterTime"]["clusterTime"])
+    for time in (read["operationTime"], read["$clusterTime"]["clusterTime"], snapshot["atClusterTime"]):
+        assert 1 in watch(shop, startAtOperationTime=Timestamp(time.time, time.inc + 1))
 
 
 def test_a_gateway_that_has_not_joined_shares_no_tag_with_one_that_is_alone(

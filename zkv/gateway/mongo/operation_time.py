@@ -54,7 +54,7 @@ class ReplyTimes:
         """
         clock, now_ms = self._clock, int(machine.wall_s() * 1_000)
         since = next(iter(self._writes.values())) if self._writes else clock.now
-        if has_others:  # to the millisecond, so that a stream one increment later leaves out their earlier writes
+        if has_others:
             time = time_of_read(clock.plain_tag(), since.stamp, clock.last, now_ms)
         else:
             time = time_of_read(clock.claim_tag(), since.stamp, clock.last, now_ms - now_ms % 1_000)

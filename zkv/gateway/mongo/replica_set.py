@@ -10,6 +10,7 @@ So while the set has no member, a gateway with only such addresses becomes the p
 
 import asyncio
 import logging
+import re
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
@@ -30,6 +31,7 @@ from zkv.net import machine
 
 NAME: Final = "rs0"
 _PRIMARY: Final = GATEWAYS + b"primary"
+_NUMBER_IN_KEY: Final = re.compile(GATEWAY_MARK + b"([0-9a-f]{16})$")
 _TTL_S: Final = 6.0  # of all rows
 _RENEWAL_S: Final = _TTL_S / 3
 _WATCH_S: Final = 60.0
@@ -80,6 +82,8 @@ class ReplicaSet:
     - `changes` rises whenever `topology` changes, which wakes each waiting `hello`.
 
     `process` is a random id of this process. With `changes`, it forms the `topologyVersion` of `hello`.
+    `number` is a random number in the keys of its rows, from which the gateway takes the tag of its times. Of two
+    gateways with the same tag, the one with the lower number keeps it. `lower_numbers` is sorted.
     """
 
     def __init__(self, client: AsyncClient, addresses: Sequence[str], routers: Sequence[str] = ()) -> None:
@@ -89,7 +93,9 @@ class ReplicaSet:
         self.has_others = True  # whether another gateway has a row, or the rows have not been read yet
         self._client = client
         self._addresses = addresses
-        name = GATEWAY_MARK + machine.token_bytes(8).hex().encode()
+        self.number = int.from_bytes(machine.token_bytes(8), "big")
+        self.lower_numbers: list[int] = []
+        name = GATEWAY_MARK + b"%016x" % self.number
         rows = {GATEWAY_MEMBERS + name: addresses, GATEWAY_ROUTERS + name: routers}
         values = {key: " ".join(some) for key, some in rows.items() if some}
         self._own_keys = {_PRIMARY, *rows}
@@ -180,6 +186,8 @@ class ReplicaSet:
 
     async def _apply(self, rows: Sequence[VersionedRow]) -> None:
         self.has_others = any(row.key not in self._own_keys for row in rows)
+        numbers = {int(found[1], 16) for row in rows if (found := _NUMBER_IN_KEY.search(row.key))}
+        self.lower_numbers = sorted(number for number in numbers if number < self.number)
         topology = topology_of(rows, self._addresses)
         may_be_primary = bool(self._addresses) or not topology.hosts
         if not may_be_primary:

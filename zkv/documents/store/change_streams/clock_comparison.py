@@ -74,7 +74,10 @@ def require_reliable_time(state: StoreState, time: int) -> Steps[None]:
     if (tag := gateway_of(time)) and tag != state.catalogue.clock.plain_tag():
         (last,) = (yield from read_rows([_last_reading_key(tag)])).values()
         if last is None or time_ms > int(last.value) + SKEW_MS_MAX:
-            raise history_lost("the clocks of the gateways were not compared at that time; use a resume token")
+            raise history_lost(
+                "the clocks of the gateways were not compared at that time, or no gateway has given out its increment; "
+                "try again in a minute, or use a resume token"
+            )
 
 
 def _last_reading_key(tag: int) -> bytes:

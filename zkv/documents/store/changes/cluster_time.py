@@ -12,9 +12,10 @@ A write gets its stamp before it commits. A gateway knows only its own writes in
 exact only for the stamps that have its tag, and only if no other process has that tag. So one bit of the tag is
 reserved for a gateway that has found itself alone in the list of gateways. Two running gateways have that bit only if
 the row of one has expired. The other 14 bits then tell the two apart: `clock_comparison` makes them differ.
+It runs only while streams are in use, so the names of snapshots rely on the list of gateways (`avoid_gateways`).
 """
 
-from collections.abc import Container
+from collections.abc import Container, Iterable
 from typing import Final
 
 from bson import Timestamp
@@ -25,6 +26,7 @@ _NO_TAG: Final = 0
 _TAG_OF_CLIENTS: Final = 1
 _TAGS: Final = 2**15
 _ALONE: Final = _TAGS // 2  # the highest bit of a tag
+_GATEWAY_TAGS: Final = range(3, _ALONE - 1, 2)  # odd, so that a stamp less 1 has none; nor has the largest increment
 _KINDS: Final = 4
 _OF_READ: Final = 2  # not 1: programs add 1 to the increment of a write's time, or subtract 1
 _TICK: Final = _TAGS * _KINDS
@@ -83,10 +85,16 @@ class Clock:
         self.process = random_number % 2**63
         self.tag = _tag_of_gateway(random_number)
 
+    def avoid_gateways(self, random_numbers: Iterable[int]) -> None:
+        """Leave their tags to the gateways with these numbers, which have avoided each other in this order."""
+        taken: set[int] = set()
+        for number in random_numbers:
+            taken.add(_first_free(_tag_of_gateway(number), taken))
+        self.avoid_tags(taken)
+
     def avoid_tags(self, taken: Container[int]) -> int:
         """Change the tag if another process has it, and return `plain_tag`."""
-        while self.plain_tag() in taken:
-            self.tag = self.tag & _ALONE | _tag_of_gateway(self.plain_tag() // 2)
+        self.tag = self.tag & _ALONE | _first_free(self.plain_tag(), taken)
         return self.plain_tag()
 
     def plain_tag(self) -> int:
@@ -163,7 +171,13 @@ class Clock:
 
 
 def _tag_of_gateway(number: int) -> int:
-    return _TAG_OF_CLIENTS + 2 + 2 * (number % (_ALONE // 2 - 1))  # odd, so that a stamp less 1 names no other gateway
+    return _GATEWAY_TAGS[number % len(_GATEWAY_TAGS)]
+
+
+def _first_free(tag: int, taken: Container[int]) -> int:
+    while tag in taken:
+        tag = _tag_of_gateway(tag // 2)  # the next one
+    return tag
 
 
 def _start_of(now_ms: int) -> int:
@@ -213,14 +227,17 @@ def time_of_cluster(tag: int, latest: int, now_ms: int) -> int:
 
 
 def is_time_of_read(time: int) -> bool:
-    """Return whether this is a result of `time_of_read`, `time_of_cluster` or `Clock.time_of_snapshot`."""
-    return time % _KINDS == _OF_READ and time % 2**32 >= _FIRST_INCREMENT
+    """Return whether this is a result of `time_of_read`, or one increment later.
+
+    A program that copies data adds that increment, and its stream must still have what the read has missed.
+    """
+    return time % _KINDS >= _OF_READ and gateway_of(time) != _NO_TAG
 
 
 def gateway_of(time: int) -> int:
     """Return the plain tag of the gateway that gave out this time, or 0 if the time names none."""
     tag = time // _KINDS % _ALONE
-    return tag if tag % 2 and tag != _TAG_OF_CLIENTS and time % 2**32 >= _FIRST_INCREMENT else _NO_TAG
+    return tag if tag in _GATEWAY_TAGS and time % 2**32 >= _FIRST_INCREMENT else _NO_TAG
 
 
 def is_surely_earlier(stamp: int, time: int, *, was_alone: bool) -> bool:

@@ -248,18 +248,44 @@ def test_a_stream_begins_at_a_time_that_a_program_has_built(hosts, increment):
     assert hosts.watch(0, {"operationTime": time}) == [2]
 
 
-def test_gateways_that_drew_the_same_tag_give_their_snapshots_different_names(hosts, monkeypatch):
-    shop, count = hosts.shop, 3
-    shop.gateways.clear()
-    for number in range(count):
-        with monkeypatch.context() as patch:
-            patch.setattr(machine, "token_bytes", (7 + number * 8_190).to_bytes)
-            member = ReplicaSet(shop, ["a:1"])
-        shop.gateways.append(Gateway(shop, member, access=shop.access))
-    assert len({gateway.store.clock.tag for gateway in shop.gateways}) == 1
+def add_gateway(shop, number):
+    """Add a gateway. All numbers give it the same first tag."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(machine, "token_bytes", (7 + number * 8_190).to_bytes)
+        member = ReplicaSet(shop, ["a:1"])
+    shop.gateways.append(Gateway(shop, member, access=shop.access))
+    assert shop.gateways[-1].store.clock.plain_tag() == shop.gateways[0].store.clock.plain_tag()
+
+
+def read_list_of_gateways(shop):
     rows = [VersionedRow(key, b"a:1", 1) for gateway in shop.gateways for key in gateway.replica_set._own_keys]
     for gateway in shop.gateways:
         shop.loop.run_until_complete(gateway.replica_set._apply(rows))
+
+
+@pytest.mark.parametrize("join_together", [False, True])
+def test_gateways_that_drew_the_same_tag_give_their_snapshots_different_names(hosts, monkeypatch, join_together):
+    hosts.shop.gateways.clear()
+    for number in range(3):
+        add_gateway(hosts.shop, number)
+        if not join_together:
+            read_list_of_gateways(hosts.shop)
+    read_list_of_gateways(hosts.shop)
     monkeypatch.setattr(machine, "wall_s", lambda: hosts.now_s)
-    replies = [hosts.run(number, FIND | {"readConcern": {"level": "snapshot"}}) for number in range(count)]
-    assert len({reply["cursor"]["atClusterTime"] for reply in replies}) == count
+    replies = [hosts.run(number, FIND | {"readConcern": {"level": "snapshot"}}) for number in range(3)]
+    assert len({reply["cursor"]["atClusterTime"] for reply in replies}) == 3
+
+
+@pytest.mark.parametrize("numbers", [(0, 1), (1, 0)])
+def test_a_joining_gateway_that_drew_the_same_tag_hides_no_write(hosts, numbers):
+    hosts.shop.gateways.clear()
+    hosts.offsets_s[1] = -0.05
+    for number in numbers:
+        add_gateway(hosts.shop, number)
+        read_list_of_gateways(hosts.shop)
+        hosts.watch(0)
+    hosts.wait(1)
+    reads = times_of_reads(hosts)
+    hosts.run(0, insert(1))
+    hosts.watch(1)
+    assert [hosts.watch(0, read) for read in reads] == [[1]] * 3

@@ -130,6 +130,7 @@ class Gateway:
     def __post_init__(self) -> None:
         self.store, self.store_without_users = self.store.acting_for(NO_RIGHTS), self.store.acting_for(ALL_RIGHTS)
         self.store.clock.choose_tag(self.replica_set.number)
+        self.replica_set.on_join = self.store.clock.avoid_gateways
         self.times = ReplyTimes(self.store.clock)
         memory = memory_shares()
         self.cursors = Cursors(memory)

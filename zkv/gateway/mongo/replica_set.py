@@ -11,7 +11,7 @@ So while the set has no member, a gateway with only such addresses becomes the p
 import asyncio
 import logging
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
 
@@ -82,8 +82,8 @@ class ReplicaSet:
     - `changes` rises whenever `topology` changes, which wakes each waiting `hello`.
 
     `process` is a random id of this process. With `changes`, it forms the `topologyVersion` of `hello`.
-    `number` is a random number in the keys of its rows, from which the gateway takes the tag of its times. Of two
-    gateways with the same tag, the one with the lower number keeps it. `lower_numbers` is sorted.
+    `number` is a random number in the keys of its rows, from which the gateway takes the tag of its times.
+    `on_join` is called once, with the numbers of the other gateways. Of any two gateways, at least one finds the other.
     """
 
     def __init__(self, client: AsyncClient, addresses: Sequence[str], routers: Sequence[str] = ()) -> None:
@@ -94,7 +94,7 @@ class ReplicaSet:
         self._client = client
         self._addresses = addresses
         self.number = int.from_bytes(machine.token_bytes(8), "big")
-        self.lower_numbers: list[int] = []
+        self.on_join: Callable[[set[int]], None] | None = None
         name = GATEWAY_MARK + b"%016x" % self.number
         rows = {GATEWAY_MEMBERS + name: addresses, GATEWAY_ROUTERS + name: routers}
         values = {key: " ".join(some) for key, some in rows.items() if some}
@@ -186,8 +186,10 @@ class ReplicaSet:
 
     async def _apply(self, rows: Sequence[VersionedRow]) -> None:
         self.has_others = any(row.key not in self._own_keys for row in rows)
-        numbers = {int(found[1], 16) for row in rows if (found := _NUMBER_IN_KEY.search(row.key))}
-        self.lower_numbers = sorted(number for number in numbers if number < self.number)
+        if self.on_join:
+            numbers = {int(found[1], 16) for row in rows if (found := _NUMBER_IN_KEY.search(row.key))}
+            self.on_join(numbers - {self.number})
+            self.on_join = None
         topology = topology_of(rows, self._addresses)
         may_be_primary = bool(self._addresses) or not topology.hosts
         if not may_be_primary:

@@ -12,7 +12,7 @@ A write gets its stamp before it commits. A gateway knows only its own writes in
 exact only for the stamps that have its tag, and only if no other process has that tag. So one bit of the tag is
 reserved for a gateway that has found itself alone in the list of gateways. Two running gateways have that bit only if
 the row of one has expired. The other 14 bits then tell the two apart: `clock_comparison` makes them differ.
-It runs only while streams are in use, so the names of snapshots rely on the list of gateways (`avoid_gateways`).
+It runs only while streams are in use. For the names of snapshots, a joining gateway also calls `avoid_gateways`.
 """
 
 from collections.abc import Container, Iterable
@@ -86,15 +86,15 @@ class Clock:
         self.tag = _tag_of_gateway(random_number)
 
     def avoid_gateways(self, random_numbers: Iterable[int]) -> None:
-        """Leave their tags to the gateways with these numbers, which have avoided each other in this order."""
-        taken: set[int] = set()
-        for number in random_numbers:
-            taken.add(_first_free(_tag_of_gateway(number), taken))
-        self.avoid_tags(taken)
+        """Change the tag if another gateway has chosen it with one of these numbers."""
+        self.avoid_tags({_tag_of_gateway(number) for number in random_numbers})
 
     def avoid_tags(self, taken: Container[int]) -> int:
         """Change the tag if another process has it, and return `plain_tag`."""
-        self.tag = self.tag & _ALONE | _first_free(self.plain_tag(), taken)
+        number = self.process // len(_GATEWAY_TAGS)  # random, because the other process can change its tag too
+        while self.plain_tag() in taken:
+            self.tag = self.tag & _ALONE | _tag_of_gateway(number)
+            number += 1
         return self.plain_tag()
 
     def plain_tag(self) -> int:
@@ -172,12 +172,6 @@ class Clock:
 
 def _tag_of_gateway(number: int) -> int:
     return _GATEWAY_TAGS[number % len(_GATEWAY_TAGS)]
-
-
-def _first_free(tag: int, taken: Container[int]) -> int:
-    while tag in taken:
-        tag = _tag_of_gateway(tag // 2)  # the next one
-    return tag
 
 
 def _start_of(now_ms: int) -> int:

@@ -31,7 +31,6 @@ async def run_on_snapshot(call: Call, handler: Handler) -> Reply:
             call.authority.require(Right.READ, ALL_DOCUMENTS)
         while (replaced := gateway.snapshots.make_room(call.owner)) is not None:
             await run_steps(gateway.client, replaced.documents.close(), Allowance())
-        gateway.store.clock.avoid_gateways(gateway.replica_set.lower_numbers)  # the snapshot's name has the tag
         kept = gateway.snapshots.begin(call.owner, gateway.store)
     async with on_snapshot(call, kept):
         reply = await handler(call)

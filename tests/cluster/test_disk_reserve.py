@@ -133,6 +133,13 @@ def test_removal_frees_space_on_a_full_disk(small_disk: SmallDisk, removal: str)
             cache.flushall()
         elif removal == "drop collection":
             mongo.shop.files.drop()
-        wait_until(lambda: rows_bytes(cluster, "node1") < 18 * MIB, "the space is free", within_s=120)
+
+        def is_space_free() -> bool:
+            # A checkpoint can make room before any page is deleted. The sweeper would then wait for five minutes.
+            if removal == "SET" and not shows_full(cluster, "node1") and rows_bytes(cluster, "node1") > 54 * MIB:
+                fill_into_reserve(cluster, small_disk)
+            return rows_bytes(cluster, "node1") < 18 * MIB
+
+        wait_until(is_space_free, "the space is free", within_s=120)
         if removal != "expiry":  # the first rows may have expired before the disk was filled
             wait_until(lambda: bool(client.put("key", "value")), "writes resume")

@@ -266,6 +266,11 @@ def detach(primary, replica):
     real_servers.wait_until(lambda: b"link_status:down" in replica.ask("INFO", "replication"), "the link is down")
 
 
+def attach(primary):
+    """SYNC stays refused. A replica tries it after each refused PSYNC, and would lose its offset if it succeeded."""
+    primary.ask("ACL", "SETUSER", "default", "+psync")
+
+
 def test_a_replica_that_lacks_writes_completes_no_import_and_no_comparison(cluster, pair):
     primary, replica = pair
     with moving(cluster, f"redis://{replica}") as (move, run):  # it waits for the first copy
@@ -286,11 +291,11 @@ def test_a_replica_that_lacks_writes_completes_no_import_and_no_comparison(clust
 def test_an_import_that_follows_outlasts_a_broken_link(cluster, pair):
     primary, replica = pair
 
-    def attach(line):
+    def attach_when_down(line):
         if "is down" in line:
-            primary.ask("ACL", "SETUSER", "default", "+@all")
+            attach(primary)
 
-    with moving(cluster, f"redis://{replica}", follows=True, say=attach) as (move, run):
+    with moving(cluster, f"redis://{replica}", follows=True, say=attach_when_down) as (move, run):
         assert differences(move, run) == []
         detach(primary, replica)
         primary.ask("SET", "b", 1)
@@ -306,7 +311,7 @@ def test_a_pass_over_a_replica_without_a_link_is_repeated(cluster, pair):
         while not move.advance():
             pass
         assert not move.settle()
-        primary.ask("ACL", "SETUSER", "default", "+@all")
+        attach(primary)
         assert (differences(move, run), move.settle(), keys_in(cluster)) == ([], True, [b"a", b"b"])
 
 

@@ -3,12 +3,15 @@
 from functools import partial
 
 import pytest
+from msgspec import structs
 
 from tests.sim.group_cluster import GroupCluster
+from zkv.core.client.admin import create_table
 from zkv.core.coordinator.readiness import coordinator_problems
 from zkv.core.multiraft.readiness import STALE_MS, TOLERATED_MS, Readiness
 from zkv.core.node.readiness import node_problems
 from zkv.core.raft.replica import Replica
+from zkv.core.shardmap.messages import NodeState
 from zkv.ids import ShardId
 from zkv.lab.sim.processes.coordinator import SimCoordinator
 from zkv.lab.sim.processes.node import SimNode
@@ -58,6 +61,32 @@ def test_ready_process_is_a_voter_with_all_entries_in_each_group(role: str, lose
         assert [shard for shard, index in committed.items() if own[shard].applied < index] == []
         for replica in own.values():
             assert [voter.replica for voter in replica.membership.voters if voter.node == process.name] == [replica.id]
+
+
+def test_ready_node_is_a_voter_of_a_table_that_was_created_without_it() -> None:
+    group = GroupCluster()
+    node, other, _ = group.cluster.nodes
+    node.kill()
+    group.wait_until(lambda: group.map.nodes[node.name].state == NodeState.DOWN, 10)
+    created = []
+    group.client.send_admin(create_table("scratch", 77, shards=2), 20_000, created.append)
+    group.wait_until(lambda: bool(created))
+    assert group.map.table("scratch").replicas == 2
+    node.start()
+    group.wait_until(Probe(node).is_ready, 30)
+    assert replicas_of(node).keys() == replicas_of(other).keys()
+    assert {len(replica.membership.voters) for replica in replicas_of(node).values()} == {3}
+
+
+def test_node_does_not_become_ready_by_a_map_from_before_its_return() -> None:
+    group = GroupCluster()
+    node = group.cluster.nodes[0]
+    probe = Probe(node)
+    group.wait_until(probe.is_ready)
+    nodes = node.node.follower.map.nodes
+    nodes[node.name] = structs.replace(nodes[node.name], state=NodeState.DOWN)
+    assert Probe(node).reason() == "the shard map still shows this node as down"
+    assert node_problems(node.node, since_ms=0) == {}, "a node that was ready needs no coordinator"
 
 
 def test_node_stays_ready_at_rest_and_without_coordinators_but_not_without_peers() -> None:

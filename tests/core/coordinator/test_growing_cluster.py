@@ -116,3 +116,17 @@ def test_new_node_with_lost_disk_gets_another_replica() -> None:
     cluster.on_order = lambda node, order: True
     cluster.run_until(lambda: voter_counts(cluster) == {3} and not cluster.state.operators, 60_000)
     assert all(map(cluster.is_alive, (voter for info in cluster.map.shards for voter in info.membership.voters)))
+
+
+def test_table_created_during_an_outage_counts_as_short_until_it_has_grown() -> None:
+    """An operator stops the next node when all nodes are up and no shard is below its replica count."""
+    cluster = FakeCluster("n1", "n2", "n3")
+    cluster.run_until(lambda: cluster.serves("default"))
+    cluster.kill("n1")
+    cluster.run_until(lambda: bool(below_replica_count(cluster.state.map)))
+    cluster.ask(msgspec.structs.replace(create_table("scratch", 7, shards=4).command, id=1))
+    cluster.run_until(lambda: isinstance(cluster.answer_to(1), m.AdminOk))
+    assert voter_counts(cluster, "scratch") == {2}
+    cluster.restart("n1")
+    cluster.run_until(lambda: not below_replica_count(cluster.state.map))
+    assert voter_counts(cluster, "scratch") == {3}

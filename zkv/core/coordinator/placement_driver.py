@@ -489,8 +489,7 @@ class PlacementDriver:
         self.first_versions.begin(changeset)
         self.requests.cluster_protocol.apply_to(changeset)
         self.requests.drops.apply_to(changeset)
-        is_stable, now_ms = self.replica_scheduler.is_stable, self.liveness.now_ms
-        update_tables(changeset, self.requests.tables, self.default_table, now_ms, is_stable=is_stable)
+        update_tables(changeset, self.requests.tables, self.default_table, self.liveness.now_ms)
         self.requests.quotas.apply_to(changeset)
         self.requests.gathering.apply_to(changeset)
         self.requests.upgrade.apply_to(changeset)

@@ -4,6 +4,7 @@ from zkv.core.multiraft.readiness import Problems, is_caught_up, is_sole_voter
 from zkv.core.node.node import Node
 from zkv.core.protocol.coordinator_group import GROUP
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState
+from zkv.core.shardmap.messages import NodeState
 
 
 def node_problems(node: Node, since_ms: int | None) -> Problems:
@@ -12,11 +13,13 @@ def node_problems(node: Node, since_ms: int | None) -> Problems:
     An empty result means ready. A replica must have all entries that were committed at `since_ms`; see `Readiness`.
 
     Only a coordinator knows which shards the node got while it was down, so one must have accepted the node since its
-    start. Later, readiness needs no coordinator.
+    start, and the shard map must show its return. Later, readiness needs no coordinator.
     """
     shard_map, me = node.follower.map, node.identity.node
     if shard_map is None or not node.registration.was_accepted:
         return {GROUP: "no coordinator has accepted this node yet"}
+    if since_ms is None and me in shard_map.nodes and shard_map.nodes[me].state == NodeState.DOWN:
+        return {GROUP: "the shard map still shows this node as down"}
     receivers = [info.node for info in shard_map.nodes.values() if info.accepts_replicas]
     possible_copies = len(receivers) if me in receivers else 0
     problems = {}

@@ -116,7 +116,9 @@ def add_table(changeset: Changeset, request: CreateTable, nodes: Sequence[NodeIn
 def raise_default_replicas(changeset: Changeset, up: Sequence[NodeInfo]) -> None:
     """Raise the replica count of tables with growing replicas to DEFAULT_REPLICAS once there are enough nodes.
 
-    They were created with one replica for each node that was up.
+    They were created with one replica for each node that was up. The count rises in the same map version that shows
+    enough nodes, because health and readiness compare each shard with it (rule 68). `ReplicaScheduler` adds the
+    replicas afterwards. Until then, the shards neither split nor merge.
     """
     for table in changeset.tables():
         if table.replicas_grow and table.replicas < DEFAULT_REPLICAS <= len(up):
@@ -221,17 +223,11 @@ def _is_same_request(settings: TableSettings, request: CreateTable) -> bool:
     return structs.replace(settings, dropped=False) == _settings_of(settings.table, request)
 
 
-def update_tables(
-    changeset: Changeset, requests: TableRequests, default: DefaultTable, now_ms: int, *, is_stable: bool
-) -> None:
-    """Create the first table of a new cluster, or else the requested tables.
-
-    With `is_stable`, no node has changed lately, and tables with growing replicas may get more replicas.
-    """
+def update_tables(changeset: Changeset, requests: TableRequests, default: DefaultTable, now_ms: int) -> None:
+    """Create the first table of a new cluster, or else create the requested tables and raise replica counts."""
     up = [node for node in changeset.nodes() if node.accepts_replicas]
     if changeset.never_had_tables:
         default.apply_to(changeset, up, now_ms)
         return
     requests.apply_to(changeset, up)
-    if is_stable:
-        raise_default_replicas(changeset, up)
+    raise_default_replicas(changeset, up)

@@ -72,7 +72,7 @@ class ReplicaScheduler:
         self.range_balance.begin(self._liveness.now_ms)
 
     def update_nodes(self, nodes: dict[NodeId, NodeInfo], grace_ms: int) -> bool:
-        """Update `dead` and `is_stable` from the map's nodes, and end the exclusions and pins that have expired.
+        """Update `dead` and whether the nodes are stable, and end the exclusions and pins that have expired.
 
         Return whether a new decision is needed: one of these has changed, or a delayed or periodic decision is due.
         """
@@ -177,11 +177,6 @@ class ReplicaScheduler:
         else:
             changeset.finish(plan)
         self.exclude(plan.shard)
-
-    @property
-    def is_stable(self) -> bool:
-        """Whether no node has joined, left or changed for STABLE_MS."""
-        return self._is_stable
 
     def exclude(self, *shards: ShardId) -> None:
         """Keep the schedulers from planning moves, splits and merges of these shards for EXCLUDE_MS.

@@ -26,6 +26,10 @@ async def concern_error(call: Call) -> dict[str, Any]:
 
 
 async def _replicas(call: Call) -> int:
-    """How many replicas each document has."""
-    tables = (await call.gateway.client.shard_map()).tables
-    return next((table.replicas for table in tables if table.name == TABLE), DEFAULT_REPLICAS)
+    """How many replicas each document has at least. While the table grows, a shard has fewer than the table wants."""
+    shard_map = await call.gateway.client.shard_map()
+    table = next((table for table in shard_map.tables if table.name == TABLE), None)
+    if table is None:
+        return DEFAULT_REPLICAS
+    voters = [len(info.membership.voters) for info in shard_map.shards if info.table == table.table]
+    return min([table.replicas, *voters])

@@ -12,6 +12,8 @@ from zkv.gateway.redis.cluster.cluster_rows import ClusterRows
 from zkv.lab.loads.kinds import LOADS
 from zkv.lab.sim.plan import Plan
 from zkv.lab.sim.run import simulate
+from zkv.net import machine
+from zkv.server.slow_log import SLOW_LOG
 
 
 @pytest.mark.slow
@@ -52,6 +54,26 @@ def test_loads_reserve_after_conflicts(
     report = simulate(11, Plan(gateways=3, burst_ms=3_000, include=(load, "pause gateway", "quiet")))
     assert (report.result, report.failures) == ("passed", [])
     assert set(calls) == {name for _, name in paths}
+
+
+@pytest.mark.slow
+def test_slow_log_of_the_process_does_not_change_run(monkeypatch: pytest.MonkeyPatch) -> None:
+    plan = Plan(gateways=2, burst_ms=500, include=("redis bank", "quiet"))
+    trace = simulate(11, plan).trace
+    monkeypatch.setattr(SLOW_LOG, "after_s", 0.001)
+    assert simulate(11, plan).trace == trace
+    assert SLOW_LOG.after_s == 0.001
+
+
+@pytest.mark.release
+def test_gateways_use_only_the_simulated_machine(monkeypatch: pytest.MonkeyPatch) -> None:
+    def refuse(*_: object) -> None:
+        raise AssertionError("a function of the real machine was called")
+
+    for name in machine.Machine._fields:
+        monkeypatch.setattr(machine, name, refuse)
+    report = simulate(1, Plan(gateways=3, burst_ms=1_000, include=tuple(LOADS)))
+    assert (report.result, report.failures) == ("passed", [])
 
 
 @pytest.mark.release

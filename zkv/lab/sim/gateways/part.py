@@ -19,6 +19,7 @@ from zkv.lab.sim.gateways.gateway import SimGateway
 from zkv.lab.sim.gateways.processes import GatewayProcesses
 from zkv.lab.sim.processes.client import SimClient
 from zkv.lab.sim.report import Report
+from zkv.server.slow_log import SLOW_LOG
 
 _GARBAGE_S = 120  # how long gateways may take to delete the rows that no key or collection uses
 _GARBAGE_POLL_S = 2
@@ -140,9 +141,14 @@ class _Log(logging.Handler):
 
 @contextmanager
 def traced_log(world: World, report: Report) -> Iterator[None]:
-    """Within the block, the log of the gateways is part of the trace. An error in it is a failure."""
+    """Within the block, the log of the gateways is part of the trace. An error in it is a failure.
+
+    The log of slow requests is off, because its threshold and rate limit belong to the real process and outlast a run.
+    """
     log = logging.getLogger("zkv")
     before = log.handlers, log.propagate, log.level
+    slow_s = SLOW_LOG.after_s
+    SLOW_LOG.set_threshold(0)
     log.handlers, log.propagate = [_Log(world, report)], False
     log.setLevel(logging.INFO)
     try:
@@ -150,3 +156,4 @@ def traced_log(world: World, report: Report) -> Iterator[None]:
     finally:
         log.handlers, log.propagate = before[:2]
         log.setLevel(before[2])
+        SLOW_LOG.after_s = slow_s

@@ -43,6 +43,7 @@ class Program:
             return world.now_us / SECOND
 
         own = Machine(lambda: _WALL_S + now_s(), now_s, rng.random, rng.randbytes)
+        self.process.own_machine = own
         self.loop = SimulatedLoop(world, own, self.process.wake, self._unhandled)
         self.client: AsyncClient = _Client(_Io(self.process, self.loop))
 

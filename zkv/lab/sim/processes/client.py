@@ -25,6 +25,7 @@ from zkv.lab.sim.environment.world import MS, Clock, InvariantViolation, World
 from zkv.lab.sim.processes.heartbeats import known_version
 from zkv.lab.sim.processes.lanes import SimLanes
 from zkv.lab.sim.processes.process import BROADCAST, ROUTER, Process
+from zkv.net import machine
 from zkv.wire import codec
 
 
@@ -96,6 +97,7 @@ class SimClient(Process):
         super().__init__(world, network, name, clock)
         self.outcomes: dict[str, int] = {}
         self.has_lanes = True  # an asyncio client has `send_shortcut` in their place
+        self.own_machine: machine.Machine | None = None  # the clocks of the program that uses this client, if any
         self._process_at = process_at
         self._identity = name  # the routing id of its connections, which changes with each crash
         self._recorder = recorder
@@ -255,6 +257,17 @@ class SimClient(Process):
         self.send_admin(request, deadline_ms, add_page)
 
     def turn(self) -> None:
+        """Run a turn with the program's clocks, because a request's conversion of its result can read them."""
+        if self.own_machine is None:
+            self._exchange()
+            return
+        before = machine.replaced(self.own_machine)
+        try:
+            self._exchange()
+        finally:
+            machine.replaced(before)
+
+    def _exchange(self) -> None:
         """Update the connections, handle the received frames and timers, send requests, and finish ended calls."""
         arrivals, now_ms, router = self.drain(), self.now_ms(), self.router
         self._connect(now_ms)

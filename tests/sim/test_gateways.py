@@ -66,7 +66,7 @@ def test_slow_log_of_the_process_does_not_change_run(monkeypatch: pytest.MonkeyP
 
 
 @pytest.mark.release
-def test_gateways_use_only_the_simulated_machine(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_functions_of_the_machine_are_replaced_wherever_gateways_call_them(monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse(*_: object) -> None:
         raise AssertionError("a function of the real machine was called")
 

@@ -1,8 +1,11 @@
-"""A `w` above the number of replicas is reported to the client."""
+"""A `w` that is invalid or cannot be met is reported to the client."""
 
 import asyncio
+from math import inf, nan
 from types import SimpleNamespace
 
+import pytest
+from bson import Decimal128, Int64
 from msgspec import structs
 
 from tests.core.coordinator.fake_cluster import FakeCluster
@@ -16,8 +19,7 @@ def refused_levels(cluster):
         return cluster.map
 
     gateway = SimpleNamespace(client=SimpleNamespace(shard_map=shard_map))
-    calls = {w: SimpleNamespace(command={"writeConcern": {"w": w}}, gateway=gateway) for w in (1, 2, 3, 4)}
-    return [w for w, call in calls.items() if asyncio.run(concern_error(call))]
+    return [w for w in (1, 2, 3, 4) if asyncio.run(concern_error(SimpleNamespace(gateway=gateway), w))]
 
 
 def test_replicas_count_only_when_they_exist():
@@ -32,3 +34,29 @@ def test_replicas_count_only_when_they_exist():
     assert refused_levels(cluster) == [2, 3, 4]
     cluster.run_until(lambda: all(len(info.membership.voters) == 3 for info in cluster.shards_of(TABLE)), 60_000)
     assert refused_levels(cluster) == [4]
+
+
+def insert(secured, w):
+    """Return the code of the error, that of the write concern's error, and whether the document was stored."""
+    reply = secured.run("admin", {"insert": "people", "documents": [{"_id": repr(w)}], "writeConcern": {"w": w}})
+    stored = secured.run("admin", {"delete": "people", "deletes": [{"q": {"_id": repr(w)}, "limit": 1}]})["n"]
+    return reply.get("code"), reply.get("writeConcernError", {}).get("code"), bool(stored)
+
+
+@pytest.mark.parametrize(
+    ("w", "code"),
+    [
+        *[(w, None) for w in (0, 1, 1.0, 1.9, "majority", None)],
+        *[(w, 100) for w in (4, 4.0, Int64(4), Decimal128("4"), 50)],
+        ("east", 79),
+        ({"dc": 3}, 4),
+    ],
+    ids=repr,
+)
+def test_valid_w_is_met_or_reported_after_the_write(secured, w, code):
+    assert insert(secured, w) == (None, code, True)
+
+
+@pytest.mark.parametrize("w", [-1, 51, nan, inf, Decimal128("sNaN"), True, [3], {}, {"dc": "x"}], ids=repr)
+def test_invalid_w_is_refused_before_the_write(secured, w):
+    assert insert(secured, w) == (9, None, False)

@@ -33,7 +33,7 @@ from zkv.gateway.mongo.fail_points import FailPoints
 from zkv.gateway.mongo.frames import Request
 from zkv.gateway.mongo.operation_time import Start
 from zkv.gateway.mongo.read_concern import wants_snapshot
-from zkv.gateway.mongo.write_concern import concern_error
+from zkv.gateway.mongo.write_concern import concern_error, wanted_replicas
 
 _NO_FAILURE: Final[Mapping[str, Any]] = {}
 
@@ -88,6 +88,7 @@ async def _run(gateway: Gateway, peer: Peer, request: Request) -> Reply:
         if gateway.is_stopping:
             raise DocumentError("the gateway is shutting down", Code.ShutdownInProgress)
         call = Call(gateway, peer, request, command)
+        wanted = wanted_replicas(request.body) if "writeConcern" in request.body else None
         gateway.running[call] = None
         try:
             if command.right is not Needs.NOTHING and not call.is_read:
@@ -100,8 +101,8 @@ async def _run(gateway: Gateway, peer: Peer, request: Request) -> Reply:
             gateway.times.end(call)
         if gateway.access.has_users and call.is_read:  # a write that has taken effect is reported as such
             call.confirm()
-        if "writeConcern" in request.body:
-            reply = reply | await concern_error(call)
+        if wanted is not None:
+            reply = reply | await concern_error(call, wanted)
     except ZkvError as error:
         reply = error_reply(error, _repetition(request), has_time_limit=call is not None and call.allowance.is_expired)
     if call is not None:

@@ -3,20 +3,47 @@
 from collections.abc import Mapping
 from typing import Any, Final
 
+from bson import Decimal128
+
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.layout.keys import TABLE
 from zkv.gateway.mongo.call import Call
 from zkv.limits import DEFAULT_REPLICAS
 
 _UNKNOWN_MODE: Final = 79
+_UNKNOWN_TAG: Final = 4
+_W_MAX: Final = 50  # as in MongoDB
+
+Wanted = int | str | Mapping[str, Any]  # a number of replicas, the name of a mode, or numbers by tag
 
 
-async def concern_error(call: Call) -> dict[str, Any]:
-    """Return a `writeConcernError` if `w` is an unknown mode or exceeds the number of replicas, and else nothing."""
-    concern = call.command.get("writeConcern")
+def wanted_replicas(command: Mapping[str, Any]) -> Wanted:
+    """Return the `w` of a command, or 1 without one. Raises DocumentError if it is invalid, so call it first."""
+    concern = command.get("writeConcern")
     wanted = concern.get("w") if isinstance(concern, Mapping) else None
+    if wanted is None:
+        return 1
+    if isinstance(wanted, str) or (isinstance(wanted, Mapping) and wanted and all(map(_is_count, wanted.values()))):
+        return wanted
+    if not _is_count(wanted):
+        what = f"writeConcern.w must be a number from 0 to {_W_MAX}, a string, or a document of such numbers"
+        raise DocumentError(what, Code.FailedToParse)
+    return int(wanted.to_decimal() if isinstance(wanted, Decimal128) else wanted)
+
+
+def _is_count(value: Any) -> bool:
+    """Whether the value is a number that `w` can have, once its fraction is cut off."""
+    if isinstance(value, Decimal128):
+        return (number := value.to_decimal()).is_finite() and -1 < number < _W_MAX + 1
+    return isinstance(value, int | float) and not isinstance(value, bool) and -1 < value < _W_MAX + 1
+
+
+async def concern_error(call: Call, wanted: Wanted) -> dict[str, Any]:
+    """Return a `writeConcernError` for an unknown mode, for tags or for more replicas than exist, and else nothing."""
     if isinstance(wanted, str) and wanted != "majority":
         error = DocumentError(f"No write concern mode named '{wanted}' found", _UNKNOWN_MODE)
+    elif isinstance(wanted, Mapping):
+        error = DocumentError("the replicas have no tags that a write concern could name", _UNKNOWN_TAG)
     elif isinstance(wanted, int) and wanted > 1 and wanted > await _replicas(call):
         error = DocumentError("Not enough data-bearing nodes", Code.UnsatisfiableWriteConcern)
     else:

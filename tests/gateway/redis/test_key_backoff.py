@@ -2,11 +2,13 @@
 
 import asyncio
 from collections import Counter
+from random import Random
 
 import pytest
 
 from zkv.gateway.redis.engine.key_backoff import KeyBackoff
 from zkv.gateway.redis.protocol import limits
+from zkv.net import machine
 
 COMMIT_S = 0.002
 
@@ -58,6 +60,7 @@ def test_workers_of_two_gateways_both_get_jobs(redis, remote, rows, loop, clock,
         await asyncio.gather(*[work(name, one) for name, one in enumerate((redis, remote)) for _ in range(4)])
         passing.cancel()
 
+    monkeypatch.setattr(machine, "random", Random(0).random)  # the pauses after conflicts decide the shares
     monkeypatch.setattr(limits, "PAGE_BYTES", 100)
     monkeypatch.setattr(limits, "KEY_STREAK_S", 0.02)
     redis("RPUSH", "jobs", *[f"{number:040}" for number in range(600)])

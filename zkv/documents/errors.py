@@ -14,9 +14,12 @@ class Code(IntEnum):
 
     InternalError = 1
     BadValue = 2
+    NoSuchKey = 4
     GraphContainsCycle = 5
     HostUnreachable = 6
     FailedToParse = 9
+    UserNotFound = 11
+    UnsupportedFormat = 12
     Unauthorized = 13
     TypeMismatch = 14
     Overflow = 15
@@ -29,6 +32,8 @@ class Code(IntEnum):
     NamespaceNotFound = 26
     IndexNotFound = 27
     PathNotViable = 28
+    RoleNotFound = 31
+    CannotBackfillArray = 34
     ConflictingUpdateOperators = 40
     CursorNotFound = 43
     NoMatchingDocument = 47
@@ -45,6 +50,7 @@ class Code(IntEnum):
     CannotCreateIndex = 67
     InvalidOptions = 72
     InvalidNamespace = 73
+    UnknownReplWriteConcern = 79
     IndexOptionsConflict = 85
     IndexKeySpecsConflict = 86
     ShutdownInProgress = 91
@@ -56,17 +62,22 @@ class Code(IntEnum):
     CommandFailed = 125
     CappedPositionLost = 136
     ExceededMemoryLimit = 146
+    IncompatibleCollationVersion = 161
     ViewDepthLimitExceeded = 165
     CommandNotSupportedOnView = 166
     OptionNotSupportedOnView = 167
+    InvalidPipelineOperator = 168
     CannotIndexParallelArrays = 171
     QueryPlanKilled = 175
     ClientMetadataAppNameTooLarge = 184
+    InvalidIndexSpecificationOption = 197
+    CannotBuildIndexKeys = 201
     IncompleteTransactionHistory = 217
     QueryFeatureNotAllowed = 224
     TransactionTooOld = 225
     NotImplemented = 238
     SnapshotTooOld = 239
+    ConversionFailure = 241
     NoSuchTransaction = 251
     TransactionCommitted = 256
     TransactionTooLarge = 257
@@ -77,6 +88,7 @@ class Code(IntEnum):
     ChangeStreamHistoryLost = 286
     NoQueryExecutionPlans = 291
     QueryExceededMemoryLimitNoDiskUseAllowed = 292
+    MechanismUnavailable = 334
     IngressRequestRateLimitExceeded = 462
     BSONObjectTooLarge = 10334
     DuplicateKey = 11000

@@ -13,7 +13,6 @@ _LEVELS: Final = 5
 _VERSION: Final = "57.1"  # drivers and tools know only that of MongoDB's ICU
 _UNKNOWN_FIELD: Final = 40415
 _MISSING_FIELD: Final = 40414
-_OTHER_VERSION: Final = 161
 _DEFAULTS: Final[dict[str, Any]] = {
     "caseLevel": False,
     "caseFirst": "off",
@@ -135,7 +134,7 @@ def _check_fields(given: Mapping[str, Any]) -> None:
     if not 1 <= given.get("strength", _TERTIARY) <= _LEVELS:
         raise DocumentError("BSON field 'strength' value must be from 1 to 5", Code.BadValue)
     if given.get("version", _VERSION) != _VERSION:
-        raise DocumentError(f"the version of a collation must be {_VERSION}", _OTHER_VERSION)
+        raise DocumentError(f"the version of a collation must be {_VERSION}", Code.IncompatibleCollationVersion)
 
 
 def _check_combination(given: Mapping[str, Any], complete: Mapping[str, Any]) -> None:

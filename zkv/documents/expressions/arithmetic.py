@@ -102,7 +102,9 @@ def _bitwise(name: str, calculate: Callable[[int, int], int], start: int) -> Fun
             return None
         for value in values:
             if not isinstance(value, int) or isinstance(value, bool):
-                raise DocumentError(f"{name} only supports int and long operands, not {type_name(value)}", 14)
+                raise DocumentError(
+                    f"{name} only supports int and long operands, not {type_name(value)}", Code.TypeMismatch
+                )
         width = max(map(numbers.width, values), default=Width.INT)
         return numbers.whole(functools.reduce(calculate, values, start), width)
 

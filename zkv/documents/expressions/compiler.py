@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
-from zkv.documents.errors import DocumentError, no_javascript
+from zkv.documents.errors import Code, DocumentError, no_javascript
 from zkv.documents.expressions import (
     arithmetic,
     arrays,
@@ -95,7 +95,7 @@ def _compile_operator(name: str, argument: Any, scope: Scope) -> Evaluate:
     if name == "$function":
         raise no_javascript()
     if operator is None:
-        raise DocumentError(f"Unrecognized expression '{name}'", 168)
+        raise DocumentError(f"Unrecognized expression '{name}'", Code.InvalidPipelineOperator)
     if isinstance(operator, Function):
         return compile_function(name, operator, argument, scope)
     if isinstance(operator, Named):

@@ -34,7 +34,6 @@ from zkv.documents.scalars.types import TYPE_NUMBERS, shown, type_name
 from zkv.documents.values.order import Verbatim, decimal_of, is_string, unwrapped
 from zkv.documents.values.paths import as_document
 
-CONVERSION_FAILURE = 241
 _INTEGER = re.compile(r"[+-]?[0-9]+\Z")
 _DOUBLE = re.compile(
     r"[+-]?([0-9]++\.?[0-9]*+(e[+-]?[0-9]++)?|\.[0-9]++(e[+-]?[0-9]++)?|inf|infinity|nan)\Z", re.I | re.A
@@ -72,12 +71,12 @@ def _double_to_text(value: float) -> str:
 
 def _unsupported(value: Any, target: str) -> DocumentError:
     message = f"Unsupported conversion from {type_name(value)} to {target} in $convert with no onError value"
-    return DocumentError(message, CONVERSION_FAILURE)
+    return DocumentError(message, Code.ConversionFailure)
 
 
 def _unparsable(value: str, reason: str) -> DocumentError:
     message = f"Failed to parse number '{value[:200]}' in $convert with no onError value: {reason}"
-    return DocumentError(message, CONVERSION_FAILURE)
+    return DocumentError(message, Code.ConversionFailure)
 
 
 def _to_integer(value: Any, least: int, greatest: int, name: str) -> int:
@@ -95,7 +94,7 @@ def _to_integer(value: Any, least: int, greatest: int, name: str) -> int:
     exact = decimal_of(value) if isinstance(value, Decimal128) else value
     if not math.isfinite(exact):
         message = f"Attempt to convert {_double_to_text(float(exact))} value to integer type in $convert"
-        raise DocumentError(f"{message} with no onError value", CONVERSION_FAILURE)
+        raise DocumentError(f"{message} with no onError value", Code.ConversionFailure)
     if not least <= int(exact) <= greatest:
         raise _overflow(value)
     return int(exact)
@@ -103,7 +102,7 @@ def _to_integer(value: Any, least: int, greatest: int, name: str) -> int:
 
 def _overflow(value: Any) -> DocumentError:
     message = "Conversion would overflow target type in $convert with no onError value"
-    return DocumentError(f"{message}: {shown(value)}", CONVERSION_FAILURE)
+    return DocumentError(f"{message}: {shown(value)}", Code.ConversionFailure)
 
 
 def _to_int(value: Any) -> Any:
@@ -173,7 +172,7 @@ def _to_object_id(value: Any) -> Any:
         return ObjectId(value)
     except InvalidId:
         message = f"Failed to parse objectId '{value[:200]}' in $convert with no onError value: it needs 24 hex digits"
-        raise DocumentError(message, CONVERSION_FAILURE) from None
+        raise DocumentError(message, Code.ConversionFailure) from None
 
 
 def _to_binary(value: Any) -> Any:
@@ -187,7 +186,7 @@ def _to_binary(value: Any) -> Any:
         return Binary(uuid.UUID(value).bytes, 4)
     except ValueError:
         message = f"Failed to parse BinData '{value[:200]}' in $convert with no onError value"
-        raise DocumentError(message, CONVERSION_FAILURE) from None
+        raise DocumentError(message, Code.ConversionFailure) from None
 
 
 _TARGETS: Final[dict[str, Callable[[Any], Any]]] = {
@@ -258,7 +257,7 @@ def _compile_convert(argument: Any, scope: Scope) -> Evaluate:
         try:
             return produced(_convert(found, target))
         except DocumentError as error:
-            if on_error is None or error.code != CONVERSION_FAILURE:
+            if on_error is None or error.code != Code.ConversionFailure:
                 raise
             return on_error(document, variables)
 

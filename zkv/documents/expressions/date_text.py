@@ -2,7 +2,7 @@
 
 from typing import Any, Final
 
-from zkv.documents.errors import DocumentError
+from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions.date_parts import time_of, zone_of
 from zkv.documents.expressions.evaluation import (
     Evaluate,
@@ -20,7 +20,6 @@ from zkv.documents.scalars.date_text import format_date, parse_date
 from zkv.documents.scalars.dates import to_date
 from zkv.documents.scalars.sizes import produced
 from zkv.documents.scalars.types import shown, type_name
-from zkv.documents.scalars.written_dates import UNREADABLE
 from zkv.documents.values import MISSING
 from zkv.documents.values.order import is_string
 
@@ -58,7 +57,7 @@ def _compile_from_string(argument: Any, scope: Scope) -> Evaluate:
         try:
             return produced(_from_string(value, form, place))
         except DocumentError as error:
-            if on_error is None or error.code != UNREADABLE:
+            if on_error is None or error.code != Code.ConversionFailure:
                 raise
             return on_error(document, variables)
 
@@ -68,7 +67,9 @@ def _compile_from_string(argument: Any, scope: Scope) -> Evaluate:
 def _from_string(value: Any, text: Any, zone: Any) -> Any:
     if not is_string(value):
         what = f"{type_name(value)} with value {shown(value)}"
-        raise DocumentError(f"$dateFromString requires that 'dateString' be a string, found: {what}", UNREADABLE)
+        raise DocumentError(
+            f"$dateFromString requires that 'dateString' be a string, found: {what}", Code.ConversionFailure
+        )
     if text is not MISSING and not is_string(text):
         what = f"{type_name(text)} with value {shown(text)}"
         raise DocumentError(f"$dateFromString requires that 'format' be a string, found: {what}", 40684)

@@ -1,8 +1,8 @@
 """Collects the parts that a parser has found in the text of a date, and computes the time that they mean.
 
 Parsing has one of three outcomes. Normally it gives a time. If MongoDB cannot read the text either, the error is
-`UNREADABLE`, which `onError` catches. If only zkv cannot read it, the error is `NotImplemented`, which `onError` does
-not catch, so that no result silently differs from MongoDB's.
+`ConversionFailure`, which `onError` catches. If only zkv cannot read it, the error is `NotImplemented`, which
+`onError` does not catch, so that no result silently differs from MongoDB's.
 """
 
 import calendar
@@ -14,7 +14,6 @@ from typing import Final
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.scalars.time_zones import last_utc_ms, time_zone, utc_ms
 
-UNREADABLE: Final = 241  # ConversionFailure
 MONTHS: Final = (
     *("January", "February", "March", "April", "May", "June"),
     *("July", "August", "September", "October", "November", "December"),
@@ -66,7 +65,7 @@ _SHOWN_CHARACTERS: Final = 200
 
 def unreadable(text: str, reason: str) -> DocumentError:
     """Return the error for a text that is no date."""
-    return DocumentError(f"Error parsing date string '{text[:_SHOWN_CHARACTERS]}'; {reason}", UNREADABLE)
+    return DocumentError(f"Error parsing date string '{text[:_SHOWN_CHARACTERS]}'; {reason}", Code.ConversionFailure)
 
 
 def unsupported(text: str, what: str) -> DocumentError:

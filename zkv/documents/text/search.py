@@ -132,7 +132,7 @@ def _checked(operand: object) -> Mapping[str, Any]:
     if not isinstance(operand, Mapping):
         raise DocumentError("$text expects an object")
     if "$search" not in operand:
-        raise DocumentError('Missing expected field "$search"', 4)
+        raise DocumentError('Missing expected field "$search"', Code.NoSuchKey)
     for name, value in operand.items():
         if name not in _TYPES:
             raise DocumentError("extra fields in $text")

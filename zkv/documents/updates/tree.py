@@ -123,7 +123,7 @@ def _apply_to_array(branch: Branch, values: list[Any], situation: Situation, pat
 
 def _pad(values: list[Any], length: int) -> None:
     if length - len(values) > limits.PADDING_VALUES_MAX:
-        raise DocumentError(f"can't backfill more than {limits.PADDING_VALUES_MAX} elements", 34)
+        raise DocumentError(f"can't backfill more than {limits.PADDING_VALUES_MAX} elements", Code.CannotBackfillArray)
     grow(8 * (length - len(values)))
     values += [None] * (length - len(values))
 

@@ -10,14 +10,13 @@ from typing import Any, Final
 from bson import Binary
 from bson.binary import UUID_SUBTYPE
 
-from zkv.documents.errors import DocumentError
+from zkv.documents.errors import Code, DocumentError
 from zkv.gateway.mongo.call import Call, Gateway
 from zkv.gateway.mongo.command_fields import BOOLEAN, TEXT, Fields, array_of, check_fields, document_of
 from zkv.gateway.mongo.owners_and_user_shares import USERS_DATABASE, Owner
 from zkv.net import machine
 
 _FIELDS: Final[Fields] = {"allUsers": BOOLEAN, "users": array_of(document_of(user=TEXT, db=TEXT))}
-_UNSUPPORTED_FORMAT: Final = 12
 
 
 def local_sessions(call: Call, options: Mapping[str, Any]) -> list[dict[str, Any]]:
@@ -29,7 +28,7 @@ def local_sessions(call: Call, options: Mapping[str, Any]) -> list[dict[str, Any
     check_fields("$listLocalSessions", options, _FIELDS)
     own, is_for_all = _name(call.owner), options.get("allUsers")
     if is_for_all and options.get("users"):
-        raise DocumentError("$listLocalSessions may not specify allUsers with users", _UNSUPPORTED_FORMAT)
+        raise DocumentError("$listLocalSessions may not specify allUsers with users", Code.UnsupportedFormat)
     users = {one.get("user") for one in options.get("users") or ()} or {own}
     if is_for_all or users != {own}:
         call.require_cluster()

@@ -16,7 +16,6 @@ from zkv.documents.store.layout.keys import TABLE
 from zkv.gateway.mongo.owners_and_user_shares import USERS_DATABASE
 from zkv.limits import USER_NAME_CHARACTERS_MAX
 
-_ROLE_NOT_FOUND: Final = 31
 _OF_DATABASE: Final = {"read": Right.READ, "readWrite": Right.WRITE, "dbAdmin": Right.ADMIN, "dbOwner": Right.ADMIN}
 _OF_ADMIN: Final = {
     "readAnyDatabase": Grant(Right.READ, f"{TABLE}.*"),
@@ -76,7 +75,7 @@ def existing(policy: AccessPolicy, given: object, database: str) -> str:
         role, database = named(given, "role", database)
         known = ", ".join([*_OF_DATABASE, *_OF_ADMIN])
         what = f"Could not find role: {role[:100]}@{database[:100]}; zkv has {known}, and those of `zkv role list`"
-        raise DocumentError(what, _ROLE_NOT_FOUND)
+        raise DocumentError(what, Code.RoleNotFound)
     return name
 
 

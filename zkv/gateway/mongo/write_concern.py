@@ -10,8 +10,6 @@ from zkv.documents.store.layout.keys import TABLE
 from zkv.gateway.mongo.call import Call
 from zkv.limits import DEFAULT_REPLICAS
 
-_UNKNOWN_MODE: Final = 79
-_UNKNOWN_TAG: Final = 4
 _W_MAX: Final = 50  # as in MongoDB
 
 Wanted = int | str | Mapping[str, Any]  # a number of replicas, the name of a mode, or numbers by tag
@@ -41,9 +39,9 @@ def _is_count(value: Any) -> bool:
 async def concern_error(call: Call, wanted: Wanted) -> dict[str, Any]:
     """Return a `writeConcernError` for an unknown mode, for tags or for more replicas than exist, and else nothing."""
     if isinstance(wanted, str) and wanted != "majority":
-        error = DocumentError(f"No write concern mode named '{wanted}' found", _UNKNOWN_MODE)
+        error = DocumentError(f"No write concern mode named '{wanted}' found", Code.UnknownReplWriteConcern)
     elif isinstance(wanted, Mapping):
-        error = DocumentError("the replicas have no tags that a write concern could name", _UNKNOWN_TAG)
+        error = DocumentError("the replicas have no tags that a write concern could name", Code.NoSuchKey)
     elif isinstance(wanted, int) and wanted > 1 and wanted > await _replicas(call):
         error = DocumentError("Not enough data-bearing nodes", Code.UnsatisfiableWriteConcern)
     else:

@@ -11,7 +11,7 @@ from zkv.documents.aggregation.accumulation import Accumulator, Field
 from zkv.documents.aggregation.accumulators import compile_accumulator
 from zkv.documents.aggregation.stage import Chain, Context, Document, Memory, Scope, Stage, Step
 from zkv.documents.aggregation.stages.selecting import SORT_MEMORY, Sorted
-from zkv.documents.errors import DocumentError
+from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions import Evaluate
 from zkv.documents.expressions.evaluation import Constant
 from zkv.documents.meter import each
@@ -256,7 +256,7 @@ def _compile_bucket_auto(spec: Any, scope: Scope) -> Stage:
     if "groupBy" not in spec or "buckets" not in spec:
         raise DocumentError("$bucketAuto requires 'groupBy' and 'buckets' to be specified", 40246)
     if "granularity" in spec:
-        raise DocumentError("the option 'granularity' of $bucketAuto is not supported", 238)
+        raise DocumentError("the option 'granularity' of $bucketAuto is not supported", Code.NotImplemented)
     if not _is_expression(spec["groupBy"]):
         message = "The $bucketAuto 'groupBy' field must be defined as a $-prefixed path or an expression object"
         raise DocumentError(f"{message}, but found: {shown(spec['groupBy'])}", 40239)

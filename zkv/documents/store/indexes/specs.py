@@ -22,7 +22,6 @@ _IGNORED: Final = frozenset(("background", "v", "ns", "comment", "dropDups"))
 _KEPT: Final = frozenset(("unique", "sparse", "partialFilterExpression", "expireAfterSeconds", "hidden"))
 _OF_ID_INDEX: Final = ("key", "name", "v", "ns", "collation")
 _PARTIAL_OPERATORS: Final = frozenset(("$eq", "$gt", "$gte", "$lt", "$lte", "$in", "$all", "$exists", "$type"))
-_UNKNOWN_OPTION: Final = 197
 _TOO_MANY_FIELDS: Final = 13103
 
 
@@ -76,7 +75,9 @@ def check_id_index(spec: Mapping[str, Any], options: Mapping[str, Any]) -> None:
         raise DocumentError("'idIndex' is not allowed with 'viewOn'", Code.InvalidOptions)
     for name in spec:
         if name not in _OF_ID_INDEX:
-            raise DocumentError(f"The field '{name}' is not valid for an _id index specification", _UNKNOWN_OPTION)
+            raise DocumentError(
+                f"The field '{name}' is not valid for an _id index specification", Code.InvalidIndexSpecificationOption
+            )
     if "key" not in spec or "name" not in spec:
         raise DocumentError("'idIndex' needs the fields 'key' and 'name'", Code.FailedToParse)
     if spec["key"] != {"_id": 1}:
@@ -117,7 +118,9 @@ def _index(number: int, spec: Mapping[str, Any]) -> Index:
             options[name] = collation.document(value["locale"])
         elif name not in _IGNORED and name not in ("key", "name", "collation"):
             what = f"The field '{name}' is not valid for an index specification"
-            raise DocumentError(what, Code.BadValue if name == "wildcardProjection" else _UNKNOWN_OPTION)
+            raise DocumentError(
+                what, Code.BadValue if name == "wildcardProjection" else Code.InvalidIndexSpecificationOption
+            )
     check_options(options, fields)
     name = spec.get("name") or default_name(key)
     if name == ID_INDEX and fields != (("_id", False),):

@@ -20,7 +20,6 @@ TERM: Final = "_fts"  # the column of the terms
 _SCORE: Final = "_ftsx"  # only in the key pattern: scores are computed from the documents
 _VERSION: Final = 3
 _WEIGHT_MAX: Final = 99_999
-_ARRAY_IN_FIELD: Final = 201
 
 
 def _define(spec: Mapping[str, Any]) -> Definition:
@@ -81,7 +80,7 @@ def _invalid(what: str) -> DocumentError:
 def _values(index: Index, document: Document) -> Sequence[tuple[Any, ...]]:
     paths = [path for path, _ in index.fields]
     at = paths.index(TERM)
-    others = [single_value(document, path, _ARRAY_IN_FIELD) for path in paths if path != TERM]
+    others = [single_value(document, path, Code.CannotBuildIndexKeys) for path in paths if path != TERM]
     return [(*others[:at], term, *others[at:]) for term in each(TextFields(index.options).scores(document))]
 
 

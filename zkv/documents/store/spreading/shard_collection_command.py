@@ -14,8 +14,6 @@ from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.spreading.cut_requests import can_be_cut, spread_at_once
 
 _HASHED: Final = "hashed"
-_ALREADY_INITIALIZED: Final = 23
-_NOT_ON_VIEW: Final = 166
 
 
 class ShardKey(NamedTuple):
@@ -47,7 +45,7 @@ def shard_collection(state: StoreState, namespace: Namespace, key: ShardKey) -> 
     known = list((collection.shard_key or {}).items()), collection.is_shard_key_unique
     if known != (list(key.pattern.items()), key.is_unique):
         what = f"sharding already enabled for collection {namespace} with different options"
-        raise DocumentError(what, _ALREADY_INITIALIZED)
+        raise DocumentError(what, Code.AlreadyInitialized)
     if not _has_index(collection, key):
         name = "_".join(f"{path}_{kind if kind == _HASHED else 1}" for path, kind in key.pattern.items())
         options = ({"unique": True} if key.is_unique else {}) | ({"collation": key.collation} if key.collation else {})
@@ -90,7 +88,7 @@ def _check_key(key: ShardKey) -> None:
 
 def _check_collection(collection: Collection, key: ShardKey) -> None:
     if collection.options.get("viewOn"):
-        raise DocumentError("Views cannot be sharded", _NOT_ON_VIEW)
+        raise DocumentError("Views cannot be sharded", Code.CommandNotSupportedOnView)
     if not can_be_cut(collection):
         raise DocumentError("can't shard a capped collection", Code.InvalidOptions)
     if key.collation is None and collection.options.get("collation", {}).get("locale", "simple") != "simple":

@@ -45,7 +45,9 @@ async def _watch(call: Call, pipeline: Sequence[Mapping[str, Any]], options: Map
         raise DocumentError(what, Code.OperationNotSupportedInTransaction)
     level = call.document("readConcern").get("level", "majority")
     if level != "majority":
-        raise DocumentError(f"$changeStream cannot run with a readConcern other than 'majority': {level}", 72)
+        raise DocumentError(
+            f"$changeStream cannot run with a readConcern other than 'majority': {level}", Code.InvalidOptions
+        )
     is_on_database = call.command["aggregate"] == 1
     collection = "" if is_on_database else call.namespace.collection
     if not is_on_database:

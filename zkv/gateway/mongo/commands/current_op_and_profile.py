@@ -25,7 +25,6 @@ from zkv.net import machine
 
 _IDLE: Final = ("idleConnections", "idleCursors", "idleSessions")
 _STAGE_FIELDS: Final[Fields] = dict.fromkeys(("allUsers", "localOps", "truncateOps", "backtrace", *_IDLE), BOOLEAN)
-_NO_SUCH_KEY: Final = 4
 _OPERATION_ID_MAX: Final = 2**31 - 1
 _TOP_KINDS: Final = {
     "find": "queries",
@@ -108,7 +107,7 @@ def _user(owner: Owner) -> dict[str, Any]:
 async def kill_operation(call: Call) -> Reply:
     """Interrupt a command of the user at this gateway. With admin on the cluster, that of any user."""
     if call.command.get("op") is None:
-        raise DocumentError('Did not provide "op" field', _NO_SUCH_KEY)
+        raise DocumentError('Did not provide "op" field', Code.NoSuchKey)
     wanted = call.number("op", 0, least=-_OPERATION_ID_MAX)
     found = next((other for other in call.gateway.running if wanted and other.operation_id == wanted), None)
     if found is None or found.owner.id != call.owner.id:

@@ -16,7 +16,6 @@ from zkv.gateway.mongo.command_table import Needs, command
 from zkv.gateway.mongo.owners_and_user_shares import USERS_DATABASE
 
 MECHANISM: Final = "SCRAM-SHA-256"
-_MECHANISM_UNAVAILABLE: Final = 334
 _CONVERSATION: Final = 1  # a connection has one at a time
 
 
@@ -55,7 +54,7 @@ def speculative(call: Call) -> dict[str, Any]:
 def _challenge(call: Call, command: Mapping[str, Any]) -> dict[str, Any]:
     mechanism, message, options = command.get("mechanism"), command.get("payload"), command.get("options")
     if mechanism != MECHANISM:
-        raise DocumentError(f"the mechanism must be {MECHANISM}", _MECHANISM_UNAVAILABLE)
+        raise DocumentError(f"the mechanism must be {MECHANISM}", Code.MechanismUnavailable)
     access, peer = call.gateway.access, call.peer
     peer.login = None
     peer.conversation = access.logins.begin_scram(access.rules)
@@ -106,7 +105,7 @@ def _require_users(call: Call) -> None:
 async def other_mechanism(call: Call) -> Reply:
     """Refuse a login with an X.509 certificate."""
     _require_users(call)
-    raise DocumentError(f"the mechanism must be {MECHANISM}", _MECHANISM_UNAVAILABLE)
+    raise DocumentError(f"the mechanism must be {MECHANISM}", Code.MechanismUnavailable)
 
 
 @command("logout", right=Needs.NOTHING)

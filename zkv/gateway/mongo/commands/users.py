@@ -20,7 +20,6 @@ from zkv.gateway.mongo.command_table import Needs, command
 from zkv.gateway.mongo.commands.logins import MECHANISM
 from zkv.gateway.mongo.owners_and_user_shares import USERS_DATABASE
 
-_USER_NOT_FOUND: Final = 11
 _USER_EXISTS: Final = 51003
 _SHOWN: Final[Fields] = dict.fromkeys(("showPrivileges", "showAuthenticationRestrictions"), FLAG)
 _USER_FIELDS: Final[Fields] = {
@@ -94,7 +93,7 @@ def _user(call: Call, policy: AccessPolicy) -> User:
     name = call.text(call.name)
     user = find_user(policy, name)
     if user is None:
-        raise DocumentError(f"User '{name[:100]}@{call.database}' not found", _USER_NOT_FOUND)
+        raise DocumentError(f"User '{name[:100]}@{call.database}' not found", Code.UserNotFound)
     return user
 
 

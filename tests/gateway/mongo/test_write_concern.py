@@ -11,6 +11,7 @@ from msgspec import structs
 from tests.core.coordinator.fake_cluster import FakeCluster
 from zkv.core.client.admin import create_table
 from zkv.documents.store.layout.keys import TABLE
+from zkv.errors import Unavailable
 from zkv.gateway.mongo.write_concern import concern_error
 
 
@@ -36,6 +37,16 @@ def test_replicas_count_only_when_they_exist():
     assert refused_levels(cluster) == [4]
 
 
+def test_missing_shard_map_does_not_fail_a_write_that_took_effect():
+    async def shard_map():
+        raise Unavailable("there is no shard map")
+
+    gateway = SimpleNamespace(client=SimpleNamespace(shard_map=shard_map))
+    error = asyncio.run(concern_error(SimpleNamespace(gateway=gateway), 2))["writeConcernError"]
+    assert error["code"] == 64
+    assert "there is no shard map" in error["errmsg"]
+
+
 def insert(secured, w):
     """Return the code of the error, that of the write concern's error, and whether the document was stored."""
     reply = secured.run("admin", {"insert": "people", "documents": [{"_id": repr(w)}], "writeConcern": {"w": w}})
@@ -47,7 +58,7 @@ def insert(secured, w):
     ("w", "code"),
     [
         *[(w, None) for w in (0, 1, 1.0, 1.9, "majority", None)],
-        *[(w, 100) for w in (4, 4.0, Int64(4), Decimal128("4"), 50)],
+        *[(w, 100) for w in (4, 4.0, Int64(4), Decimal128("4"), Decimal128("3.9"), 50)],
         ("east", 79),
         ({"dc": 3}, 4),
     ],

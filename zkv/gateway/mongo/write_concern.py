@@ -7,6 +7,7 @@ from bson import Decimal128
 
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.layout.keys import TABLE
+from zkv.errors import ZkvError
 from zkv.gateway.mongo.call import Call
 from zkv.limits import DEFAULT_REPLICAS
 
@@ -26,13 +27,13 @@ def wanted_replicas(command: Mapping[str, Any]) -> Wanted:
     if not _is_count(wanted):
         what = f"writeConcern.w must be a number from 0 to {_W_MAX}, a string, or a document of such numbers"
         raise DocumentError(what, Code.FailedToParse)
-    return int(wanted.to_decimal() if isinstance(wanted, Decimal128) else wanted)
+    return round(wanted.to_decimal()) if isinstance(wanted, Decimal128) else int(wanted)
 
 
 def _is_count(value: Any) -> bool:
-    """Whether the value is a number that `w` can have, once its fraction is cut off."""
+    """Whether the value is a number that `w` can have. As in MongoDB, a decimal is rounded and a double truncated."""
     if isinstance(value, Decimal128):
-        return (number := value.to_decimal()).is_finite() and -1 < number < _W_MAX + 1
+        return (number := value.to_decimal()).is_finite() and 0 <= number.to_integral_value() <= _W_MAX
     return isinstance(value, int | float) and not isinstance(value, bool) and -1 < value < _W_MAX + 1
 
 
@@ -42,8 +43,13 @@ async def concern_error(call: Call, wanted: Wanted) -> dict[str, Any]:
         error = DocumentError(f"No write concern mode named '{wanted}' found", Code.UnknownReplWriteConcern)
     elif isinstance(wanted, Mapping):
         error = DocumentError("the replicas have no tags that a write concern could name", Code.NoSuchKey)
-    elif isinstance(wanted, int) and wanted > 1 and wanted > await _replicas(call):
-        error = DocumentError("Not enough data-bearing nodes", Code.UnsatisfiableWriteConcern)
+    elif isinstance(wanted, int) and wanted > 1:
+        try:
+            if wanted <= await _replicas(call):
+                return {}
+            error = DocumentError("Not enough data-bearing nodes", Code.UnsatisfiableWriteConcern)
+        except ZkvError as failure:  # the write has taken effect, so the command must not fail
+            error = DocumentError(f"the number of replicas is unknown: {failure.what}", Code.WriteConcernTimeout)
     else:
         return {}
     fields = {"code": error.code, "codeName": error.code_name, "errmsg": error.what, "errInfo": {}}

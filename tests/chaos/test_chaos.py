@@ -191,7 +191,8 @@ def test_interrupted_run_leaves_no_process(tmp_path: Path, signal_number: signal
 @pytest.mark.release
 @pytest.mark.timing  # a dozen processes need the cores, or some load completes no step
 def test_loads_of_gateways_pass_while_gateways_are_killed(tmp_path: Path) -> None:
-    verdict = chaos("--for", "30s", "--gateways", "2", "--faults", "kill-gateway", "--keep", str(tmp_path / "kept"))
+    """One gateway is down most of the time, so a load whose step has several commands needs many tries."""
+    verdict = chaos("--for", "60s", "--gateways", "2", "--faults", "kill-gateway", "--keep", str(tmp_path / "kept"))
     checks = msgspec.convert(verdict["checks"], dict[str, str])
     assert [checks[name] for name in REAL_LOADS] == ["passed"] * len(REAL_LOADS)
     assert processes_of(tmp_path) == []

@@ -3,6 +3,7 @@
 import os
 import signal
 import sys
+from types import FrameType
 
 from zkv.cli.version import print_version
 
@@ -21,12 +22,32 @@ def main() -> None:
         signal.signal(signal.SIGHUP, signal.SIG_IGN)
     if sys.argv[1:2] == ["bench"]:  # as after Ctrl-C, it ends its load processes and drops its table
         signal.signal(signal.SIGTERM, signal.default_int_handler)
+    previous_hook, sys.unraisablehook = sys.unraisablehook, _keep_interrupt
     try:
         from zkv.cli.main import run  # slow import, inside `try` so that Ctrl-C is handled
 
         sys.exit(run(sys.argv[1:]))
     except KeyboardInterrupt:
         sys.exit(_INTERRUPTED)
+    finally:
+        sys.unraisablehook = previous_hook
+
+
+def _keep_interrupt(discarded: "sys.UnraisableHookArgs") -> None:
+    """Raise a KeyboardInterrupt again that Python has discarded because the signal arrived during a finalizer.
+
+    An exception of this hook is discarded too, so a profile function raises it after the hook has returned.
+    """
+    if issubclass(discarded.exc_type, KeyboardInterrupt):
+        sys.setprofile(_interrupt)
+    else:
+        sys.__unraisablehook__(discarded)
+
+
+def _interrupt(frame: FrameType, event: str, argument: object) -> None:
+    """Raise where a signal handler could run. Python removes a profile function that has raised."""
+    if event in ("call", "c_return") and frame.f_code is not _keep_interrupt.__code__:
+        raise KeyboardInterrupt
 
 
 if __name__ == "__main__":

@@ -253,6 +253,45 @@ def test_ctrl_c_during_import_exits_without_traceback() -> None:
     assert (ended.returncode, ended.stdout, ended.stderr) == (130, "", "")
 
 
+IN_FINALIZER = """
+import signal, sys, types
+
+class Freed:
+    def __del__(self):
+        exec(sys.argv[1])
+
+def run(arguments):
+    try:
+        [Freed(), Freed()]
+        len(arguments)
+        print("went on")
+    finally:
+        print("cleaned up")
+
+for number in (signal.SIGINT, signal.SIGTERM):
+    signal.signal(number, signal.default_int_handler)
+sys.modules["zkv.cli.main"] = types.SimpleNamespace(run=run)
+from zkv.__main__ import main
+main()
+"""
+
+
+def with_finalizer(code):
+    ended = subprocess.run([sys.executable, "-c", IN_FINALIZER, code], capture_output=True, text=True, check=False)
+    return ended.returncode, ended.stdout, ended.stderr
+
+
+@pytest.mark.parametrize("name", ["SIGINT", "SIGTERM"])
+def test_signal_during_a_finalizer_ends_the_command(name):
+    assert with_finalizer(f"signal.raise_signal(signal.{name})") == (130, "cleaned up\n", "")
+
+
+def test_other_error_of_a_finalizer_is_only_reported():
+    status, output, errors = with_finalizer("1 / 0")
+    assert (status, output) == (0, "went on\ncleaned up\n")
+    assert "ZeroDivisionError" in errors
+
+
 def test_shell_completion_loads_all_commands(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("_ZKV_COMPLETE", "complete_bash")
     assert len(main.app_for("get").registered_commands) > 20

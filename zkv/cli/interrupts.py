@@ -7,8 +7,7 @@ from types import FrameType, TracebackType
 class InterruptFlag:
     """Context manager in which the first Ctrl-C sets `is_set` instead of raising KeyboardInterrupt.
 
-    Python discards a KeyboardInterrupt that arrives while a message is freed: it prints "Exception ignored" and goes
-    on. The second Ctrl-C raises.
+    The command then stops at a point that it chooses, and not while it handles a message. The second Ctrl-C raises.
     """
 
     def __init__(self) -> None:

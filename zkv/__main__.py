@@ -3,12 +3,13 @@
 import os
 import signal
 import sys
-from types import FrameType
+import threading
 
 from zkv.cli.version import print_version
 
 _INTERRUPTED = 130  # exit status that shells report for SIGINT
 _TERMINATED = 143  # likewise for SIGTERM
+_REPEAT_S = 0.02  # the delay before a discarded interrupt is raised again
 
 
 def main() -> None:
@@ -31,23 +32,20 @@ def main() -> None:
         sys.exit(_INTERRUPTED)
     finally:
         sys.unraisablehook = previous_hook
+        if signal.getsignal(signal.SIGALRM) is signal.default_int_handler:  # the command has ended anyway
+            signal.setitimer(signal.ITIMER_REAL, 0)
 
 
 def _keep_interrupt(discarded: "sys.UnraisableHookArgs") -> None:
     """Raise a KeyboardInterrupt again that Python has discarded because the signal arrived during a finalizer.
 
-    An exception of this hook is discarded too, so a profile function raises it after the hook has returned.
+    An exception of this hook is discarded too, so the signal of a timer raises it after the hook has returned.
     """
-    if issubclass(discarded.exc_type, KeyboardInterrupt):
-        sys.setprofile(_interrupt)
+    if issubclass(discarded.exc_type, KeyboardInterrupt) and threading.current_thread() is threading.main_thread():
+        signal.signal(signal.SIGALRM, signal.default_int_handler)
+        signal.setitimer(signal.ITIMER_REAL, _REPEAT_S)
     else:
         sys.__unraisablehook__(discarded)
-
-
-def _interrupt(frame: FrameType, event: str, argument: object) -> None:
-    """Raise where a signal handler could run. Python removes a profile function that has raised."""
-    if event in ("call", "c_return") and frame.f_code is not _keep_interrupt.__code__:
-        raise KeyboardInterrupt
 
 
 if __name__ == "__main__":

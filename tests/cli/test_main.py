@@ -254,7 +254,7 @@ def test_ctrl_c_during_import_exits_without_traceback() -> None:
 
 
 IN_FINALIZER = """
-import signal, sys, types
+import signal, sys, time, types
 
 class Freed:
     def __del__(self):
@@ -262,8 +262,8 @@ class Freed:
 
 def run(arguments):
     try:
-        [Freed(), Freed()]
-        len(arguments)
+        Freed()
+        time.sleep(float(arguments[1]))
         print("went on")
     finally:
         print("cleaned up")
@@ -276,14 +276,15 @@ main()
 """
 
 
-def with_finalizer(code):
-    ended = subprocess.run([sys.executable, "-c", IN_FINALIZER, code], capture_output=True, text=True, check=False)
+def with_finalizer(code, work_s=0):
+    command = [sys.executable, "-c", IN_FINALIZER, code, str(work_s)]
+    ended = subprocess.run(command, capture_output=True, text=True, check=False, timeout=60)
     return ended.returncode, ended.stdout, ended.stderr
 
 
 @pytest.mark.parametrize("name", ["SIGINT", "SIGTERM"])
 def test_signal_during_a_finalizer_ends_the_command(name):
-    assert with_finalizer(f"signal.raise_signal(signal.{name})") == (130, "cleaned up\n", "")
+    assert with_finalizer(f"signal.raise_signal(signal.{name})", work_s=600) == (130, "cleaned up\n", "")
 
 
 def test_other_error_of_a_finalizer_is_only_reported():

@@ -1,4 +1,7 @@
-from collections import deque
+from collections import Counter, deque
+
+import pytest
+from msgspec.structs import replace
 
 from tests.core.coordinator.builders import member, node, snapshot, table
 from tests.core.coordinator.builders import shard as made_shard
@@ -13,7 +16,7 @@ from zkv.core.placement.range_balancer import ReplicaMove
 from zkv.core.placement.sliced_work import at_once
 from zkv.core.protocol.messages import TransferLeader
 from zkv.core.raft.messages import Membership
-from zkv.core.shard.descriptor import ShardDescriptor
+from zkv.core.shard.descriptor import ShardDescriptor, leader_of
 from zkv.core.shardmap.messages import ClusterSettings, NodeState, Partitioner
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.ids import NodeId, ReplicaId, ShardId
@@ -36,7 +39,9 @@ def map_of(
         node(name, weight=(weights or {}).get(name, 1.0), state=NodeState.DOWN if name in down else NodeState.UP)
         for name in names
     )
-    return ShardMap(snapshot(1, tables=(table(1, partitioner=partitioner),), nodes=nodes, shards=shards))
+    numbers = sorted({info.table for info in shards})
+    tables = tuple(table(number, partitioner=partitioner) for number in numbers)
+    return ShardMap(snapshot(1, tables=tables, nodes=nodes, shards=shards))
 
 
 def test_busiest_node_gives_leader_to_idlest_voter() -> None:
@@ -54,6 +59,21 @@ def test_node_that_leads_nothing_gets_a_shard_whatever_the_requests() -> None:
     shards = [led_shard(1, "b", "a", "c"), led_shard(2, "a", "b", "c"), led_shard(3, "a", "b", "c")]
     order = LeaderScheduler().next_order(map_of(*shards), 0, by_requests=frozenset(info.shard for info in shards))
     assert order == (NodeId("a"), TransferLeader(ShardId(2), ReplicaId(22)))
+
+
+@pytest.mark.parametrize(
+    ("sizes", "expected"), [((6, 12), {1: 1, 2: 3}), ((12, 12, 12), {1: 4, 2: 3, 3: 3}), ((1, 3), {2: 1})]
+)
+def test_returned_node_gets_leaders_of_the_most_uneven_tables(sizes, expected) -> None:
+    owners = [number for number, size in enumerate(sizes, 1) for _ in range(size)]
+    shards = {
+        number: replace(led_shard(number, *("abc" if number % 2 else "bac")), table=owner)
+        for number, owner in enumerate(owners, 1)
+    }
+    for _ in owners:
+        if order := LeaderScheduler().next_order(map_of(*shards.values()), 0):
+            shards[order[1].shard] = replace(shards[order[1].shard], leader=order[1].target)
+    assert Counter(info.table for info in shards.values() if leader_of(info) == "c") == expected
 
 
 def test_busy_shards_are_not_balanced_by_count() -> None:

@@ -19,7 +19,7 @@ from zkv.core.raft.quorum import majority
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState, leader_of
 from zkv.core.shardmap.messages import NodeInfo, Partitioner
 from zkv.core.shardmap.shard_map import ShardMap, live_voters
-from zkv.ids import NodeId, ShardId
+from zkv.ids import NodeId, ShardId, TableId
 
 STABLE_MS: Final = 10_000  # wait after a node joined, left or returned
 TRANSFER_EVERY_MS: Final = 1_000
@@ -137,7 +137,8 @@ def _first_leaders(shard_map: ShardMap) -> Steps[list[Transfer]]:
         ]
 
     found = yield from in_slices(shards if wanting else (), search)
-    return sorted(found, key=lambda transfer: (-led[leader_of(transfer[0])], transfer[0].shard))
+    found = yield from _most_uneven_table_first(found, shards)
+    return sorted(found, key=lambda transfer: -led[leader_of(transfer[0])])
 
 
 def _transfers_by_count(shard_map: ShardMap, by_requests: Collection[ShardId], homes: Homes) -> Steps[list[Transfer]]:
@@ -154,7 +155,28 @@ def _transfers_by_count(shard_map: ShardMap, by_requests: Collection[ShardId], h
                 target = min(_candidates(info, homes), key=lambda voter: (excess.get(voter.node, most), voter.node))
                 yield from [(info, target)] if most - excess.get(target.node, most) >= 2 else []
 
-    return (yield from in_slices(_balanced_by_count(shard_map, by_requests) if most > 1 else (), search))
+    shards = _balanced_by_count(shard_map, by_requests) if most > 1 else []
+    found = yield from in_slices(shards, search)
+    return (yield from _most_uneven_table_first(found, shards))
+
+
+def _most_uneven_table_first(transfers: list[Transfer], shards: Sequence[ShardDescriptor]) -> Steps[list[Transfer]]:
+    """Sort transfers by how many more of the table's `shards` the leader's node leads than the target's node.
+
+    In the order of the map, a node that has returned would get all its leaders from the oldest tables. It would then
+    serve no request of the other tables.
+    """
+
+    def leaders_of(part: Sequence[ShardDescriptor]) -> list[tuple[TableId, NodeId]]:
+        return [(info.table, leader_of(info)) for info in part]
+
+    led = Counter((yield from in_slices(shards if transfers else (), leaders_of)))
+
+    def ranks_of(part: Sequence[Transfer]) -> list[tuple[int, ShardId]]:
+        return [(led[info.table, target.node] - led[info.table, leader_of(info)], info.shard) for info, target in part]
+
+    ranks = yield from in_slices(transfers, ranks_of)
+    return [transfers[index] for index in sorted(range(len(transfers)), key=ranks.__getitem__)]
 
 
 def excess_leaders(shard_map: ShardMap, by_requests: Collection[ShardId] = ()) -> Steps[dict[NodeId, float] | None]:

@@ -76,6 +76,13 @@ def test_returned_node_gets_leaders_of_the_most_uneven_tables(sizes, expected) -
     assert Counter(info.table for info in shards.values() if leader_of(info) == "c") == expected
 
 
+def test_node_furthest_below_its_share_by_weight_gets_a_leader_first() -> None:
+    groups = ["ab"] * 10 + ["ac"] * 10 + ["ba", "ca", "ca"]
+    shards = [led_shard(number, *nodes) for number, nodes in enumerate(groups, 1)]
+    order = LeaderScheduler().next_order(map_of(*shards, weights={"c": 4.0}), 0)
+    assert order == (NodeId("a"), TransferLeader(ShardId(11), ReplicaId(111)))
+
+
 def test_busy_shards_are_not_balanced_by_count() -> None:
     shards = [led_shard(number, "a", "b") for number in range(1, 6)] + [led_shard(6, "b", "a")]
     assert LeaderScheduler().next_order(map_of(*shards), 0) is not None

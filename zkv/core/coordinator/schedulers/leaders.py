@@ -137,7 +137,7 @@ def _first_leaders(shard_map: ShardMap) -> Steps[list[Transfer]]:
         ]
 
     found = yield from in_slices(shards if wanting else (), search)
-    found = yield from _most_uneven_table_first(found, shards)
+    found = yield from _most_uneven_table_first(shard_map, found, shards)
     return sorted(found, key=lambda transfer: -led[leader_of(transfer[0])])
 
 
@@ -157,26 +157,37 @@ def _transfers_by_count(shard_map: ShardMap, by_requests: Collection[ShardId], h
 
     shards = _balanced_by_count(shard_map, by_requests) if most > 1 else []
     found = yield from in_slices(shards, search)
-    return (yield from _most_uneven_table_first(found, shards))
+    return (yield from _most_uneven_table_first(shard_map, found, shards))
 
 
-def _most_uneven_table_first(transfers: list[Transfer], shards: Sequence[ShardDescriptor]) -> Steps[list[Transfer]]:
-    """Sort transfers by how many more of the table's `shards` the leader's node leads than the target's node.
+def _most_uneven_table_first(
+    shard_map: ShardMap, transfers: list[Transfer], shards: Sequence[ShardDescriptor]
+) -> Steps[list[Transfer]]:
+    """Sort transfers by how far the leader's node is ahead of the target's node in the shard's table.
 
-    In the order of the map, a node that has returned would get all its leaders from the oldest tables. It would then
-    serve no request of the other tables.
+    The leaders of a node among `shards` count relative to its fair share by weight. In the order of the map, a node
+    that has returned would get all its leaders from the oldest tables, and serve no request of the others.
     """
+    weights = {node.node: node.weight for node in shard_map.nodes.values() if node.accepts_replicas}
+    total = sum(weights.values())
+    shares = {node: weight / total for node, weight in weights.items()}
+    sizes: Counter[TableId] = Counter()
 
     def leaders_of(part: Sequence[ShardDescriptor]) -> list[tuple[TableId, NodeId]]:
+        sizes.update([info.table for info in part])
         return [(info.table, leader_of(info)) for info in part]
 
     led = Counter((yield from in_slices(shards if transfers else (), leaders_of)))
 
-    def ranks_of(part: Sequence[Transfer]) -> list[tuple[int, ShardId]]:
-        return [(led[info.table, target.node] - led[info.table, leader_of(info)], info.shard) for info, target in part]
+    def gap(table: TableId, source: NodeId, target: NodeId) -> float:
+        fair_gap = sizes[table] * (shares.get(source, 0) - shares.get(target, 0))
+        return led[table, source] - led[table, target] - fair_gap
 
-    ranks = yield from in_slices(transfers, ranks_of)
-    return [transfers[index] for index in sorted(range(len(transfers)), key=ranks.__getitem__)]
+    def gaps_of(part: Sequence[Transfer]) -> list[float]:
+        return [gap(info.table, leader_of(info), target.node) for info, target in part]
+
+    gaps = yield from in_slices(transfers, gaps_of)
+    return [transfers[index] for index in sorted(range(len(transfers)), key=gaps.__getitem__, reverse=True)]
 
 
 def excess_leaders(shard_map: ShardMap, by_requests: Collection[ShardId] = ()) -> Steps[dict[NodeId, float] | None]:

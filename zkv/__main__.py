@@ -23,13 +23,19 @@ def main() -> None:
         signal.signal(signal.SIGHUP, signal.SIG_IGN)
     if sys.argv[1:2] == ["bench"]:  # as after Ctrl-C, it ends its load processes and drops its table
         signal.signal(signal.SIGTERM, signal.default_int_handler)
-    previous_hook, sys.unraisablehook = sys.unraisablehook, _keep_interrupt
     try:
-        from zkv.cli.main import run  # slow import, inside `try` so that Ctrl-C is handled
-
-        sys.exit(run(sys.argv[1:]))
+        sys.exit(_run_command())
     except KeyboardInterrupt:
         sys.exit(_INTERRUPTED)
+
+
+def _run_command() -> int:
+    """Run the command so that no interrupt is lost, and return its exit status."""
+    previous_hook, sys.unraisablehook = sys.unraisablehook, _keep_interrupt
+    try:
+        from zkv.cli.main import run  # slow import, here so that Ctrl-C is handled
+
+        return run(sys.argv[1:])
     finally:
         sys.unraisablehook = previous_hook
         if signal.getsignal(signal.SIGALRM) is signal.default_int_handler:  # the command has ended anyway

@@ -287,6 +287,42 @@ def test_signal_during_a_finalizer_ends_the_command(name):
     assert with_finalizer(f"signal.raise_signal(signal.{name})", work_s=600) == (130, "cleaned up\n", "")
 
 
+RESTORE_WITH_FINALIZER = """
+import contextlib, signal, time
+from unittest.mock import MagicMock
+from zkv.__main__ import main
+from zkv.cli import main as cli
+from zkv.cli.backups import restore
+
+class Freed:
+    def __del__(self):
+        signal.raise_signal(signal.SIGTERM)
+
+def write(archive, is_interrupted, report):
+    try:
+        Freed()
+        while not is_interrupted():
+            time.sleep(0.001)
+    finally:
+        print("seconds until a further interrupt:", signal.getitimer(signal.ITIMER_REAL)[0])
+
+def run(arguments):
+    job = MagicMock(write=write, begun=contextlib.nullcontext, unfinished="repeat it")
+    with contextlib.suppress(restore.typer.Exit):
+        restore._write(job, job, "", 1)
+
+restore.CallbackClient, restore.progress = MagicMock(), MagicMock()
+restore.RowWriter, cli.run = lambda driver, is_interrupted: is_interrupted, run
+main()
+"""
+
+
+def test_signal_during_a_finalizer_does_not_interrupt_the_cleanup_of_a_restore():
+    command = [sys.executable, "-c", RESTORE_WITH_FINALIZER]
+    ended = subprocess.run(command, capture_output=True, text=True, check=True, timeout=60)
+    assert (ended.stdout, ended.stderr) == ("seconds until a further interrupt: 0.0\n", "zkv: interrupted; repeat it\n")
+
+
 def test_other_error_of_a_finalizer_is_only_reported():
     status, output, errors = with_finalizer("1 / 0")
     assert (status, output) == (0, "went on\ncleaned up\n")

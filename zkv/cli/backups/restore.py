@@ -118,11 +118,7 @@ def _write(job: Restore, archive: Archive, address: str, timeout_s: float) -> in
     def is_interrupted() -> bool:
         return interruption.is_set
 
-    def terminate(*_: object) -> None:
-        interruption.is_set = True  # Python can discard the exception
-        raise KeyboardInterrupt
-
-    previous = signal.signal(signal.SIGTERM, terminate)
+    previous = signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
         job.prepare_tables()  # before the next client connects, whose map would otherwise have the dropped tables
         with job.begun(), CallbackClient(address, timeout_s=timeout_s) as driver, interruption:

@@ -110,7 +110,7 @@ FAULTS = (
         "gateway redirects by an outdated view",
         "69",
         "two gateways send a client in a circle",
-        (Edit(_REDIS + "server/topology/cluster_and_sentinel_modes.py", " or not self._is_current()", ""),),
+        (Edit(_REDIS + "server/topology/cluster_slots.py", " or not self._is_current()", ""),),
         seeds=0,
         tests=("tests/gateway/redis/test_modes.py",),
         why="a circle needs three gateways",

@@ -9,7 +9,7 @@ from tests.gateway.redis.memory_rows import MemoryRows
 from zkv.gateway.redis.cluster.pubsub import Channels
 from zkv.gateway.redis.server.service import RedisServer
 from zkv.gateway.redis.server.sessions.session import Wire
-from zkv.gateway.redis.server.topology.cluster_and_sentinel_modes import STANDALONE
+from zkv.gateway.redis.server.topology.modes import STANDALONE
 from zkv.net import machine
 
 

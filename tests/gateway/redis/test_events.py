@@ -20,7 +20,8 @@ from zkv.gateway.redis.cluster.pubsub import Channels
 from zkv.gateway.redis.commands.registry import Message
 from zkv.gateway.redis.model.keyspace_event_setting import parse_flags
 from zkv.gateway.redis.server.service import RedisServer
-from zkv.gateway.redis.server.topology.cluster_and_sentinel_modes import Address, ClusterMode
+from zkv.gateway.redis.server.topology.cluster_slots import ClusterMode
+from zkv.gateway.redis.server.topology.modes import Address
 
 __all__ = ["clients"]
 RECORDED = Path(__file__).with_name("events.txt")  # commands, with the events of a real Redis for each key

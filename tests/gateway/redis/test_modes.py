@@ -12,8 +12,10 @@ from zkv.errors import StartError
 from zkv.gateway.listeners import parse_announced
 from zkv.gateway.redis.cluster.pubsub import Channels
 from zkv.gateway.redis.server.service import RedisServer
-from zkv.gateway.redis.server.topology.cluster_and_sentinel_modes import Address, ClusterMode, SentinelMode
+from zkv.gateway.redis.server.topology.cluster_slots import ClusterMode
 from zkv.gateway.redis.server.topology.listeners import Listeners, Roles
+from zkv.gateway.redis.server.topology.modes import Address
+from zkv.gateway.redis.server.topology.sentinel_mode import SentinelMode
 from zkv.gateway.service import Listener
 
 NODES = [Address(name, 7000) for name in "abc"]

@@ -12,7 +12,8 @@ from zkv.errors import Conflict, NoSuchTable, QuotaExceeded, Timeout, Unavailabl
 from zkv.gateway.redis.cluster.pubsub import Channels
 from zkv.gateway.redis.model.rows import SLOT_BYTES, metadata_key
 from zkv.gateway.redis.server.service import RedisServer
-from zkv.gateway.redis.server.topology.cluster_and_sentinel_modes import STANDALONE, Address, ByShardMode, ClusterMode
+from zkv.gateway.redis.server.topology.cluster_slots import ClusterMode
+from zkv.gateway.redis.server.topology.modes import STANDALONE, Address, ByShardMode
 
 STARTS = (b"", b"2000/")  # `b` and `c` are in the first shard, `a` and `d` in the second
 BY_SHARD = ByShardMode()

@@ -29,8 +29,9 @@ from zkv.gateway.redis.server.connection import RedisConnection
 from zkv.gateway.redis.server.server_info import ServerInfo
 from zkv.gateway.redis.server.sessions import command_descriptions
 from zkv.gateway.redis.server.sessions.session import Session, Sessions, Wire
-from zkv.gateway.redis.server.topology.cluster_and_sentinel_modes import STANDALONE, Mode, SentinelMode
 from zkv.gateway.redis.server.topology.listeners import Listeners, Roles
+from zkv.gateway.redis.server.topology.modes import STANDALONE, Mode
+from zkv.gateway.redis.server.topology.sentinel_mode import SentinelMode
 from zkv.gateway.service import Listener
 
 COMMAND_MODULES = (command_descriptions,)  # it imports all commands

@@ -6,7 +6,8 @@ from zkv.gateway.redis.model.rows import SLOTS, slot_of
 from zkv.gateway.redis.protocol.replies import OK, RedisError, Reply, Verbatim
 from zkv.gateway.redis.server.sessions.registry import Words, outside_transactions, session_command
 from zkv.gateway.redis.server.sessions.session import Session
-from zkv.gateway.redis.server.topology.cluster_and_sentinel_modes import Address, ClusterMode
+from zkv.gateway.redis.server.topology.cluster_slots import ClusterMode
+from zkv.gateway.redis.server.topology.modes import Address
 
 
 def _cluster(session: Session) -> ClusterMode:

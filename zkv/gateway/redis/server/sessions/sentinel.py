@@ -6,7 +6,8 @@ from zkv.gateway.redis.commands.required_rights import ANY_USER
 from zkv.gateway.redis.protocol.replies import NULL_ARRAY, RedisError, Reply
 from zkv.gateway.redis.server.sessions.registry import Words, session_command
 from zkv.gateway.redis.server.sessions.session import Session
-from zkv.gateway.redis.server.topology.cluster_and_sentinel_modes import Address, SentinelMode
+from zkv.gateway.redis.server.topology.modes import Address
+from zkv.gateway.redis.server.topology.sentinel_mode import SentinelMode
 
 
 def _sentinel(session: Session, name: bytes | None = None) -> SentinelMode:

@@ -32,7 +32,7 @@ from zkv.gateway.redis.server.sessions.invalidations import Tracking
 from zkv.gateway.redis.server.sessions.registry import NO_REPLY, Words
 from zkv.gateway.redis.server.sessions.state.subscriptions import Subscriptions
 from zkv.gateway.redis.server.sessions.state.transaction import Transaction
-from zkv.gateway.redis.server.topology.cluster_and_sentinel_modes import STANDALONE
+from zkv.gateway.redis.server.topology.modes import STANDALONE
 from zkv.net import machine
 
 _WAIT_S: Final = 20.0  # of one request that waits for a key

@@ -9,16 +9,10 @@ from zkv.client.aio import AsyncClient
 from zkv.errors import StartError
 from zkv.gateway.listeners import ANY_ADDRESS
 from zkv.gateway.redis.protocol import limits
-from zkv.gateway.redis.server.topology.cluster_and_sentinel_modes import (
-    STANDALONE,
-    Address,
-    ByShardMode,
-    ClusterMode,
-    Membership,
-    Mode,
-    SentinelMode,
-)
+from zkv.gateway.redis.server.topology.cluster_slots import ClusterMode
 from zkv.gateway.redis.server.topology.members import Members
+from zkv.gateway.redis.server.topology.modes import STANDALONE, Address, ByShardMode, Membership, Mode
+from zkv.gateway.redis.server.topology.sentinel_mode import SentinelMode
 from zkv.gateway.service import Listener
 from zkv.net import machine
 

@@ -11,7 +11,7 @@ from zkv.core.client.transactions.transaction import scan_range
 from zkv.errors import Timeout, ZkvError
 from zkv.gateway.background import keep_running
 from zkv.gateway.presence import Presence, Renewal
-from zkv.gateway.redis.server.topology.cluster_and_sentinel_modes import Address, Membership
+from zkv.gateway.redis.server.topology.modes import Address, Membership
 from zkv.gateway.service import SETTINGS_TABLE
 
 _WATCH_S: Final = 30.0

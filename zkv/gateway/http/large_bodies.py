@@ -13,7 +13,7 @@ from typing import Any, Final
 import msgspec
 
 from zkv.budget import Charge
-from zkv.core.client.transactions.transaction import require_transaction_size
+from zkv.core.client.transactions.size_limit import require_transaction_size
 from zkv.errors import InvalidRequest, TooLarge
 from zkv.gateway.connections.incoming_values import Incoming
 from zkv.gateway.http import arguments as a

@@ -14,7 +14,8 @@ import msgspec
 from zkv.client.aio import AsyncClient
 from zkv.client.async_transaction import AsyncTransaction, transact
 from zkv.core.access.rules import Right
-from zkv.core.client.transactions.transaction import parts_s, require_transaction_size
+from zkv.core.client.transactions.size_limit import require_transaction_size
+from zkv.core.client.transactions.transaction import parts_s
 from zkv.core.shard.large_values.messages import LargeValue
 from zkv.errors import ConditionFailed, InvalidRequest, TooLarge
 from zkv.gateway.http import limits, rows

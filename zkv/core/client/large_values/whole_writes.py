@@ -16,7 +16,7 @@ from zkv.core.client.request import (
 )
 from zkv.core.client.retry_policy import batch_error
 from zkv.core.client.steps import Steps
-from zkv.core.client.transactions.transaction import operation_bytes
+from zkv.core.client.transactions.size_limit import operation_bytes
 from zkv.core.shard.atomic_batch import ANY_VERSION, WITH_VALUE, Append, AtomicOperation, PutWithTtl, pieces_bytes
 from zkv.core.shard.commands import Put, PutIf
 from zkv.core.shard.large_values.messages import LargeValue

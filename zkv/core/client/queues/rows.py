@@ -27,7 +27,7 @@ from zkv.core.client import operations as ops
 from zkv.core.client.request import LINEARIZABLE, WAIT, WRITE, AtomicRequest, KeyRequest, ReplyInfo
 from zkv.core.client.scan import Scan, ScanPage, ScanRow
 from zkv.core.client.steps import Steps, result_of
-from zkv.core.client.transactions.transaction import operation_bytes
+from zkv.core.client.transactions.size_limit import operation_bytes
 from zkv.core.shard.atomic_batch import Append, AtomicOperation, CheckRange, CheckVersion
 from zkv.core.shard.commands import MAJORITY, Failed, Put
 from zkv.core.shardmap.partitioner import after_prefix

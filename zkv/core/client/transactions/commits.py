@@ -17,7 +17,7 @@ from zkv.core.client.transactions.large_commits import RELEASE_MS, LargeCommits,
 from zkv.core.client.transactions.part_plan import needs_parts
 from zkv.core.client.transactions.parts import Commit, Part, find_parts, probe
 from zkv.core.client.transactions.reservation_calls import ReservationCalls
-from zkv.core.client.transactions.transaction import operation_bytes
+from zkv.core.client.transactions.size_limit import operation_bytes
 from zkv.core.client.transactions.validation import Validation, VersionRead, can_validate
 from zkv.core.shard.atomic_batch import ReleaseLocks, batch_overhead_bytes
 from zkv.core.shard.commands import MAJORITY, Failed

@@ -12,7 +12,7 @@ from zkv import limits
 from zkv.core.client.operations import is_unconditional
 from zkv.core.client.request import CommitRequest
 from zkv.core.client.shard_lookup import extent
-from zkv.core.client.transactions.transaction import operation_bytes
+from zkv.core.client.transactions.size_limit import operation_bytes
 from zkv.core.shard.atomic_batch import Append, AtomicOperation, CheckRange, CheckVersion, ExtendTtl, RaiseVersion
 from zkv.core.shard.commands import Increment
 from zkv.core.shard.transactions.records import Participant, united

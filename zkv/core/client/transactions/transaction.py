@@ -20,6 +20,7 @@ from zkv.core.client.scan import ScanPage
 from zkv.core.client.steps import Steps, result_of
 from zkv.core.client.transactions.reads import ReadValue, ReservedReads, read_pages, read_rows, read_value
 from zkv.core.client.transactions.reservation import KeyRange, RowKey
+from zkv.core.client.transactions.size_limit import operation_bytes, require_transaction_size
 from zkv.core.shard.atomic_batch import (
     ANY_VERSION,
     Append,
@@ -30,13 +31,12 @@ from zkv.core.shard.atomic_batch import (
     PutLarge,
     PutWithTtl,
     appended_key,
-    value_bytes_in,
 )
-from zkv.core.shard.commands import OPERATION_BYTES, ConditionError, Delete, Failed, Increment, Operation, Put, PutIf
+from zkv.core.shard.commands import ConditionError, Delete, Failed, Increment, Operation, Put, PutIf
 from zkv.core.shard.grants.reservations import shown_key
 from zkv.core.shard.transactions.records import parts_ms
 from zkv.core.shardmap.partitioner import after_prefix
-from zkv.errors import ConditionFailed, Conflict, InvalidRequest, TooLarge, ZkvError
+from zkv.errors import ConditionFailed, Conflict, InvalidRequest, ZkvError
 
 _OF_TRANSACTIONS: Final = (ConditionError.LOCKED, ConditionError.ABORTED)
 
@@ -403,14 +403,6 @@ def parts_s(count: int, size: int) -> float:
     return parts_ms(count // limits.PART_OPERATIONS_MAX + size // limits.TIMED_PART_BYTES) / 1_000
 
 
-def require_transaction_size(count: int, size: int) -> None:
-    """Raise TooLarge if no transaction can have so many operations or bytes."""
-    if count > limits.TRANSACTION_OPERATIONS_MAX:
-        raise TooLarge(f"the transaction has {count} operations; the maximum is {limits.TRANSACTION_OPERATIONS_MAX}")
-    if size > limits.TRANSACTION_BYTES_MAX:
-        raise TooLarge(f"the transaction has {size} bytes; the maximum is {limits.TRANSACTION_BYTES_MAX}")
-
-
 def scan_range(start: Bytes | None, end: Bytes | None, prefix: Bytes | None) -> tuple[bytes, bytes]:
     """[start, end) of the keys that a scan covers."""
     first = ops.plain_bytes(start, "start") if start is not None else b""
@@ -420,15 +412,6 @@ def scan_range(start: Bytes | None, end: Bytes | None, prefix: Bytes | None) -> 
         first, after = max(first, common), after_prefix(common)
         last = min(filter(None, (last, after)), default=b"")
     return first, last
-
-
-def operation_bytes(operation: AtomicOperation) -> int:
-    """The approximate size of an operation in a frame."""
-    if type(operation) is Put:  # the usual case, for speed
-        return len(operation.key) + OPERATION_BYTES + len(operation.value)
-    if isinstance(operation, CheckRange):
-        return len(operation.start) + len(operation.end) + OPERATION_BYTES
-    return len(operation.key) + OPERATION_BYTES + value_bytes_in(operation)
 
 
 def _named(table: str, operation: AtomicOperation) -> str:

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Sequence
 from itertools import chain
 from typing import Final, cast
 
-from zkv.core.client.transactions.transaction import operation_bytes
+from zkv.core.client.transactions.size_limit import operation_bytes
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion
 from zkv.core.shard.commands import Put, PutIf
 from zkv.core.shard.key_layout import Row

@@ -23,7 +23,7 @@ from zkv.core.client.request import (
 from zkv.core.client.scan import ScanPage, ScanWindow
 from zkv.core.client.several_shards import SeveralShards
 from zkv.core.client.steps import Steps as Steps  # for the modules of the store
-from zkv.core.client.transactions.transaction import operation_bytes, require_transaction_size
+from zkv.core.client.transactions.size_limit import operation_bytes, require_transaction_size
 from zkv.core.shard.atomic_batch import AtomicOperation, ExtendTtl, pieces_bytes
 from zkv.core.shard.commands import MAJORITY, OPERATION_BYTES, ConditionError, Failed, PutIf
 from zkv.core.shard.key_layout import Row, unpack_row

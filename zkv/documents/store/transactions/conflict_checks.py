@@ -19,7 +19,7 @@ from typing import Final, cast
 
 from zkv.core.client.request import CommitRequest
 from zkv.core.client.steps import Pause
-from zkv.core.client.transactions.transaction import operation_bytes
+from zkv.core.client.transactions.size_limit import operation_bytes
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckRange, CheckVersion
 from zkv.core.shard.key_layout import Row
 from zkv.documents.errors import Changed, DocumentTooLarge
@@ -41,7 +41,7 @@ from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.reading.transaction_scans import Search, scan_again
 from zkv.documents.store.transactions.overlay import ROW_OVERHEAD_BYTES
 from zkv.documents.store.transactions.repetitions import key_of
-from zkv.documents.store.transactions.size_limit import require_size
+from zkv.documents.store.transactions.size_error import require_size
 from zkv.errors import Conflict, NoSuchTable
 from zkv.limits import BATCH_OPERATIONS_MAX
 

@@ -25,7 +25,7 @@ from zkv.documents.meter import each, ordered
 from zkv.documents.store.changes.copies import copy_rows
 from zkv.documents.store.changes.journal import Journal
 from zkv.documents.store.layout.keys import DESCRIPTION, DOCUMENT, INDEXES, NOTES, SLASH, key_group_of, kind_of
-from zkv.documents.store.transactions.size_limit import require_size
+from zkv.documents.store.transactions.size_error import require_size
 
 _OWN_VERSIONS: Final = 2**62  # the versions of rows that only this transaction sees
 ROW_OVERHEAD_BYTES: Final = 400  # of the Python objects for a row or a range that a transaction keeps

@@ -11,7 +11,7 @@ from typing import Any
 
 from bson import Timestamp
 
-from zkv.core.client.transactions.transaction import operation_bytes
+from zkv.core.client.transactions.size_limit import operation_bytes
 from zkv.core.shard.atomic_batch import ANY_VERSION, CheckVersion
 from zkv.core.shard.commands import OPERATION_BYTES
 from zkv.documents.environment import Environment

@@ -18,7 +18,8 @@ from zkv.core.client.request import LINEARIZABLE, ONLY_KEYS, WRITE, CommitReques
 from zkv.core.client.several_shards import SeveralShards
 from zkv.core.client.transactions.change_waits import wait_for_row
 from zkv.core.client.transactions.reservation import Reservation
-from zkv.core.client.transactions.transaction import commit_request, operation_bytes, parts_s, require_transaction_size
+from zkv.core.client.transactions.size_limit import operation_bytes, require_transaction_size
+from zkv.core.client.transactions.transaction import commit_request, parts_s
 from zkv.core.protocol.quotas import Quota, WhenFull
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion
 from zkv.core.shard.commands import MAJORITY, OPERATION_BYTES, Delete, Put

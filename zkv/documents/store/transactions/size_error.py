@@ -1,10 +1,10 @@
-"""Refuses a transaction that is too large for one commit. `zkv.limits` has the numbers.
+"""Gives MongoDB's error to a transaction that `core.client.transactions.size_limit` refuses.
 
 `overlay` checks each write with it, and `conflict_checks` the reads. A document that needs several rows is refused by
 `writing.commits`.
 """
 
-from zkv.core.client.transactions.transaction import require_transaction_size
+from zkv.core.client.transactions.size_limit import require_transaction_size
 from zkv.documents.errors import Code, DocumentTooLarge
 from zkv.errors import TooLarge
 

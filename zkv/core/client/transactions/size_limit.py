@@ -1,0 +1,23 @@
+"""Refuses a transaction that is too large for one commit, in every interface. `zkv.limits` has the numbers."""
+
+from zkv import limits
+from zkv.core.shard.atomic_batch import AtomicOperation, CheckRange, value_bytes_in
+from zkv.core.shard.commands import OPERATION_BYTES, Put
+from zkv.errors import TooLarge
+
+
+def require_transaction_size(count: int, size: int) -> None:
+    """Raise TooLarge if no transaction can have so many operations or bytes."""
+    if count > limits.TRANSACTION_OPERATIONS_MAX:
+        raise TooLarge(f"the transaction has {count} operations; the maximum is {limits.TRANSACTION_OPERATIONS_MAX}")
+    if size > limits.TRANSACTION_BYTES_MAX:
+        raise TooLarge(f"the transaction has {size} bytes; the maximum is {limits.TRANSACTION_BYTES_MAX}")
+
+
+def operation_bytes(operation: AtomicOperation) -> int:
+    """The approximate size of an operation in a frame."""
+    if type(operation) is Put:  # the usual case, for speed
+        return len(operation.key) + OPERATION_BYTES + len(operation.value)
+    if isinstance(operation, CheckRange):
+        return len(operation.start) + len(operation.end) + OPERATION_BYTES
+    return len(operation.key) + OPERATION_BYTES + value_bytes_in(operation)

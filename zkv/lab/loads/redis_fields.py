@@ -9,8 +9,8 @@ from typing import Any, Final
 from zkv.core.client import admin
 from zkv.errors import ZkvError
 from zkv.gateway.redis.model import rows as r
+from zkv.gateway.redis.model.features_after_upgrade import NO_FIELD_TTLS
 from zkv.gateway.redis.model.tables import table_name
-from zkv.gateway.redis.model.working_set import NO_FIELD_TTLS
 from zkv.lab.loads.driver import Driver, ErrorReply, Unanswered
 from zkv.lab.loads.load import Scale, Step, expect, persist
 from zkv.lab.loads.redis_load import RedisLoad, success_of

@@ -24,6 +24,7 @@ from zkv.gateway.redis.engine.sweeper import Sweeper
 from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.model.collections import HashValue, ListValue, StreamValue, Value
 from zkv.gateway.redis.model.dump import load_functions
+from zkv.gateway.redis.model.features_after_upgrade import NO_FIELD_TTLS
 from zkv.gateway.redis.model.keys import Keys
 from zkv.gateway.redis.model.large_elements import with_large_elements
 from zkv.gateway.redis.model.large_strings import stored_string
@@ -34,7 +35,7 @@ from zkv.gateway.redis.model.recent_rows import NewKeys, RecentRows
 from zkv.gateway.redis.model.row_store import Placed, RowAddress, Versions
 from zkv.gateway.redis.model.tables import scan_pages, table_name
 from zkv.gateway.redis.model.used_rows import UsedRows
-from zkv.gateway.redis.model.working_set import NO_FIELD_TTLS, WorkingSet
+from zkv.gateway.redis.model.working_set import WorkingSet
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.replies import RedisError
 from zkv.gateway.redis.server.service import RedisServer

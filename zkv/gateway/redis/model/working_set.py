@@ -12,7 +12,6 @@ from hashlib import blake2b
 from itertools import islice
 from typing import Any, Final, NamedTuple, Protocol, cast
 
-from zkv.core.protocol import features
 from zkv.core.shard.atomic_batch import AtomicOperation
 from zkv.core.shard.commands import Delete, Put
 from zkv.core.shard.large_values.messages import LargeValue
@@ -20,6 +19,7 @@ from zkv.documents.meter import each
 from zkv.errors import Overloaded
 from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.model.collections import Collection, HashValue, Value
+from zkv.gateway.redis.model.features_after_upgrade import require_field_ttls
 from zkv.gateway.redis.model.hash_field_ttls import earliest
 from zkv.gateway.redis.model.key_entry import Entry, KeyRead, KeyState
 from zkv.gateway.redis.model.key_listing import ALL_NAMES, ListedKey, Names
@@ -30,7 +30,6 @@ from zkv.gateway.redis.model.large_strings import CopiedString, LargeString, Spa
 from zkv.gateway.redis.model.missing_rows import (
     MissingContent,
     MissingDigest,
-    MissingIsUpgraded,
     UnrecordedExpiry,
     together,
 )
@@ -48,7 +47,6 @@ _ITEM_BYTES: Final = 48  # the memory of an item of a page, besides its text
 # The strings that are copied into the writes; no commit would take more.
 _COPIED_BYTES_MAX: Final = TRANSACTION_BYTES_MAX
 _SAMPLES_MAX: Final = 5  # the RANDOMKEY commands of one run that share a sample
-NO_FIELD_TTLS: Final = features.unfinished_upgrade(features.FIELD_TTLS)
 
 
 class LargeWrite(NamedTuple):
@@ -135,12 +133,8 @@ class WorkingSet:
         return earliest(self._used.fields_ms, self.now_ms)
 
     def require_field_ttls(self) -> None:
-        """Raise RedisError if fields may not get TTLs, because the cluster's upgrade is not finished.
-
-        If this execution has not yet asked the cluster about that, it raises MissingIsUpgraded instead.
-        """
-        if not self.is_upgraded:
-            raise RedisError(f"ERR zkv: {NO_FIELD_TTLS}") if self._used.knows_is_upgraded else MissingIsUpgraded(())
+        """Raise RedisError or MissingIsUpgraded unless the cluster's upgrade is known to be finished."""
+        require_field_ttls(is_upgraded=self.is_upgraded, has_asked=self._used.knows_is_upgraded)
 
     @property
     def key_count(self) -> int:

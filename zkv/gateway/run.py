@@ -20,11 +20,11 @@ from zkv.errors import AccessDeniedError, StartError, Timeout, Unavailable, ZkvE
 from zkv.gateway import client_log, limits
 from zkv.gateway.access.access import Access, AccessOptions
 from zkv.gateway.access.tls_connections import Accept, NewProtocol, accept_plain
-from zkv.gateway.draining import drain
 from zkv.gateway.probes import GatewayProbes, Supervision
 from zkv.gateway.read_cache import count_in_budget
 from zkv.gateway.service import ClosesServers, Listener, Service, load_service
 from zkv.gateway.status_reports import Reporter
+from zkv.gateway.stopping import drain
 from zkv.net.dns import RESOLVER
 from zkv.server.metrics_endpoint import metrics_endpoint
 from zkv.server.process_tuning import raise_open_files_limit, tune_gc, tune_malloc
@@ -101,7 +101,7 @@ async def serve(
         probes.begin(client, access)
         log.info("ready")
         await ended
-        await drain(access, stopping, supervision.drain_s)
+        await drain(access.connections, stopping, supervision.drain_s)
         log.info("stopping")
 
 

@@ -36,6 +36,7 @@ from zkv.gateway.redis.protocol import limits as redis_limits
 from zkv.gateway.redis.protocol.parser import CommandParser
 from zkv.gateway.redis.server.command_queue import CommandQueue
 from zkv.gateway.redis.server.sessions.session import Session
+from zkv.gateway.stopping import close_connections
 from zkv.net import machine
 
 each_protocol = pytest.mark.parametrize("protocol", PROTOCOLS)
@@ -299,7 +300,7 @@ async def test_a_stop_finishes_running_commands(monkeypatch, protocol):
     delay_commands(monkeypatch, gateway, go_on.wait)
     busy, idle = gateway.connect(protocol), gateway.connect(protocol)
     await busy.send(PING[protocol])
-    stopping = asyncio.create_task(gateway.connections.of(protocol).stop())
+    stopping = asyncio.create_task(close_connections(gateway.connections.of(protocol)))
     await settle()
     assert (busy.is_closed, idle.is_closed, stopping.done()) == (False, True, False)
     go_on.set()
@@ -316,7 +317,7 @@ async def test_a_stop_does_not_wait_for_ever(monkeypatch, protocol):
     delay_commands(monkeypatch, gateway, asyncio.Event().wait)
     client = gateway.connect(protocol)
     await client.send(PING[protocol])
-    await gateway.connections.of(protocol).stop()
+    await close_connections(gateway.connections.of(protocol))
     assert client.is_closed
 
 

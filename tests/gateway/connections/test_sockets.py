@@ -20,6 +20,7 @@ from zkv.gateway.connections import connection as shell
 from zkv.gateway.http.messages import Response
 from zkv.gateway.mongo import connection as mongo_connection
 from zkv.gateway.mongo.frames import MORE_TO_COME
+from zkv.gateway.stopping import close_connections, finish_commands
 from zkv.net import machine
 
 
@@ -137,7 +138,7 @@ async def test_a_stop_does_not_wait_for_an_idle_client(sockets):
     async with sockets.connected(gateway, "redis") as (client, _):
         client.sendall(PING["redis"])
         assert PONG["redis"] in await asyncio.to_thread(client.recv, 100)
-        await gateway.connections.of("redis").drain(limits.STOP_S_MAX)
+        await finish_commands(gateway.connections.of("redis"), limits.STOP_S_MAX)
         assert not gateway.connections.of("redis")
 
 
@@ -147,7 +148,7 @@ async def test_a_stop_waits_until_a_long_reply_is_read(sockets):
     async with sockets.connected(gateway, "redis") as (client, _):
         await asyncio.to_thread(client.sendall, upload("redis", 5_000_000) + b"\n")
         reply = await asyncio.to_thread(read, client, 1)
-        stopping = asyncio.create_task(gateway.connections.of("redis").stop())
+        stopping = asyncio.create_task(close_connections(gateway.connections.of("redis")))
         for _ in range(8):
             await turns()
         reply += await asyncio.to_thread(read, client, 6_000_000)
@@ -164,5 +165,5 @@ async def test_a_stop_ends_a_connection_that_was_just_reset(sockets):
         await until(lambda: connection.held_bytes)
         client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         client.close()
-        await gateway.connections.of("redis").drain(limits.STOP_S_MAX)
+        await finish_commands(gateway.connections.of("redis"), limits.STOP_S_MAX)
         assert (len(gateway.connections.of("redis")), gateway.connections.held_bytes) == (0, 0)

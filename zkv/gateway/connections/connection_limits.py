@@ -12,7 +12,6 @@ if TYPE_CHECKING:
     from zkv.gateway.connections.connection import Connection
 
 _TICK_S: Final = 1.0
-_POLL_S: Final = 0.02
 SMALL_BYTES: Final = 16 * 1024  # a connection that holds no more is not closed to free memory
 _EVICTED_SHARE: Final = 0.1  # an eviction frees this part of the budget, so that the connections are seldom sorted
 
@@ -116,21 +115,7 @@ class ConnectionSet:
         for connection in [*self.members]:
             connection.check_times(now_s)
 
-    async def drain(self, timeout_s: float) -> None:
-        """Let each connection finish its running commands and close. Returns after `timeout_s` at the latest."""
-        loop = asyncio.get_running_loop()
-        end_s = loop.time() + timeout_s
-        while self.members and loop.time() < end_s:
-            for connection in [*self.members]:  # each time, because a handshake can have ended since
-                connection.finish()
-            await asyncio.sleep(_POLL_S)
-
     def abort(self) -> None:
         """Close all connections at once."""
         for connection in [*self.members]:
             connection.abort()
-
-    async def stop(self) -> None:
-        """Give running commands up to STOP_S_MAX to finish, and then abort the connections that remain."""
-        await self.drain(limits.STOP_S_MAX)
-        self.abort()

@@ -11,6 +11,7 @@ from zkv.gateway.background import until_multiple_s
 from zkv.gateway.http.connection import Handler, HttpConnection
 from zkv.gateway.http.messages import Response
 from zkv.gateway.http.request_reader import Refused
+from zkv.gateway.stopping import close_connections
 
 _TICK_S: Final = 1.0
 
@@ -45,7 +46,7 @@ class HttpServer:
         """Wait up to STOP_S_MAX for the responses in progress, and close all connections."""
         if self._timer is not None:
             self._timer.cancel()
-        await self.connections.stop()
+        await close_connections(self.connections)
 
     def connection(self, handle: Handler) -> HttpConnection:
         """Return a new connection that passes its requests to `handle`."""

@@ -16,6 +16,7 @@ from zkv.gateway.mongo.fail_points import FailPoints
 from zkv.gateway.mongo.replica_set import ReplicaSet
 from zkv.gateway.mongo.temporary_files import TemporaryFiles
 from zkv.gateway.service import Listener
+from zkv.gateway.stopping import finish_commands
 
 _REPLY_S: Final = 1.0  # for the replies to interrupted commands
 
@@ -81,7 +82,7 @@ class MongoService:
         self._gateway.is_stopping = True
         self._housekeeping.cancel()
         await self._gateway.replica_set.stop()
-        await self._connections.drain(limits.STOP_S_MAX)
+        await finish_commands(self._connections, limits.STOP_S_MAX)
         self._gateway.is_stopped = True
-        await self._connections.drain(_REPLY_S)
+        await finish_commands(self._connections, _REPLY_S)
         self._connections.abort()

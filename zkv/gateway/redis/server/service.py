@@ -33,6 +33,7 @@ from zkv.gateway.redis.server.topology.listeners import Listeners, Roles
 from zkv.gateway.redis.server.topology.modes import STANDALONE, Mode
 from zkv.gateway.redis.server.topology.sentinel_mode import SentinelMode
 from zkv.gateway.service import Listener
+from zkv.gateway.stopping import close_connections
 
 COMMAND_MODULES = (command_descriptions,)  # it imports all commands
 
@@ -182,7 +183,7 @@ class RedisService:
     async def stop(self) -> None:
         """Finish the commands in progress, close all connections, and end the background tasks and Lua workers."""
         await self._listeners.stop()
-        await self._server.connections.stop()
+        await close_connections(self._server.connections)
         await asyncio.gather(self._peers.leave(), self._server.redelivery.stop())
         for task in self._tasks:
             task.cancel()

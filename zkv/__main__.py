@@ -4,6 +4,7 @@ import os
 import signal
 import sys
 import threading
+from types import FrameType
 
 from zkv.cli.version import print_version
 
@@ -38,7 +39,7 @@ def _run_command() -> int:
         return run(sys.argv[1:])
     finally:
         sys.unraisablehook = previous_hook
-        if signal.getsignal(signal.SIGALRM) is signal.default_int_handler:  # the command has ended anyway
+        if signal.getsignal(signal.SIGALRM) is _interrupt_again:  # the command has ended anyway
             signal.setitimer(signal.ITIMER_REAL, 0)
 
 
@@ -48,10 +49,21 @@ def _keep_interrupt(discarded: "sys.UnraisableHookArgs") -> None:
     An exception of this hook is discarded too, so the signal of a timer raises it after the hook has returned.
     """
     if issubclass(discarded.exc_type, KeyboardInterrupt) and threading.current_thread() is threading.main_thread():
-        signal.signal(signal.SIGALRM, signal.default_int_handler)
-        signal.setitimer(signal.ITIMER_REAL, _REPEAT_S)
+        signal.signal(signal.SIGALRM, _interrupt_again)
+        signal.setitimer(signal.ITIMER_REAL, _REPEAT_S, _REPEAT_S)
     else:
         sys.__unraisablehook__(discarded)
+
+
+def _interrupt_again(number: int, frame: FrameType | None) -> None:
+    """Stop the timer and raise KeyboardInterrupt. If `_keep_interrupt` still runs, leave that to the next signal."""
+    del number
+    while frame is not None:
+        if frame.f_code is _keep_interrupt.__code__:
+            return
+        frame = frame.f_back
+    signal.setitimer(signal.ITIMER_REAL, 0)
+    raise KeyboardInterrupt
 
 
 if __name__ == "__main__":

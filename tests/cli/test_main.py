@@ -287,6 +287,21 @@ def test_signal_during_a_finalizer_ends_the_command(name):
     assert with_finalizer(f"signal.raise_signal(signal.{name})", work_s=600) == (130, "cleaned up\n", "")
 
 
+WITH_LATE_HOOK = """
+def set_timer(which, delay_s, interval_s=0, set_timer=signal.setitimer):
+    signal.setitimer = set_timer
+    set_timer(which, delay_s, interval_s)
+    signal.pause()  # the process stalls until the timer has run out
+
+signal.setitimer = set_timer
+signal.raise_signal(signal.SIGTERM)
+"""
+
+
+def test_signal_during_a_finalizer_ends_a_process_that_stalls_at_that_moment():
+    assert with_finalizer(WITH_LATE_HOOK, work_s=20) == (130, "cleaned up\n", "")
+
+
 RESTORE_WITH_FINALIZER = """
 import contextlib, signal, time
 from unittest.mock import MagicMock

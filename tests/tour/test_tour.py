@@ -15,7 +15,7 @@ from zkv.cli.main import run
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.errors import Unavailable
 from zkv.ids import NodeId
-from zkv.lab.tour import background_load, hot_load, hotspot, placement_stats, plots, tour
+from zkv.lab.tour import background_load, hot_load, hotspot, placement_stats, plots
 from zkv.lab.tour.background_load import BackgroundLoad, RequestRecord
 from zkv.lab.tour.hotspot import Spread
 from zkv.lab.tour.tour import Findings
@@ -132,8 +132,6 @@ def test_tour_loses_no_row_and_no_request(
     # Some hundred requests per second make a shard hot, too, and cost less CPU time.
     monkeypatch.setattr(hot_load, "_PAUSE_S", 0.1)
     monkeypatch.setattr(background_load, "_PAUSE_S", 0.02)
-    # Half of the shards need half of the moves.
-    monkeypatch.setattr(tour, "_SHARDS", 12)
     assert run(["tour", "--rows", "2000", "--out", str(tmp_path), "--json"]) == 0
     out, err = capfd.readouterr()
     found = json.loads(out)

@@ -1,4 +1,7 @@
-"""Temporary files that a thread creates, writes, reads and deletes, so that a slow disk delays only their queries."""
+"""Temporary files whose waits for the disk happen in a thread, so that a slow disk delays only their queries.
+
+On Linux, bytes that are in the page cache are read without that thread.
+"""
 
 import os
 import threading

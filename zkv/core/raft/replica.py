@@ -564,7 +564,10 @@ class Replica:
         return sum(stored[voter.replica] > own for voter in voters) >= majority(len(voters))
 
     def lacks_disk_quorum(self) -> bool:
-        """Leader: whether full disks leave no majority of voters that can take more writes (rule 6)."""
+        """Whether a peer's disk is full, and the voters that answer and have space are no majority (rule 6).
+
+        The leader counts itself as having space. A replica that does not lead returns False.
+        """
         return self.leader_state is not None and self.leader_state.lacks_disk_quorum(self._election_timer.now_ms)
 
     def peers_without_disk_space(self) -> list[ReplicaId]:

@@ -42,7 +42,10 @@ class NodeBody(EmptyBody):
 
 
 class ShardBody(NodeBody):
-    """The body of requests about a shard and the node that gets it."""
+    """The body of `/assign_shard` and `/transfer_shard`, which make a node the leader of the shard `shard_id`.
+
+    `/transfer_shard` takes that node from the body. For `/assign_shard`, it is the node that receives the request.
+    """
 
     shard_id: int = 0
 

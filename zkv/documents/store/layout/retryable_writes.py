@@ -283,7 +283,10 @@ class RetryableWrite:
         return [PutWithTtl(row.part_key(key, len(row.parts) - 1), encode(row.parts[-1]), SESSION_TTL_MS)]
 
     def learn(self, key: bytes, row: SessionRow, size: int) -> None:
-        """Record the session's row as it was just read or written. It is also cached, unless `size` is too large."""
+        """Record the session's row as it was just read or written.
+
+        The row is also cached for later commands, unless it has parts or its `size` exceeds CACHED_SESSION_BYTES.
+        """
         self._rows[key] = row
         is_kept = size <= limits.CACHED_SESSION_BYTES and not row.parts
         self._sessions.learn(key + self._owner, row if is_kept else None)

@@ -51,7 +51,10 @@ class Charge:
         return size <= self.size or size - self.size <= self.process.left(is_small=size <= limits.SMALL_WORK_BYTES)
 
     def require(self, size: int) -> None:
-        """Change the charge to `size`. Raises Overloaded if it does not fit, unless the work is small."""
+        """Change the charge to `size`.
+
+        If `size` exceeds limits.SMALL_WORK_BYTES and does not fit, this raises Overloaded and keeps the old charge.
+        """
         if size > limits.SMALL_WORK_BYTES and not self.fits(size):
             raise no_memory()
         self.set(size)

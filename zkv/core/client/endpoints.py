@@ -359,7 +359,10 @@ class Endpoints:
         return _OTHER_PROTOCOL_ADVICE if self._perhaps_other_protocols() else ""
 
     def _perhaps_other_protocols(self) -> list[str]:
-        """The given addresses at which a handshake has failed, unless the client has ever reached its cluster."""
+        """Return the given addresses at which a handshake has failed.
+
+        If the client has ever reached its cluster, the list is empty.
+        """
         return [] if self.cluster else sorted(self._without_handshake)
 
     def forwarding_target(self) -> RequestTarget | None:

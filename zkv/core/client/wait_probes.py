@@ -45,7 +45,10 @@ class WaitProbes:
         self._timers: list[tuple[int, int]] = []  # heap of (ms, attempt id); entries of ended attempts are skipped
 
     def sent(self, attempt: Attempt) -> None:
-        """Schedule a probe near the deadline of a caller's wait that was just sent, unless it is repeated before."""
+        """Schedule a probe near the deadline of a wait that was just sent.
+
+        If the attempt times out by the time of the probe, or the request has an InnerToken, no probe is scheduled.
+        """
         request = attempt.spans[0][0].request
         due_ms = request.deadline_ms - min(_PROBE_MS, (request.deadline_ms - attempt.sent_ms) // 2)
         if due_ms >= attempt.timeout_ms or isinstance(request.token, InnerToken):

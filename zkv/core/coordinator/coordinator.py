@@ -339,7 +339,11 @@ class Coordinator:
             self._events.append(f"the coordinator group is created: {names}")
 
     def _removal_received(self, removal: RemovedFromGroup) -> None:
-        """Delete the own replica, which the leader has removed (rule 22), unless the notice is outdated."""
+        """Delete this coordinator's replica, which the leader has removed (rule 22).
+
+        The notice is ignored if it names another incarnation or replica, or is older than the replica's membership.
+        It is also ignored if this coordinator has no replica, or the replica is installing a snapshot.
+        """
         hosted = self.hosted
         if hosted is None or hosted.installing or removal.member.incarnation != self._incarnation:
             return

@@ -312,7 +312,10 @@ class Replica:
 
     @property
     def deferred_until_ms(self) -> int:
-        """Leader: when `ready` must be called for the deferred appends, unless they are committed by then; 0: none."""
+        """Return when `ready` must be called to send the deferred appends, if they are not committed by then.
+
+        If this replica does not lead, or no deferred append can be sent now, the result is 0.
+        """
         return 0 if self.leader_state is None else self.leader_state.thrifty.retry_at_ms()
 
     @property
@@ -425,7 +428,11 @@ class Replica:
         return True
 
     def split_reject_reason(self) -> str | None:
-        """Leader: why a split cannot start now, or None. A split must find the members that it was planned for."""
+        """Return why a split cannot start now, or None. A replica that does not lead always returns a reason.
+
+        A split must find the members that it was planned for.
+        If only the leases of read caches prevent the split, this call revokes them.
+        """
         if self.leader_state is None:
             return "this replica is not the leader"
         if self.log.pending_range_changes:
@@ -548,7 +555,10 @@ class Replica:
 
     @property
     def all_voters_caught_up(self) -> bool:
-        """Leader: whether every member, this replica included, has the whole log on disk."""
+        """Whether this replica leads, and every member is known to have the whole log on disk.
+
+        The members include this replica and the learners.
+        """
         last = self.log.last_index
         return bool(self.leader_state) and all(match == last for _, match in self.progress())
 
@@ -571,7 +581,10 @@ class Replica:
         return self.leader_state is not None and self.leader_state.lacks_disk_quorum(self._election_timer.now_ms)
 
     def peers_without_disk_space(self) -> list[ReplicaId]:
-        """Leader: the peers that reported a full disk. They get no entries while the others form a majority."""
+        """Return the peers that reported a full disk. A replica that does not lead returns an empty list.
+
+        These peers get entries only while `lacks_disk_quorum` is true, or until they reach their `catch_up_to`.
+        """
         return [] if self.leader_state is None else self.leader_state.peers_without_disk_space()
 
     # Appends

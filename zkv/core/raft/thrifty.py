@@ -128,7 +128,10 @@ class ThriftyReplication:
         return self._preferred[0] if size < limits.THRIFTY_BYTES_MAX and size <= limits.APPEND_BYTES_MAX else None
 
     def retry_at_ms(self) -> int:
-        """When the deferred entries must be sent unless they are committed by then; 0: none are deferred."""
+        """Return when the deferred entries must be sent, if they are not committed by then.
+
+        If the whole log is committed, or no peer with deferred entries may get an append now, the result is 0.
+        """
         last = self._log.last_index
         if self._log.committed < last:
             for peer in self._others:

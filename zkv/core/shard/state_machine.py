@@ -373,7 +373,11 @@ class ShardStateMachine:
         return apply_upload(self.rows, changes, self.descriptor, step, self.partition(step.key), self.counter)
 
     def _drop_uploads(self, payload: bytes, changes: WriteBatch) -> None:
-        """Delete the pieces of unnamed uploads, unless the shard is frozen. The counter rises, because rows change."""
+        """Delete the pieces of the unnamed uploads that the entry lists. If the shard is frozen, do nothing.
+
+        If an upload's size has changed or its key is locked, the upload stays.
+        The counter rises even then, because the entry can change rows.
+        """
         if self.merging.state.frozen is None:
             self.counter += 1
             drop_uploads(self.rows, changes, decode_drop(payload), self.transactions.is_locked)
@@ -396,7 +400,11 @@ class ShardStateMachine:
         self.rows.expired.add(self.spaces.row_key(key))
 
     def _evict_rows(self, payload: bytes, changes: WriteBatch) -> None:
-        """Delete the unchanged and unlocked rows that an EVICT_ROWS entry names, unless the shard is frozen."""
+        """Delete the unchanged and unlocked rows that an EVICT_ROWS entry names.
+
+        If the shard is frozen, or the entry is for another range version, nothing is deleted.
+        If the entry has `needs_ttl`, rows without a TTL stay.
+        """
         if self.merging.state.frozen is None:
             read, is_locked = partial(self.rows.stored, changes), self.transactions.is_locked
             for key in evicted_keys(payload, self.descriptor.range_version, read, is_locked):

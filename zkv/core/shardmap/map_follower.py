@@ -79,7 +79,10 @@ class MapFollower:
         self._adopt(snapshot)
 
     def _set_addresses(self, message: CoordinatorAddresses) -> None:
-        """Store the coordinator addresses unless newer ones are known."""
+        """Store the addresses of the coordinators and publishers in the map.
+
+        If there is no map yet, the map has another incarnation, or newer addresses are known, the message is ignored.
+        """
         held = self.map
         if held is not None and held.incarnation == message.incarnation and message.version >= self._addresses_version:
             self._addresses_version = message.version

@@ -31,7 +31,11 @@ class CostlyText(DocumentError):
 
 
 def require_bounded(text: str) -> None:
-    """Raise CostlyText if the text exceeds limits.ICU_CHARACTERS_MAX, unless `permitting` has exempted it."""
+    """Raise CostlyText if the text costs more than limits.ICU_CHARACTERS_MAX and `permitting` has not exempted it.
+
+    The cost is the length after NFKD decomposition, plus a charge for long runs of accents.
+    So a text with fewer characters than the limit can fail, too.
+    """
     if len(text) <= _SHORT_CHARACTERS:
         return
     tick()

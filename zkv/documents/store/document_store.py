@@ -376,7 +376,11 @@ class DocumentStore:
         return (yield from distribution(self._state, namespace))
 
     def cut_oversized(self) -> Steps[None]:
-        """Ask the coordinator for the first cut of each bucket that has outgrown its shard, unless it is capped."""
+        """Ask the coordinator for the first cut of each bucket that has outgrown its shard.
+
+        Capped collections are skipped. A collection without bucket roots gets them first.
+        If the cluster's upgrade is not finished, or that collection has lost its name, it is skipped too.
+        """
         yield from cut_requests.cut_oversized(self._state)
 
     def drop_collection(self, namespace: Namespace) -> Steps[Document]:

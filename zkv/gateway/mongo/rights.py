@@ -66,7 +66,10 @@ class Rights(Authority):
         self.opened[namespace] = right
 
     def require_only(self, right: Right, namespace: Namespace) -> None:
-        """Raise AccessDeniedError unless the user has the right. `least` does not apply, and nothing is remembered."""
+        """Raise AccessDeniedError unless the user has the right. `least` does not apply, and nothing is remembered.
+
+        If the user lacks the right and the name is invalid, the error is DocumentError instead.
+        """
         if not self.may(right, namespace):
             self._caller.require(right, *_checked_names(namespace))
 

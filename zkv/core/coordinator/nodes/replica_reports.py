@@ -208,7 +208,7 @@ class ReplicaReports:
                 self.leading.pop(info.shard, None)
 
     def _stored(self, replicas: Mapping[ReplicaId, NodeId]) -> list[tuple[NodeId, ShardReport]]:
-        """Return the node and the report of each of these replicas, unless its node has deleted it."""
+        """Return the node and the report of each of these replicas. A replica without a report is left out."""
         reports = ((node, self.by_node.get(node, {}).get(replica)) for replica, node in replicas.items())
         return [(node, report) for node, report in reports if report is not None]
 

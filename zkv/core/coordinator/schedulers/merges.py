@@ -71,7 +71,11 @@ class MergeScheduler:
         return bool(self._ready) and not state.merges
 
     def schedule(self, changeset: Changeset, map_version: int, is_excluded: Callable[[ShardId], bool]) -> None:
-        """Plan the merge of one pair that the last `check` has found ready, unless a merge is running."""
+        """Plan the merge of at most one pair that the last `check` has found ready, and forget all these pairs.
+
+        If a merge is running, nothing is planned.
+        A pair is skipped if its shards are no longer neighbours, if either is excluded, or if `plan_merge` refuses it.
+        """
         ready, self._ready = self._ready, []
         for left, right in takewhile(lambda _: not changeset.merges(), ready):
             left_info, right_info = changeset.shard(left), changeset.shard(right)

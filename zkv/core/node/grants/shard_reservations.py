@@ -72,7 +72,10 @@ class ShardReservations:
     # Holders --------------------------------------------------------------------------------------------------------
 
     def add(self, group: Reserve, route: ReplyRoute) -> None:
-        """Let a request wait for `give`, unless there is no room for it."""
+        """Let a request wait for `give`, or deny it at once.
+
+        If the node's limit of bytes, or the shard's limit of reservations or ranges, leaves no room, it is denied.
+        """
         request = ReserveRequest(group, route, self._host.now_ms)
         self._counts.size += request.size
         if self._counts.size <= limits.RESERVATION_BYTES_PER_NODE_MAX and self._has_room(request):
@@ -209,7 +212,11 @@ class ShardReservations:
         return sum([len(one.ranges) for one in claims]) <= limits.RESERVATIONS_PER_SHARD_MAX
 
     def _take(self, request: ReserveRequest) -> bool:
-        """Add the keys to the reservation of the request's holder, unless an older holder has one of them."""
+        """Try to add the keys to the reservation of the request's holder. Return whether they were added.
+
+        If all conflicting reservations are younger and no longer protected, they end. Otherwise the keys are not added.
+        Before that, an overdue request with written keys ends all conflicting reservations that only read, of any age.
+        """
         now_ms, own = self._host.now_ms, self.held.get(request.group.holder)
         others = [held for held in self.held.values() if held is not own and held.claims.excludes(request.claims)]
         if request.claims.written and now_ms >= request.overdue_ms:  # it has waited for readers as long as any write

@@ -128,7 +128,10 @@ def _is_outdated(machine: ShardStateMachine, operations: Sequence[AtomicOperatio
 
 
 def live_row(machine: ShardStateMachine, key: bytes) -> bytes | None:
-    """The stored row with a user's key, unless it has expired."""
+    """Return the stored row with a user's key, or None if it is absent or has expired.
+
+    If a transaction's lock keeps an expired row, that row is still returned.
+    """
     partition_key = machine.partition(key)
     stored = machine.rows.stored({}, partition_key)
     return None if stored is None or machine.rows.is_gone(partition_key, stored) else stored

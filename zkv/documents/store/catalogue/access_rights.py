@@ -24,7 +24,10 @@ class Authority:
         return False
 
     def require(self, right: Right, namespace: Namespace) -> None:
-        """Raise AccessDeniedError unless the operation has the right. The error depends only on the name."""
+        """Raise AccessDeniedError unless the operation has the right. The error depends only on the name.
+
+        This base class has no rights, so it always raises the error.
+        """
         raise AccessDeniedError(f"the operation has no user, so it has no {right} right on {namespace}")
 
     def require_only(self, right: Right, namespace: Namespace) -> None:

@@ -196,7 +196,10 @@ class DocumentTransaction:
         raise WriteConflict(self.conflict)
 
     def _check(self) -> Steps[None]:
-        """Raise WriteConflict unless all that the operations have seen was there at one moment."""
+        """Raise WriteConflict unless all that the operations have seen was there at one moment.
+
+        If the transaction already has a conflict, this always raises. Otherwise, reads on a snapshot are not checked.
+        """
         if self.conflict:
             raise WriteConflict(self.conflict)
         try:

@@ -104,7 +104,10 @@ class Channels:
                 receive(push)
 
     def report_again(self, changed: Iterable[Subscription]) -> None:
-        """Include these names in the next report, unless the other gateways certainly have their count of 0."""
+        """Include these names in the next report. If `on_change` is not set, do nothing.
+
+        If a name has no present or expected subscribers, and no other gateway can have a count above 0, it is left out.
+        """
         if self.on_change is None:
             return
         for one in changed:

@@ -24,7 +24,10 @@ class LargeContent(Protocol):
         """Upload a string for a row. The upload stays invisible until a commit writes the returned value."""
 
     async def row(self, address: RowAddress, header: bytes, string: LargeString) -> StoredValue:
-        """Return the value to write so that a key has this string. It uploads a copy unless the key has the pieces."""
+        """Return the value to write so that the row at `address` has this header and string.
+
+        If the string is exactly that row's present content, only the header is replaced. Otherwise a copy is uploaded.
+        """
 
     async def discard(self, address: RowAddress, row: LargeValue) -> None:
         """Let the cluster delete an upload that no commit has named."""

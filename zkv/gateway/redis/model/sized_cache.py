@@ -25,7 +25,10 @@ class SizedCache(Generic[T]):
         return entry[0]
 
     def add(self, key: bytes, value: T, size: int) -> None:
-        """Cache a value of `size` bytes unless the key has one, and drop the least recently used above the limit."""
+        """Cache a value of `size` bytes. If the key already has a value, do nothing.
+
+        While the cache exceeds limits.SCRIPTS_BYTES_MAX, it drops the least recently used entry, even the new one.
+        """
         if key in self._entries:
             return
         size += len(key) + _ENTRY_BYTES

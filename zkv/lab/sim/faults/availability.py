@@ -117,7 +117,10 @@ class AvailabilityTest:
         return [f"{what} failed without {stopped.name} and coordinators: {why}" for what, why in self._waiting.items()]
 
     def _dispensable(self) -> list[SimNode]:
-        """Return the running nodes that a test may kill: all, unless one of them is the client's only address."""
+        """Return the running nodes that a test may kill.
+
+        If the client was given only one address, the node with that address is left out.
+        """
         known = self._client.router.endpoints.seed_addresses
         return [node for node in self._cluster.alive() if known != (node.address,)]
 

@@ -230,3 +230,31 @@ def test_login_and_rights_are_checked_with_the_restored_users(tmp_path: Path) ->
         ended = as_ann(restore_words(tmp_path, users.target(cluster), Quota("redis-2", 10**6)))
         assert contents(client) == [OLD, OLD]
         assert "no table was dropped" in ended.stderr
+
+
+def test_right_to_write_collections_is_checked_before_a_table_is_dropped(tmp_path: Path) -> None:
+    file = str(tmp_path / "b.zkv")
+    with Cluster(nodes=1, secure=True) as cluster, cluster.client(timeout_s=30) as client:
+        fill(client)
+        items = client.documents("shop").items
+        items.insert_one({"_id": "saved"})
+        for words in (
+            ["role", "grant", "owners", "admin", "east"],
+            ["role", "grant", "owners", "read", "documents"],
+            ["user", "add", "ann", "--role", "owners"],
+            ["backup", file],
+        ):
+            assert users.command(cluster, *words).returncode == 0
+        client.put("later", "row", table="east")
+        items.insert_one({"_id": "later"})
+        words = ["restore", file, "--table", "east", "--collection", "shop.items", "--replace"]
+        command = [sys.executable, "-m", "zkv", *words, "--address", users.target(cluster)]
+        ended = subprocess.run(command, capture_output=True, text=True)
+        assert contents(client) == [{**OLD, b"later": b"row"}, OLD]
+        assert "documents" in ended.stderr
+        assert "no table was dropped" in ended.stderr
+
+        assert users.command(cluster, "role", "grant", "owners", "write", "documents").returncode == 0
+        assert subprocess.run(command, capture_output=True, text=True).returncode == 0
+        assert contents(client) == [OLD, OLD]
+        assert list(items.find({})) == [{"_id": "saved"}]

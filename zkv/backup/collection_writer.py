@@ -30,6 +30,15 @@ def namespace_of(text: str) -> Namespace:
     return Namespace(database, name)
 
 
+def require_writable(client: zkv.Client, saved: Mapping[Namespace, SavedCollection]) -> None:
+    """Raise ZkvError if the cluster refuses to take these collections, for example for lack of a right.
+
+    The check creates empty temporary collections and drops them. Their ids are then garbage, so no restore uses them.
+    """
+    with CollectionWriter(client, saved).temporary():
+        pass
+
+
 class CollectionWriter:
     """Restores selected collections into temporary collections, and gives each its final name at the end.
 

@@ -10,7 +10,7 @@ import msgspec
 import zkv
 from zkv.backup import obstacles
 from zkv.backup.archives import Archive
-from zkv.backup.collection_writer import CollectionWriter, namespace_of
+from zkv.backup.collection_writer import CollectionWriter, namespace_of, require_writable
 from zkv.backup.format import ArchivedAccess, ArchivedRow, ArchivedTable, Content, Header, LargePart, Rows, rows_in
 from zkv.backup.gateway_reports import keeping_reports
 from zkv.backup.obstacles import TableSize
@@ -148,6 +148,8 @@ class Restore:
         for table in replaced:
             require_admin(self._client, table, self._timeout_s)
         with self.begun():
+            if replaced:
+                require_writable(self._client, self._checked.collections)
             for table in self._checked.tables.values():
                 if table.name not in self._dropped and table.name not in self._usable:
                     self._create(table)  # first, so that a refusal loses no rows

@@ -39,9 +39,8 @@ from zkv.documents.store.layout.keys import (
 )
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.reading.transaction_scans import Search, scan_again
-from zkv.documents.store.transactions.overlay import ROW_OVERHEAD_BYTES
+from zkv.documents.store.transactions.overlay import ROW_OVERHEAD_BYTES, require_size
 from zkv.documents.store.transactions.repetitions import key_of
-from zkv.documents.store.transactions.size_error import require_size
 from zkv.errors import Conflict, NoSuchTable
 from zkv.limits import BATCH_OPERATIONS_MAX
 

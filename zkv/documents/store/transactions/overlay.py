@@ -6,6 +6,7 @@ from itertools import chain
 from typing import Final
 
 from zkv.core.client.scan import ScanPage, ScanRow
+from zkv.core.client.transactions.size_limit import require_transaction_size
 from zkv.core.shard.atomic_batch import ANY_VERSION, AtomicOperation, CheckRange, CheckVersion, PutWithTtl
 from zkv.core.shard.commands import (
     OPERATION_BYTES,
@@ -20,12 +21,12 @@ from zkv.core.shard.commands import (
     Result,
 )
 from zkv.core.shard.key_layout import Row
-from zkv.documents.errors import Code, DocumentError
+from zkv.documents.errors import Code, DocumentError, DocumentTooLarge
 from zkv.documents.meter import each, ordered
 from zkv.documents.store.changes.copies import copy_rows
 from zkv.documents.store.changes.journal import Journal
 from zkv.documents.store.layout.keys import DESCRIPTION, DOCUMENT, INDEXES, NOTES, SLASH, key_group_of, kind_of
-from zkv.documents.store.transactions.size_error import require_size
+from zkv.errors import TooLarge
 
 _OWN_VERSIONS: Final = 2**62  # the versions of rows that only this transaction sees
 ROW_OVERHEAD_BYTES: Final = 400  # of the Python objects for a row or a range that a transaction keeps
@@ -33,6 +34,14 @@ _INSERTED_KEYS_MAX: Final = 100  # more new keys are sorted first
 _NOT_APPLIED: Final = Failed(ConditionError.NOT_APPLIED, 0)
 
 Rows = dict[bytes, Row | None]
+
+
+def require_size(count: int, size: int) -> None:
+    """Raise TransactionTooLarge if no commit can have so many operations or bytes."""
+    try:
+        require_transaction_size(count, size)
+    except TooLarge as error:
+        raise DocumentTooLarge(error.what, Code.TransactionTooLarge) from None
 
 
 class _Step:

@@ -21,6 +21,7 @@ from zkv.core.shard.transactions.records import CommitShard
 from zkv.core.shardmap import table_layouts
 from zkv.core.shardmap.table_layouts import layout_of
 from zkv.documents.store.layout import keys as document_keys
+from zkv.documents.store.layout.buckets import bucket_prefixes
 from zkv.gateway.http.idempotency_keys import REQUESTS_TABLE
 from zkv.gateway.redis.model import rows as redis_rows
 from zkv.gateway.redis.model import tables as redis_tables
@@ -200,7 +201,7 @@ def test_the_known_tables_are_those_of_the_gateways() -> None:
     assert redis.is_bookkeeping(head, redis_rows.encode_marker(5))
     assert not redis.is_dependent(head)
     assert not redis.dependents(head, redis_rows.encode_string(b"\x93\xc4\x08" + bytes(20)))
-    for bucket in (*document_keys.bucket_prefixes(b"a" * 16, is_sharded=True), b"a" * 16 + b"/"):
+    for bucket in (*bucket_prefixes(b"a" * 16, is_sharded=True), b"a" * 16 + b"/"):
         kinds = (document_keys.DOCUMENT, document_keys.ENTRY, document_keys.SESSION, document_keys.DESCRIPTION)
         assert [layout_of("documents").is_bookkeeping(bucket + kind, b"") for kind in kinds] == [
             False,

@@ -10,8 +10,9 @@ from tests.documents.store.cut_memory import CutMemory
 from tests.documents.store.shop import USERS, Shop
 from tests.documents.store.stepping import all_of
 from zkv.documents.store.changes.cluster_time import timestamp_of
+from zkv.documents.store.layout.buckets import bucket_prefixes
 from zkv.documents.store.layout.collection import Namespace
-from zkv.documents.store.layout.keys import bucket_prefixes, name_key
+from zkv.documents.store.layout.keys import name_key
 from zkv.lab.loads.mongo_mirror import apply_event
 
 ORDERS = Namespace("shop", "orders")

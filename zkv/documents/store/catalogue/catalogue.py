@@ -33,6 +33,7 @@ from zkv.documents.store.changes import collection_event_notes, reused_names
 from zkv.documents.store.changes.cluster_time import Clock
 from zkv.documents.store.changes.descriptions import describe_rename, describe_sharding
 from zkv.documents.store.layout import limits, requests
+from zkv.documents.store.layout.buckets import bucket_prefixes
 from zkv.documents.store.layout.collection import (
     ID_INDEX,
     Collection,
@@ -54,7 +55,6 @@ from zkv.documents.store.layout.keys import (
     HAS_ROOT,
     INDEXES,
     RENAMED,
-    bucket_prefixes,
     former_key,
     name_key,
 )

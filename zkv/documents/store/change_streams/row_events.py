@@ -8,10 +8,10 @@ from zkv.documents.store.changes.copies import copies_in
 from zkv.documents.store.changes.descriptions import DELETE, DROP, DROP_DATABASE, INSERT, RENAME, SHARD, descriptions
 from zkv.documents.store.changes.journal import undone
 from zkv.documents.store.layout.bson_codec import Document
+from zkv.documents.store.layout.buckets import BUCKETS
 from zkv.documents.store.layout.exact_bson import exact_form
 from zkv.documents.store.layout.id_field import encoded_id
 from zkv.documents.store.layout.keys import (
-    BUCKETS,
     CATALOGUE_NOTES,
     COLLECTION_ID_BYTES,
     COPIES,

@@ -9,7 +9,8 @@ from zkv.documents.collation import Collation
 from zkv.documents.collation.options import approximate_collation, stored_collation
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.bson_codec import Document, decode, encode
-from zkv.documents.store.layout.keys import INDEXES, ROOT, bucket_of, bucket_prefixes, index_prefix
+from zkv.documents.store.layout.buckets import bucket_of, bucket_prefixes
+from zkv.documents.store.layout.keys import INDEXES, ROOT, index_prefix
 from zkv.documents.values.order import OBJECT, STRING
 
 ID_INDEX = "_id_"

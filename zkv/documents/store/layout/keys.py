@@ -60,7 +60,6 @@ from zlib import crc32
 TABLE: Final = "documents"
 DELIMITER: Final = "/"
 SPLITS: Final = tuple(f"{digit:x}" for digit in range(2, 16, 2))  # of the new table: ids are spread over 8 shards
-BUCKETS: Final = 16  # of a sharded collection
 
 CATALOGUE: Final = b"catalogue/"
 CATALOGUE_NAMES: Final = b"catalogue/n"
@@ -128,13 +127,6 @@ def transaction_key(session: bytes) -> bytes:
     return b"%02xtransactions/%b" % (crc32(session) & 0xFF, session)
 
 
-def bucket_prefixes(collection_id: bytes, *, is_sharded: bool) -> tuple[bytes, ...]:
-    """Return the key prefix of each bucket of a collection: 16 if it is sharded, and otherwise one."""
-    if not is_sharded:
-        return (collection_id + SLASH,)
-    return tuple(b"%b%x/" % (collection_id, bucket) for bucket in range(BUCKETS))
-
-
 def is_in_bucket(key: bytes) -> bool:
     """Whether the key belongs to a collection, as opposed to the catalogue, a transaction's outcome or a gateway."""
     return len(key_group_of(key)) >= COLLECTION_ID_BYTES
@@ -153,11 +145,6 @@ def root_of(key: bytes) -> bytes:
 def bucket_prefix_of(key: bytes) -> bytes:
     """The prefix of the bucket to which this key belongs. A key in a bucket root belongs to that root's bucket."""
     return key_group_of(key).replace(ROOT, b"") + SLASH
-
-
-def bucket_of(content: bytes, buckets: int) -> int:
-    """The number of the bucket for `content`, which is an encoded `_id` or the id of a session."""
-    return crc32(content) % buckets if buckets > 1 else 0
 
 
 def key_group_of(key: bytes) -> bytes:

@@ -13,8 +13,9 @@ from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.meter import tick
 from zkv.documents.store.catalogue.recent_documents import RecentEntries
 from zkv.documents.store.layout import limits, requests
+from zkv.documents.store.layout.buckets import BUCKETS
 from zkv.documents.store.layout.collection import Index, index_row_keys
-from zkv.documents.store.layout.keys import BUCKETS, DOCUMENT, INDEXES
+from zkv.documents.store.layout.keys import DOCUMENT, INDEXES
 from zkv.documents.store.layout.pages import Page
 from zkv.documents.store.layout.parallel import RunAll
 from zkv.documents.store.layout.piece_headers import has_header, is_header

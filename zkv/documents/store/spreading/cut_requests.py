@@ -16,9 +16,10 @@ from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.store.catalogue.catalogue import Catalogue
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.layout import limits, requests
+from zkv.documents.store.layout.buckets import BUCKETS
 from zkv.documents.store.layout.collection import Collection
 from zkv.documents.store.layout.features_after_upgrade import is_upgraded
-from zkv.documents.store.layout.keys import BUCKETS, COLLECTION_ID_BYTES, DOCUMENT, SLASH, TABLE, is_in_root
+from zkv.documents.store.layout.keys import COLLECTION_ID_BYTES, DOCUMENT, SLASH, TABLE, is_in_root
 from zkv.documents.store.layout.parallel import each
 from zkv.documents.store.layout.requests import Steps
 from zkv.errors import ZkvError

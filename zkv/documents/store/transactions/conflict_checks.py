@@ -25,13 +25,13 @@ from zkv.core.shard.key_layout import Row
 from zkv.documents.errors import Changed, DocumentTooLarge
 from zkv.documents.meter import each
 from zkv.documents.store.layout import limits, requests
+from zkv.documents.store.layout.buckets import bucket_prefixes
 from zkv.documents.store.layout.keys import (
     COLLECTION_ID_BYTES,
     INDEXES,
     MARKERS,
     SLASH,
     UNIQUE_ENTRY,
-    bucket_prefixes,
     is_in_bucket,
     key_group_of,
     kind_of,

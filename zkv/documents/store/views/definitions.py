@@ -17,9 +17,10 @@ from zkv.documents.store.catalogue.view import VIEW_ON, IsView, View
 from zkv.documents.store.changes import collection_event_notes
 from zkv.documents.store.changes.descriptions import DROP
 from zkv.documents.store.layout.bson_codec import Document
+from zkv.documents.store.layout.buckets import bucket_prefixes
 from zkv.documents.store.layout.collection import Collection, Namespace, encode_name_row
 from zkv.documents.store.layout.features_after_upgrade import require_upgraded
-from zkv.documents.store.layout.keys import bucket_prefixes, former_key, name_key
+from zkv.documents.store.layout.keys import former_key, name_key
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.retention_times import SESSION_TTL_MS
 from zkv.documents.store.views.resolution import collation_of, find_view, require_collation, require_depth

@@ -160,6 +160,7 @@ class Collected:
     """Calls `release` when the owner of this object is garbage-collected, in any thread. Not at the program's end.
 
     `release` must not refer to the owner. Compiled classes support no weak references, so the owner holds this object.
+    A forked child does not call `release` for an object that it has inherited.
     """
 
     def __init__(self, release: Callable[[], object]) -> None:

@@ -58,7 +58,10 @@ class GroupCommit:
         return self._running is None and not self._next.items
 
     def started_by_shortcut(self, item: LogItem, mark: tuple[int, EntryId], message: Message | None) -> None:
-        """Start the flush of this one item while no other is pending. `message` is sent when the flush ends."""
+        """Record that a shortcut has already begun to flush `item`. No other item may be pending.
+
+        For `mark`, see `add`. `message` is sent when the flush ends.
+        """
         self.add(item, mark)
         if message is not None:
             self.send_after_flush(message)

@@ -34,7 +34,7 @@ def duration_s(text: str | None, what: str) -> float | None:
 
 
 def number(text: str | None, what: str) -> int | None:
-    """Parse the parameter `what` as a whole number from 0 on. None stays None. Raises InvalidRequest."""
+    """Parse the parameter `what` as a whole number of at most 18 digits. None stays None. Raises InvalidRequest."""
     if text is None:
         return None
     if not re.fullmatch(r"\d{1,18}", text, re.ASCII):

@@ -71,7 +71,10 @@ class ReplacePlan(Message, frozen=True, gc=False):
 
     @property
     def source(self) -> Member:
-        """The replica that the plan was created to replace, or the new replica if there is none."""
+        """The replica that the plan was created to replace, or the new replica if there is none.
+
+        A rollback exchanges the two roles, so the original replica is then `new_replica`, and stays.
+        """
         return self.new_replica if self.rolling_back or not self.old_replicas else self.old_replicas[0]
 
     @property

@@ -106,7 +106,10 @@ def _compile_lookup(spec: Any, scope: Scope) -> Stage:
 
 
 def _unwinds(name: str, spec: Any, path: str) -> bool:
-    """Return whether this next stage is an `$unwind` of the joined array, which then need not be built whole."""
+    """Return whether the next stage is an `$unwind` of the joined array at `path`, without `includeArrayIndex`.
+
+    The join then need not build the whole array.
+    """
     if isinstance(spec, Mapping) and "includeArrayIndex" not in spec:
         spec = spec.get("path")
     return name == "$unwind" and spec == f"${path}"

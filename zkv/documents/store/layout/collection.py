@@ -264,7 +264,8 @@ def decode_name_row(namespace: Namespace, value: bytes, version: int) -> Collect
 def encode_former(collection: Collection) -> bytes:
     """Encode the list of former collections that the name has after this collection has lost it.
 
-    The list has their ids, the newest first. A `*` follows the id of a sharded collection.
+    The list has at most FORMER_COLLECTIONS_MAX ids, the newest first. A `!` follows the id of a collection with bucket
+    roots, and then a `*` that of a sharded collection.
     """
     return b" ".join(_all_former(collection)[: limits.FORMER_COLLECTIONS_MAX])
 

@@ -82,7 +82,7 @@ class Overlay:
 
     @property
     def size(self) -> int:
-        """The bytes of memory that the read rows, the buffered writes and the journal need."""
+        """The bytes of memory that the read rows, the buffered writes and their record for change streams need."""
         return self._read_bytes + self._written_bytes + self._journal.memory
 
     @property

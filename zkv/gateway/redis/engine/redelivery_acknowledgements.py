@@ -123,6 +123,9 @@ class Deliveries:
     def stayed_open(self, received_bytes: int) -> None:
         """Count a check that has found the connection open, and acknowledge elements after IDLE_CHECKS of them.
 
+        `received_bytes` is how much of the gateway's output has reached the client's host. Each pop has its own count,
+        which rises only once its reply lies within those bytes.
+
         Checks are counted, not timed: a gateway that was paused may not have noticed yet that the client has left.
         """
         for one in self.sent:

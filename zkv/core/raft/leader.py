@@ -160,7 +160,10 @@ class LeaderState:
             self.defer_quorum_check(now_ms + self._timing.election_ms_min)  # hibernating peers sent no replies
 
     def _may_hibernate(self, now_ms: int) -> bool:
-        """Whether the Raft group is idle: no requests, and no message left to send."""
+        """Whether the Raft group may hibernate: it has had no recent request, and nothing is left to send or apply.
+
+        A leader transfer, a learner, or a peer with a full disk also prevents hibernation.
+        """
         log = self._log
         if not self.hibernation.is_due(now_ms):
             return False

@@ -250,7 +250,7 @@ class AtomicGroup(Message, tag=4, frozen=True, gc=False):
 
     @property
     def is_part(self) -> bool:
-        """Whether the batches are parts of transactions over several shards."""
+        """Whether any of the batches is part of a transaction over several shards."""
         for batch in self.batches:  # noqa: SIM110
             if batch.commit_shard is not None or batch.participants:
                 return True

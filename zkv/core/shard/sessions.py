@@ -67,7 +67,7 @@ class Session:
                 self.store(lowest, results[lowest - first :])
 
     def store(self, first: int, results: tuple[Result, ...]) -> None:
-        """Store the results of the operations from the sequence number `first` on. None may have a result yet."""
+        """Store the results of the operations from the sequence number `first` on. They must not have results yet."""
         if self._starts and first < self._starts[-1]:
             insort(self._starts, first)
         else:

@@ -276,7 +276,7 @@ class Changeset:
         self._protocol = protocol
 
     def close_table(self, table: TableId) -> None:
-        """Begin the drop of a table with the closing of its shards."""
+        """Add the table to the closed tables, whose shards must be closed before the drop."""
         if table not in self._closed_tables:
             self._closed_tables += (table,)
 

@@ -46,7 +46,10 @@ def describe_split(plan: SplitPlan) -> str:
 
 
 def order_for_split(plan: SplitPlan, info: ShardDescriptor, leader: Member) -> SplitShard | ChangeMember | None:
-    """Return the command for the shard's leader. None: nothing to do, or the plan must be renewed first."""
+    """Return the command for the shard's leader. None: the split is applied or outdated, or the shard is inactive.
+
+    If the plan is abandoned, the command renews the membership, so that the split can never be applied.
+    """
     if plan.is_applied or can_never_apply(plan, info) or info.state != ShardState.ACTIVE:
         return None
     if plan.abandon:

@@ -86,7 +86,7 @@ class ChangeReads:
         return self._retention.demand(hosted, machine, keep_ms)
 
     def run(self) -> None:
-        """Begin a turn while reads wait, and serve them: the engine has the changes of the last turn."""
+        """Serve the waiting reads. Call it at the start of a turn, when the engine has the changes of the last turn."""
         is_check = self._host.now_ms >= self._check_at_ms
         if is_check:
             self._check_at_ms = (self._host.now_ms // _CHECK_MS + 1) * _CHECK_MS  # together with the heartbeats
@@ -130,7 +130,10 @@ class ChangeReads:
             self._seen.pop(shard, None)
 
     def _serve(self, hosted: Hosted, machine: ShardStateMachine, read: WaitingRead) -> bool:
-        """Reply if there is a change, or if the time has passed. Returns whether there was a reply."""
+        """Reply to the read unless it must wait for changes or for their retention. Return whether there was a reply.
+
+        After its deadline, a read does not wait.
+        """
         group = read.group
         is_late = read.deadline_ms <= self._host.now_ms
         if not self._retention.demand(hosted, machine, group.keep_ms):

@@ -83,7 +83,10 @@ class RetentionKeeper:
         return self._check_at_ms
 
     def demand(self, hosted: Hosted, machine: ShardStateMachine, keep_ms: int) -> bool:
-        """A changefeed reads from the led shard. Returns whether the shard keeps its changes long enough already."""
+        """Note that a changefeed needs the changes kept for `keep_ms`. Return whether the shard keeps them that long.
+
+        If it does not, try to propose the longer retention.
+        """
         self._demands_of(hosted, machine).add(keep_ms, self._host.now_ms)
         if machine.history.keep_ms >= keep_ms:
             return True

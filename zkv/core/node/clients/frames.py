@@ -43,7 +43,7 @@ class ClientFrames:
             self._submit(group, route, forward=frame.forwarding)
 
     def read_by_shortcut(self, frame: RequestFrame, group: ReadGroup, origin: bytes, cluster: int) -> Values | None:
-        """The usual case of `submit`, for the only request group of the frame. None: it is another case."""
+        """Return the reply to `group`, the frame's only request group, or None if the frame needs `submit`."""
         if frame_refusal(frame, cluster, backlogged=origin in self._backlogged) is not None:
             return None
         return self._service.read_by_shortcut(group)

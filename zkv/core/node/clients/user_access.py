@@ -65,7 +65,7 @@ class UserAccess:
         return True
 
     def report(self) -> list[PolicyAnswer]:
-        """Return what a coordinator needs that has lost the policy."""
+        """Return a message with this node's access policy, for a coordinator that has lost it. Empty: there is none."""
         return [PolicyAnswer(0, self.clients.rules.policy)] if self.version else []
 
     def readable_with(self, token: bytes) -> Callable[[str], bool]:

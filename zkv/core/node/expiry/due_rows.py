@@ -115,7 +115,10 @@ class DueRows:
         return len(self._found) - before
 
     def _meet(self, key: bytes, stored: bytes, horizon_ms: int) -> None:
-        """The scan has reached a row with flags. The row may have changed since the scan opened its iterator."""
+        """Queue a scanned row for deletion if it expires by `horizon_ms`. A later expiry time may go into the heap.
+
+        The row may have changed since the scan opened its iterator.
+        """
         if not stored[FLAGS_AT] & HAS_EXPIRY:
             return
         expires_at = expiry_of(stored)

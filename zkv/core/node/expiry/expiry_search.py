@@ -81,7 +81,7 @@ class ExpirySearch:
             self._scanned, self._share_until_ms = shard, self._host.now_ms + _SHARE_MS
 
     def _current(self, shard: ShardId) -> DueRows | None:
-        """The search in the shard. One that is outdated ends."""
+        """Return the shard's search, or None. If the leadership or range has changed, end it and return None."""
         due, hosted = self.shards.get(shard), self._host.hosted.get(shard)
         if due is None:
             return None

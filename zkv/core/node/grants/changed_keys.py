@@ -55,7 +55,7 @@ class ChangedKeys:
         self.prefixes: set[bytes] = set()
 
     def covers(self, key: bytes) -> bool:
-        """Whether the row can change."""
+        """Whether the key is one of the changed keys, or an append to one of the prefixes could create it."""
         return key in self.keys or prefix_of(key) in self.prefixes
 
     def overlaps(self, other: "ChangedKeys") -> bool:

@@ -41,7 +41,7 @@ class EarlierLeases:
         return self._host.now_ms < self._until_ms
 
     def store_mark(self) -> bool:
-        """Returns whether the mark is on disk. Otherwise it will be, after a flush of the engine."""
+        """On the first call, write the mark that this node gives leases. Return whether a flush has made it durable."""
         if not self._is_written:
             self._is_written = True
             self._host.effects.changes[_MARK_ROW] = b"1"

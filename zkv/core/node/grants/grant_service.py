@@ -60,7 +60,10 @@ class GrantService:
         host.on_pause = self._paused
 
     def renew(self, hosted: Hosted, group: RenewLease, route: ReplyRoute) -> Renewed:
-        """Open or extend a lease, at most to the end of the leader's own Raft lease."""
+        """Open or extend a read cache's lease, at most to the end of the leader's own Raft lease.
+
+        If no lease can be given now, the reply has 0 as the lease's number and duration.
+        """
         replica, now_ms = self._host.activate(hosted), self._host.now_ms
         replica.wake()
         until_ms = replica.promise_lease() if self._may_renew(hosted, group.holder) and not route.node else 0
@@ -92,7 +95,10 @@ class GrantService:
         return Granted(reply.id, reply.rows, reply.stale_ms, lease.number, tuple(granted))
 
     def release(self, group: ReleaseGrants) -> None:
-        """End the grants that a holder has given up."""
+        """End the grants that a holder has released, and resume the writes that waited for them.
+
+        A request without keys ends the whole lease, unless a later read has got a grant.
+        """
         grants = self.shards.get(group.shard)
         lease = grants.leases.get(group.holder) if grants is not None else None
         if grants is None or lease is None:

@@ -101,7 +101,10 @@ class ShardGrants:
                 self._host.activate(self._hosted)  # a leader transfer may have waited
 
     def permits(self, kind: EntryKind, payload: bytes) -> bool:
-        """Whether the entry changes no granted key. Otherwise their holders are asked to release them."""
+        """Whether the entry may be proposed now. If it changes granted keys, ask their holders to release them.
+
+        An entry of a kind in neither KEEPING_GRANTS nor NAMING_KEYS is always refused, and all leases are revoked.
+        """
         if kind in KEEPING_GRANTS:
             return True
         if kind not in NAMING_KEYS:

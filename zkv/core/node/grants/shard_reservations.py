@@ -84,7 +84,10 @@ class ShardReservations:
             self._deny(request)
 
     def end(self, group: EndReservation) -> None:
-        """The holder gives up its keys, or announces its commit."""
+        """End the holder's reservation and deny its waiting requests.
+
+        If the holder has a reservation and `group` names a commit, only record that commit.
+        """
         reservation = self.held.get(group.holder)
         if reservation is not None and group.first:
             reservation.commit = (group.client, group.first)
@@ -195,7 +198,10 @@ class ShardReservations:
         return False
 
     def proposed(self, own: Reservation, group: WritingGroup) -> None:
-        """The holder's commit goes into the log. A large one has further parts, so its client ends the reservation."""
+        """End the reservation because its holder's commit is proposed, unless `group` is one part of a large commit.
+
+        Further parts follow such a part, so the client ends that reservation.
+        """
         if type(group) is not PartGroup:
             self._end(own)
 

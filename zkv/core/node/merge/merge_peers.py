@@ -33,7 +33,7 @@ class MergePeers:
         return [voter.node for voter in info.membership.voters] if info is not None else default
 
     def send(self, node: NodeId, message: MergeMessage, *, bulk: bool = False) -> None:
-        """Send a message to a node; over the bulk link if it is large."""
+        """Queue a message for a node, with `bulk` on the bulk link. A message to this node is delivered at once."""
         if node == self.me:
             self._deliver(message, node)
             return

@@ -27,7 +27,10 @@ class LeaderlessShards:
     def check(
         self, hosted: Iterable[LocalReplica[ShardStateMachine]], shard_map: ShardMap | None, now_ms: int
     ) -> list[str]:
-        """Look at the replicas if a check is due, and return the log lines."""
+        """Return a warning once local shards have had no leader for LEADERLESS_MS, and a log line once none is left.
+
+        At all other times, return no lines.
+        """
         if now_ms < self._check_at_ms:
             return []
         self._check_at_ms = now_ms + _CHECK_MS
@@ -51,7 +54,7 @@ def _lacks_leader(hosted: LocalReplica[ShardStateMachine]) -> bool:
 
 
 def _is_left_over(hosted: LocalReplica[ShardStateMachine], shard_map: ShardMap | None) -> bool:
-    """Whether no leader will contact the replica: its shard was merged or dropped, or has removed it."""
+    """Whether the map lacks the replica's shard, shows it as being dropped, or lacks the replica among its voters."""
     if shard_map is None:
         return False
     shard = shard_map.shards.get(hosted.shard)

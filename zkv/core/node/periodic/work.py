@@ -53,7 +53,7 @@ class PeriodicWork:
         return now_ms >= self._due_ms
 
     def run_by(self, due_ms: int) -> int:
-        """The node has a deadline at this time. Returns when the next turn is needed."""
+        """Make `run` due by `due_ms`, or earlier if a request for the shard map is due earlier. Return that time."""
         if self._needs_map:
             due_ms = min(due_ms, self._map_request_at_ms)
         self._due_ms = min(self._due_ms, due_ms)

@@ -101,7 +101,10 @@ class FullTable:
         return _Growth(data, bookkeeping, frees)
 
     def _upload_growth(self, step: PutPiece | PutLarge | EndUpload) -> int:
-        """A value counts with its pieces. Under a temporary key, it counts only if a row names it."""
+        """Return the bytes that a step of an upload adds to the table's data.
+
+        Each piece counts when it is written. Under a temporary key, the whole value counts at its PutLarge instead.
+        """
         if self._layout.is_temporary(step.key):
             return step.value.size if isinstance(step, PutLarge) else 0
         return len(step.key) + len(step.value) if isinstance(step, PutPiece) else 0

@@ -106,7 +106,10 @@ class LimitedTable:
         self._written = None
 
     def refusal(self, machine: ShardStateMachine, group: WritingGroup, size: int) -> Refusal | None:
-        """Why a write of `size` bytes is not accepted now."""
+        """Return why a write of `size` bytes is refused now, or None if it is accepted.
+
+        An accepted write is counted against what the table may still accept, so call this once for each write.
+        """
         if self._written is not None and self._written < self._evicted_bytes() // 2:
             self._written += size
             return None

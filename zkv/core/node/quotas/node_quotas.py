@@ -86,7 +86,7 @@ class NodeQuotas:
             changes[_ROW] = msgspec.msgpack.encode(self._quotas)
 
     def known(self) -> list[KnownQuotas]:
-        """What a coordinator needs that has lost the quotas."""
+        """Return a message with this node's quotas, for a coordinator that has lost them. Empty: there are none."""
         return [KnownQuotas(self._quotas)] if self._quotas.version else []
 
     def on_reply(self, reply: UseReply) -> None:

@@ -32,7 +32,7 @@ _LOCK_VALUE_BYTES: Final = 1_024  # a row with a longer value is data
 
 
 def value_of(stored: bytes) -> bytes:
-    """The value of a stored row, or its header."""
+    """The value of a stored row. For a large value, that is the encoded header that names its pieces."""
     return stored[ROW_HEADER_BYTES + (TTL_BYTES if stored[FLAGS_AT] & HAS_EXPIRY else 0) :]
 
 
@@ -66,7 +66,10 @@ def weight_of(layout: Layout, key: bytes, value: bytes, *, is_never_evicted: boo
 
 
 def stored_weight(layout: Layout, key: bytes, stored: bytes | None) -> Weight:
-    """The weight of a stored row."""
+    """The bytes of data and of bookkeeping that a stored row counts for.
+
+    A piece and a dependent row (`Layout.is_dependent`) count as 0. The row of a large value counts with its pieces.
+    """
     if stored is None or stored[FLAGS_AT] & LARGE_PIECE or layout.is_dependent(key):
         return Weight()
     if stored[FLAGS_AT] & LARGE_HEADER:

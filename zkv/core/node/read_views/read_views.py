@@ -146,7 +146,10 @@ class ReadViews:
             self._confirm(confirmation)
 
     def pause(self, hosted: LocalReplica[ShardStateMachine], group: PauseWrites, route: ReplyRoute) -> None:
-        """Pause the writes of a shard that this node leads. The reply follows when its log is applied."""
+        """Pause the writes of a shard that this node leads, and reply when its log is applied and its rows are pinned.
+
+        If the node has too many pins, or the writes have been paused for too long, refuse the request.
+        """
         if (group.snapshot, group.shard) not in self._pins:
             if len(self._pins) >= PINNED_MAX:
                 self._refuse(group, route, Reason.OVERLOADED, "the node has too many snapshots")
@@ -159,7 +162,7 @@ class ReadViews:
         self._pin(group, route)
 
     def take(self, group: PinnedGroup, route: ReplyRoute) -> None:
-        """Handle a request to the node that has pinned a shard."""
+        """Handle a request about a pinned shard: renew the read view, resume the writes, or read a page."""
         pin = self._pins.get((group.snapshot, group.shard))
         if isinstance(group, RenewSnapshot):
             self._renew(group)

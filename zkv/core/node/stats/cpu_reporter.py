@@ -45,7 +45,7 @@ class CpuReporter:
         self._sent = None
 
     def due(self, now_ms: int) -> list[CpuReport]:
-        """The report to send with this heartbeat. A change of `can_lead` is reported at once."""
+        """Return the report for this heartbeat, or [] if none is due. A change of `can_lead` is due at once."""
         before, sent, can_lead = self._sample, self._sent, self._can_lead()
         is_urgent = sent is not None and sent.can_lead != can_lead
         if before is not None and now_ms - before[0] < SAMPLE_MS and not is_urgent:

@@ -75,7 +75,10 @@ class KeyCounter:
         self._check_ms = 0
 
     def page(self, hosted: Hosted, group: ScanGroup) -> Page:
-        """The reply of a leader to CountKeys."""
+        """Return a leader's reply to CountKeys. While the count is incomplete, each call counts further rows.
+
+        Until the count is complete, the page is empty and tells the client to ask again.
+        """
         machine, count = hosted.machine, self.counts.get(hosted.shard)
         assert machine is not None
         if count is None or not count.is_current(hosted):

@@ -26,7 +26,7 @@ class KeySample:
         self._passed = 0
 
     def add(self, key: bytes) -> None:
-        """Add the next requested key."""
+        """Count a requested key, and keep it if it is the next to sample. A full sample drops every second key."""
         self._passed += 1
         if self._passed >= self._step:
             self._passed = 0

@@ -45,7 +45,7 @@ class RequestLatencies:
         self._delayed_reads[received_s] = self._delayed_reads.get(received_s, 0) + 1
 
     def add_slow(self, received_s: float, group: Group, reply: GroupReply | None = None) -> None:
-        """A request from before `slow_before_s` is answered in this turn. `reply` None: it is served."""
+        """Record a slow request that is answered in this turn, unless `slow` is full. `reply` None: it succeeded."""
         outcome = Reason(reply.reason).name.lower() if isinstance(reply, Rejected) else "ok"
         if len(self.slow) < _SLOW_MAX:
             self.slow.append(SlowRequest(self.turn_began_s - received_s, type(group).__name__, group.shard, outcome))
@@ -55,7 +55,10 @@ class RequestLatencies:
         self._writes[received_s] = self._writes.get(received_s, 0) + count
 
     def end_turn(self, now_s: float, reads_served: int) -> None:
-        """The replies of the turn are sent. `reads_served` counts since the start of the process."""
+        """Record the latencies of the requests that this turn has answered. Call it after the replies are sent.
+
+        `reads_served` counts since the start of the process.
+        """
         reads, self._reads_served = reads_served - self._reads_served, reads_served
         if self._delayed_reads:
             reads -= sum(self._delayed_reads.values())

@@ -133,7 +133,7 @@ class RowCounter:
     def _next_shard(
         self, hosted: Mapping[ShardId, LocalReplica[ShardStateMachine]], now_ms: int, again_ms: int
     ) -> ShardId | None:
-        """The shard with the oldest count comes first, and paused counts come last."""
+        """Take the next shard that is due for a count, or None. The oldest count comes first, and paused ones last."""
         if not self._due and (now_ms >= self._scan_at_ms or self._counts):  # one scan finds all shards that are due
             self._scan_at_ms = now_ms + _SCAN_MS
             due = [

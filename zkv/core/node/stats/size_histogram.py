@@ -72,7 +72,11 @@ class SizeHistogram:
 
 
 def shortened(key: bytes, previous: bytes) -> bytes:
-    """The shortest prefix of a long key that lies above the previous one. Split keys take room in the shard map."""
+    """Return the key's shortest prefix above `previous` that has at least SHORT_KEY_BYTES bytes.
+
+    If `previous` is empty or that prefix ends in a zero byte, return the whole key. Split keys are shortened because
+    they take room in the shard map.
+    """
     if len(key) <= SHORT_KEY_BYTES or not previous:
         return key
     length = SHORT_KEY_BYTES + bisect_right(range(SHORT_KEY_BYTES, len(key)), previous, key=lambda end: key[:end])

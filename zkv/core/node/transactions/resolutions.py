@@ -126,7 +126,10 @@ class Resolutions:
         self._of(shard).released[notice.transaction, notice.participant] = None
 
     def propose(self) -> None:
-        """Propose what is pending. A commit waits for writes to its shard, which need a flush anyway."""
+        """Propose the pending entry of each shard that is due and not paused.
+
+        An entry with outcomes is due early if writes or other requests of its shard wait. Writes need a flush anyway.
+        """
         now_ms = self._host.now_ms
         self._parts = [part for part in self._parts if self._is_unapplied(part)]
         for shard, pending in list(self._pending.items()):

@@ -58,7 +58,7 @@ class StatusSender:
         return shard_map is not None and shard_map.version >= map_version and table not in shard_map.tables
 
     def note_tables(self) -> None:
-        """Remember which ids of tables have been given out."""
+        """Remember the highest table id that a shard map of the present incarnation has shown."""
         shard_map = self._shard_map()
         if shard_map is not None and (shard_map.incarnation, shard_map.version) != self._looked_at:
             earlier = self._last_table if shard_map.incarnation == self._looked_at[0] else 0
@@ -98,7 +98,10 @@ class StatusSender:
         return self._take(self.me)
 
     def send(self) -> None:
-        """Send everything to the other nodes."""
+        """Send each node one message with up to _ITEMS_MAX waiting items of each kind. The rest keeps waiting.
+
+        A message for a node that the shard map lacks is dropped.
+        """
         shard_map = self._shard_map()
         for node in sorted({*self._questions, *self._replies, *self._commits, *self._releases}):
             message = self._take(node)
@@ -114,7 +117,10 @@ class StatusSender:
         return TransactionStatus(questions, replies, commits, releases)
 
     def _nodes(self, table: TableId, key: bytes, *, all_voters: bool) -> Iterable[NodeId]:
-        """Return the node of the shard's leader. With `all_voters`, return the nodes of all its voters."""
+        """Return the node that leads the key's shard, or with `all_voters` the nodes of all its voters; () if unknown.
+
+        If `led_shard` finds the leader on this node, return only this node, even with `all_voters`.
+        """
         if self.led_shard(table, key) is not None:
             return (self.me,)
         shard_map = self._shard_map()

@@ -77,7 +77,7 @@ class ChangeWaiters:
     def add(
         self, hosted: Hosted, machine: ShardStateMachine, route: ReplyRoute, group: WaitForChange, deadline_ms: int
     ) -> bool:
-        """Wait for a change. False: a condition does not hold already, so the reply is due now."""
+        """Register a waiter and return True. If a condition is false already, return False: the reply is due now."""
         if not machine.atomic.holds(group.conditions, {}):
             return False
         self._count = number = self._count + 1
@@ -92,7 +92,7 @@ class ChangeWaiters:
         return True
 
     def changed(self, changes: WriteBatch) -> Iterator[tuple[ReplyRoute, GroupReply]]:
-        """The replies that the changes of a turn cause."""
+        """Remove the waiters whose wait the changes of a turn end, and yield their replies."""
         unchanged: set[int] = set()
         for key, row in changes.items():
             found = [*self._by_key[key]] if key in self._by_key else []
@@ -138,7 +138,7 @@ class ChangeWaiters:
     def expired(
         self, hosted: Mapping[ShardId, LocalReplica[ShardStateMachine]], now_ms: int
     ) -> Iterator[tuple[ReplyRoute, GroupReply]]:
-        """The replies to waiters whose shard this node does not lead any more, or whose time has passed."""
+        """Remove the waiters whose time has passed or whose shard has a new leader or range. Yield their replies."""
         for (shard, range_version), numbers in [*self._by_shard.items()]:
             replica = hosted.get(shard)
             machine = replica.machine if replica is not None and replica.replica.role is Role.LEADER else None

@@ -205,7 +205,10 @@ class ChangeHistory:
 def _own(
     stored: Iterator[tuple[bytes, bytes]], parts: tuple[KeptPart, ...], start: bytes, end: bytes
 ) -> Iterator[tuple[bytes, bytes]]:
-    """Yield the stored changes without those of other keys, dropped ones, and second copies from before a split."""
+    """Yield the stored changes of the keys [start, end), without dropped ones and second copies from before a split.
+
+    In a run of dropped changes or changes of other keys, every SKIPPED_MAX-th one is yielded too.
+    """
     starts, previous, skipped = [part.start for part in parts], b"", 0
     for engine_key, value in stored:
         position = engine_key[SPACE_BYTES:]

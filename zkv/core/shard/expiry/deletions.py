@@ -33,7 +33,7 @@ class ExpiryDeletions:
         self._delete = delete
 
     def advance_clock(self, turn: WriteBatch, clock_ms: int) -> None:
-        """Move the clock, and delete the rows whose old records have expired."""
+        """Advance the clock, and delete the unlocked rows that have expired by their records in protocol 3's format."""
         if self._expirations.advance(clock_ms) and self._expirations.old.by_key:
             for key in self._expirations.old.take_expired(clock_ms, self._is_locked):
                 self._delete(turn, key)

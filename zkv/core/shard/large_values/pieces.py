@@ -27,7 +27,10 @@ def apply_upload(
 
 
 def drop_uploads(rows: ShardRows, turn: WriteBatch, entry: DropUploads, is_locked: Callable[[bytes], bool]) -> None:
-    """Apply the entry. A prepared write that names an upload has locked its key."""
+    """Delete the entry's uploads with their pieces, unless a row names one, its size differs, or its key is locked.
+
+    A prepared write that names an upload has locked its key.
+    """
     for key, upload, size in entry.uploads:
         record = rows.uploads.unnamed.get((key, upload))
         if record is None or record.size != size or is_locked(key):

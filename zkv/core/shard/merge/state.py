@@ -60,7 +60,10 @@ class MergeStateMachine:
         self._metadata = dict(load_metadata(space)) if space else {}
 
     def freeze(self, info: ShardDescriptor, entry: PrepareMerge | RollbackMerge) -> ShardDescriptor:
-        """Apply an entry of the source."""
+        """Freeze the source shard on a valid PrepareMerge, or unfreeze it on the RollbackMerge of that merge.
+
+        Return the shard's descriptor. Unfreezing raises its range version.
+        """
         frozen = self.state.frozen
         if isinstance(entry, PrepareMerge):
             if not source_reject_reason(info, self.state, entry.merge):

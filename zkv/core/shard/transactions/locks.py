@@ -114,7 +114,10 @@ class TransactionTable:
         return ended[0].held if ended and is_committed else None
 
     def abort(self, transaction: TransactionId) -> None:
-        """Drop the prepared writes of a transaction that its client will not commit."""
+        """Abort a transaction that its client will not commit, unless it is known here to have committed.
+
+        This drops up to _DROPPED_PARTS parts of its prepared writes.
+        """
         if not self.decided.get(transaction):
             self.end_next(transaction, is_committed=False)
 
@@ -146,7 +149,7 @@ class TransactionTable:
         return partial(_keeps_row, self._writers.copy(), self._readers.copy(), self._with_ranges.copy())
 
     def read_holders(self, group: ReadGroup | ScanGroup) -> set[TransactionId]:
-        """The transactions that have locked rows of a read."""
+        """The transactions with a prepared write to a row that the read covers. Read locks do not count."""
         if isinstance(group, ScanGroup):
             return _range_holders(self._parts_without(None), group.start, group.end)
         writers = [self._writers.get(self._partition(key)) for key in group.keys]

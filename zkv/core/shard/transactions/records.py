@@ -229,7 +229,7 @@ def split_record(key: bytes, value: bytes, at: bytes) -> tuple[bytes | None, byt
 
 
 def merge_record(key: bytes, mine: bytes, other: bytes) -> bytes:
-    """One record from those of two merged shards: a transaction may have prepared in both."""
+    """Return the record to keep if two merged shards have one under `key`: prepared writes united, else `other`."""
     if key.startswith(PREPARED):
         one, two = decode_prepared(mine), decode_prepared(other)
         return encode(one.united(two))

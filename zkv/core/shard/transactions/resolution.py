@@ -27,7 +27,10 @@ def outcome_of(transactions: TransactionTable, sessions: Sessions, transaction: 
 
 
 def abort_undecided(transactions: TransactionTable, sessions: Sessions, transaction: TransactionId) -> bool:
-    """Store the abort as the result of the commit, so that a late commit fails. Returns whether a session changed."""
+    """If the transaction is undecided, store an abort as its result, so that a late commit fails.
+
+    Return whether it was undecided, and so a session has changed.
+    """
     if outcome_of(transactions, sessions, transaction) is not Outcome.UNDECIDED:
         return False
     session = sessions.find(ClientId(transaction.client))

@@ -72,7 +72,7 @@ def _delimiter_named(given: str) -> str:
 
 
 def has_content(row: list[str]) -> bool:
-    """Whether the row is more than empty fields or a line of spaces."""
+    """Whether the row has a field that is not empty. If it has only one field, white space counts as empty."""
     return any(row) if len(row) > 1 else bool(row and row[0].strip())
 
 

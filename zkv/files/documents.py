@@ -143,7 +143,10 @@ def _of_json(line: Line) -> DocumentLine:
 
 
 def _with_id(line: DocumentLine, key: str | None) -> DocumentLine:
-    """Rename the field `key` to `_id`. A document that lacks that field, or has both, gets a fault."""
+    """Rename the field `key` to `_id`. If `key` is None or the line has a fault, return the line unchanged.
+
+    If the document lacks the field, or has an `_id` besides it, the returned line has a fault instead of the document.
+    """
     number, document, fault = line
     if key is None or fault:
         return line

@@ -50,7 +50,7 @@ def first_chunk(source: IO[str]) -> str:
 
 
 def further_chunks(source: IO[str], chunk: str) -> Iterator[str]:
-    """Yield the rest of the line that has begun with this result of `first_chunk`."""
+    """Yield the remaining chunks of a line. `chunk` is its beginning, as `first_chunk` has returned it."""
     while len(chunk) == _LINE_MAX and chunk[-1] not in "\r\n":
         chunk = first_chunk(source)
         yield chunk

@@ -70,7 +70,7 @@ class TextFields:
             yield from self._in_document(document, f"{path}.", language)
 
     def _is_within(self, path: str) -> bool:
-        """Whether the value at the path can have indexed fields."""
+        """Whether the text index can cover fields below this path."""
         return self._has_all or any(one.startswith(f"{path}.") for one in each(self._weights))
 
 

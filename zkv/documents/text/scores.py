@@ -32,7 +32,10 @@ def scored_sort(sort: Spec, filter: Spec, compile_sort: Callable[[Spec], Callabl
 def scored_projection(
     projection: Spec, filter: Spec, compile_projection: Callable[[Spec], Callable[[Spec], dict[str, Any]]]
 ) -> Callable[[Spec], dict[str, Any]]:
-    """Compile a projection of `find` that uses the score. A field that is only the score excludes no others."""
+    """Compile a projection of `find` that uses the text score. Raises DocumentError if the filter has no `$text`.
+
+    A field that is just `{$meta: "textScore"}` is added to the result, and does not make the projection an inclusion.
+    """
     search = _required(search_of(filter))
     added = [path for path, value in projection.items() if value == _SCORE.operator]
     others = {path: value for path, value in projection.items() if path not in added}

@@ -47,7 +47,10 @@ def _insert(branch: Branch, path: Path, modifier: Modifier, conflict: str) -> No
 
 
 def _child(branch: Branch, path: Path, depth: int, conflict: str) -> Branch:
-    """Return the branch, after checking that it does not mix `$[]` or `$[name]` with ordinary names."""
+    """Return the branch, after checking that `path[depth]` can join its keys. Raises DocumentError.
+
+    A branch must not mix `$[]` or `$[name]` with ordinary names.
+    """
     if branch and is_array_filter(next(iter(branch))) != is_array_filter(path[depth]):
         raise _conflict(path, depth, conflict)
     return branch

@@ -67,7 +67,7 @@ def _after_value(key: bytes, at: int) -> int:
 
 
 def _after_part(key: bytes, rank: int, at: int) -> int:
-    """Return the end of what `_PARTS` has written at `at`."""
+    """Return the offset after the encoded value of type `rank` whose content begins at the offset `at`."""
     if rank == order.NUMBER:
         return at + 9 + (_rest_size(key, at) if key[at + 8] else 0)
     if rank in (order.STRING, order.CODE):

@@ -48,7 +48,10 @@ class Metadata:
         return DocumentError(f"query requires {self._what} metadata, but it is not available", 40218)
 
     def stages(self, stages: Stages) -> Stages:
-        """Rewrite the stages to use the hidden field, and to remove it after its last use. Raises DocumentError."""
+        """Rewrite the stages so that `$meta` reads the hidden field, and add an `$unset` of it after its last use.
+
+        If a stage that loses metadata, such as `$group`, precedes a use, this raises DocumentError.
+        """
         end = max((place for place, (name, spec) in enumerate(stages, 1) if self.is_used({name: spec})), default=0)
         if any(name in _LOSING for name, _ in stages[: max(end - 1, 0)]):
             raise self.unavailable()

@@ -94,7 +94,10 @@ class Access:
         return login.is_valid(self.rules) and self.rules.permits(login.user, right, table)
 
     def is_admitted(self, login: Login | None) -> bool:
-        """Whether the client has logged in, or does not need to."""
+        """Whether the client may be served: the cluster has no users, or `login` is still valid.
+
+        A client without a login is also admitted if the gateway serves anonymous clients and has no `failure`.
+        """
         if not self.has_users:
             return True
         return self.options.serves_anonymous and self.failure is None if login is None else login.is_valid(self.rules)

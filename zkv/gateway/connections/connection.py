@@ -452,7 +452,7 @@ class Connection(asyncio.Protocol, ABC):
         return True
 
     def _count_memory(self) -> None:
-        """Bring the budget up to date. If it has grown above a limit, close this connection or others."""
+        """Update `held_bytes` and the process's total. If they grow above a limit, close this or other connections."""
         held = self._unread_bytes + self._unsent.size + self._buffered_bytes + self._state_bytes + self._command_bytes()
         if held <= UNCOUNTED_BYTES and not self.held_bytes:
             return
@@ -504,7 +504,10 @@ class Connection(asyncio.Protocol, ABC):
         self._loop.call_later(_LINGER_S, self._linger)
 
     def _linger(self) -> None:
-        """Close when the client has stopped sending. If it never stops, `check_times` aborts the connection."""
+        """Close the transport, or check again after _LINGER_S if the client has sent more since the last check.
+
+        If the client never stops sending, `check_times` aborts the connection.
+        """
         if self._still_sends and self._is_member:
             self._still_sends = False
             self._loop.call_later(_LINGER_S, self._linger)

@@ -7,7 +7,7 @@ import termios
 
 
 def queued_bytes(transport: asyncio.BaseTransport) -> int | None:
-    """The bytes of the socket that its peer has not acknowledged. None: this system or transport does not tell."""
+    """The number of bytes written to the socket that its peer has not acknowledged, or None if that is unknown."""
     own = transport.get_extra_info("socket")
     if own is None:
         return None

@@ -99,7 +99,7 @@ class Ring:
         return {f"node:{port}": counts[f"node:{port}"] for port in self.nodes}
 
     def failed(self, shard: int) -> list[int]:
-        """Return the sorted ports of the shard's voters whose nodes are down."""
+        """Return the sorted ports of the shard's voters whose nodes are not marked as up."""
         return sorted(self.ports[node] for node in self._voters.get(shard, set()) & self._down) if self._down else []
 
     def shards_of(self, port: int) -> list[int]:

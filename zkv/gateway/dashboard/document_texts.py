@@ -98,7 +98,10 @@ def _without_repetitions(fields: list[tuple[str, Any]]) -> Document:
 
 
 def _kept(stored: Any, plain: Any) -> Any:
-    """Convert parsed JSON into a value. Each part whose text has not changed is taken from `stored`."""
+    """Convert `plain`, the parsed Extended JSON of an edit, into a BSON value.
+
+    `stored` is the value before the edit. Each part whose text has not changed is taken from it.
+    """
     if stored is not None and _line(_plain(stored)) == _line(plain):
         return stored
     if isinstance(plain, list):

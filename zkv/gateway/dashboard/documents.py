@@ -191,7 +191,7 @@ def listed(content: bytes) -> Shown:
 
 
 def named(identity: bytes) -> Shown:
-    """Return the name and the readable label of a document, from the BSON of its `_id`."""
+    """From the BSON of `{_id: ...}`, return a document's `name`, which is that BSON in hex, and a readable `label`."""
     value = decode(identity)["_id"]
     return {"name": identity.hex(), "label": str(value) if isinstance(value, ObjectId) else line_of_value(value)}
 

@@ -47,7 +47,7 @@ class KeySearch:
         return self._glob is not None
 
     def matches(self, key: bytes) -> bool:
-        """Whether the search finds the key."""
+        """Whether the key begins with the text of the search, or matches that text as a glob pattern."""
         glob = self._glob
         if key.startswith(self.literal):
             return True

@@ -34,7 +34,7 @@ class RedisCommands:
         self.session = new_session(Wire(self._receive, self._has_room, lambda: None, f"{host}:0"))
 
     async def __call__(self, *words: Word) -> Any:
-        """Execute a command, and return its reply."""
+        """Execute a command, and return its reply. An error reply is raised, and too large a reply raises TooLarge."""
         encoded = [word if isinstance(word, bytes) else str(word).encode() for word in words]
         self._reply_bytes = 0
         self._receive(await self.session.handle(encoded))

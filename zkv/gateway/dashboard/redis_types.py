@@ -58,7 +58,7 @@ def _pairs(words: list[bytes]) -> list[Element]:
 
 
 async def _list_page(redis: RedisCommands, key: bytes, search: KeySearch, cursor: str | None) -> Page:
-    """Read a page of a list. The text of the search is the index at which to begin."""
+    """Read a page of a list from the index in `cursor`, or else from the index in the search text, or from 0."""
     start = a.number(cursor or search.literal.decode("latin-1") or None, "the index") or 0
     values = await redis("LRANGE", key, start, start + limits.CONSOLE_PAGE_ITEMS)
     return _cut([(b"%d" % index, value) for index, value in enumerate(values, start)], str(start + len(values) - 1))
@@ -74,7 +74,7 @@ async def _sorted_page(redis: RedisCommands, key: bytes, search: KeySearch, curs
 
 
 async def _stream_page(redis: RedisCommands, key: bytes, search: KeySearch, cursor: str | None) -> Page:
-    """Read a page of a stream. The text of the search is the id at which to begin."""
+    """Read a page of a stream from the id in `cursor`, or else from the id in the search text, or from its start."""
     entries = await redis("XRANGE", key, cursor or search.literal or "-", "+", "COUNT", limits.CONSOLE_PAGE_ITEMS + 1)
     return _cut([(name, _fields(words)) for name, words in entries], entries[-1][0].decode() if entries else "")
 

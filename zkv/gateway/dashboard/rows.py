@@ -27,7 +27,10 @@ def ttl_s_of(text: str) -> float | None:
 
 
 def require_user_table(table: str) -> None:
-    """Raise InvalidRequest if the gateways keep the table. Direct access to its rows would bypass their rules."""
+    """Raise InvalidRequest for an internal table of the gateways, such as that of a Redis database.
+
+    Direct access to its rows would bypass the rules of the gateways.
+    """
     if is_of_gateways(table):
         raise InvalidRequest(f"the gateways keep table {table}", advice="open a Redis database or a collection")
 

@@ -34,7 +34,7 @@ def duration_s(text: str | None, what: str) -> float | None:
 
 
 def number(text: str | None, what: str) -> int | None:
-    """Parse the parameter `what` as a whole number of at most 18 digits. None stays None. Raises InvalidRequest."""
+    """Parse up to 18 digits as a number, or return None for None. Other text raises InvalidRequest naming `what`."""
     if text is None:
         return None
     if not re.fullmatch(r"\d{1,18}", text, re.ASCII):
@@ -43,7 +43,10 @@ def number(text: str | None, what: str) -> int | None:
 
 
 def is_set(text: str | None, what: str) -> bool:
-    """Parse a boolean parameter. `true`, `1` and an empty value mean True. Raises InvalidRequest."""
+    """Parse a boolean parameter: `true`, `1` and "" mean True, and `false`, `0` and None mean False.
+
+    Other text raises InvalidRequest, which names the parameter as `what`.
+    """
     if text not in (None, "", "true", "1", "false", "0"):
         raise InvalidRequest(f"{what} must be true or false, not {text!a}")
     return text in ("", "true", "1")

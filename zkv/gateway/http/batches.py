@@ -63,7 +63,7 @@ class _Batch:
         self._unsent: ZkvError | None = None  # after a fault, the error for all operations of further rounds
 
     async def results(self, operations: list[rows.Operation]) -> bytes:
-        """Execute a round. Returns the JSON of its results, with commas between them."""
+        """Execute one part of a batch, and return the JSON of its results, joined by commas and without brackets."""
         outcomes, budget, parts = await self._outcomes(operations), self._budget, []
         for operation in operations:
             outcome = outcomes.popleft()  # so that the memory of a value is free once it is encoded

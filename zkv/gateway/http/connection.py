@@ -91,7 +91,7 @@ class HttpConnection(Connection):
 
     @property
     def is_admitted(self) -> bool:
-        """Whether a request had a login, or none is needed."""
+        """Whether a request on this connection had a valid login, or the gateway admits clients without one."""
         return self._has_login or self._server.access.is_admitted(None)
 
     @property

@@ -165,7 +165,7 @@ class _Reader:
         self._at += 1
 
     async def _after(self, pattern: re.Pattern[bytes]) -> bytes:
-        """Skip the text that matches, but at most one chunk. Returns the next byte."""
+        """Skip at most one chunk of text that matches. Return the next byte without consuming it, or b"" at the end."""
         if self._at >= self._pause_at:
             await asyncio.sleep(0)
             self._pause_at = self._at + CHUNK_BYTES

@@ -109,7 +109,7 @@ class RequestReader:
     # Called by the parser -------------------------------------------------------------------------------------------
 
     def on_message_begin(self) -> None:
-        """Reset the state for a new request, whose first byte has arrived. Raises Refused after the last request."""
+        """Reset the state for a new request, whose first byte has arrived. If `is_ended` is set, raise Refused."""
         if self.is_ended:
             raise Refused(400, "there are bytes after the last request")  # stops the parser, and is not sent
         self.is_between_requests = False

@@ -17,7 +17,10 @@ class SharedResult(Generic[T]):
         self._begun_s = 0.0
 
     async def get(self) -> T:
-        """Return the result of the last call of `read`, or raise its error. Call it anew once that is too old."""
+        """Await the latest call of `read`, and return its result or raise its error.
+
+        If there is no call yet, or the latest began more than `age_s` ago, a new call is started first.
+        """
         now_s = asyncio.get_running_loop().time()
         if self._result is None or now_s - self._begun_s > self._age_s:
             self._begun_s = now_s
@@ -27,6 +30,6 @@ class SharedResult(Generic[T]):
 
 
 def _retrieve_exception(result: "asyncio.Future[T]") -> None:
-    """So that asyncio does not log an error that no caller waits for."""
+    """Mark the future's error as retrieved, so that asyncio does not log it if no caller waits for it."""
     if not result.cancelled():
         result.exception()

@@ -308,7 +308,10 @@ def _headers(version: int) -> dict[str, str]:
 
 
 def _versioned(body: dict[str, object], version: int, status: int = 200) -> Response:
-    """Return a JSON response with the version as its ETag. A reply before the commit has version 0, and no ETag."""
+    """Return a JSON response with the version as its ETag.
+
+    Version 0 means that the write was acknowledged before its commit. Such a response has no ETag.
+    """
     return Response(status, to_json(body), headers={"ETag": f'"{version}"'} if version else {})
 
 

@@ -264,7 +264,10 @@ class Call:
         (self.rights or Rights(self.caller, Right.READ)).require_cluster()
 
     def confirm(self) -> None:
-        """Raise ZkvError if the command was killed, or its user has lost a right. Call this after each wait."""
+        """Raise ZkvError if the command was killed, or the client has lost a right or now needs a login.
+
+        Call this after each wait.
+        """
         if self.rights is not None:
             self.rights.confirm()
         elif self.gateway.access.has_users and not self.caller.is_admitted:  # the first user was created meanwhile

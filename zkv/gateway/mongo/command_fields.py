@@ -60,7 +60,10 @@ def either(first: Kind, second: Kind) -> Kind:
 
 
 def check_fields(path: str, given: Mapping[str, Any], fields: Fields, *, takes_others: bool = False) -> None:
-    """Raise DocumentError if a field has another type, or is unknown. `path` names the document in the error."""
+    """Raise DocumentError if a field is not of its kind in `fields`, or is unknown while `takes_others` is false.
+
+    Null is accepted for each known field. `path` names the document in the error.
+    """
     for name, value in given.items():
         kind = fields.get(name)
         if kind is None:

@@ -140,7 +140,7 @@ class Cursors(Generic[C]):
             self.delete(cursor_id)
 
     def delete_idle(self) -> None:
-        """Delete the cursors that were unused for CURSOR_IDLE_S, except those with `noCursorTimeout`."""
+        """Delete the cursors that were unused for CURSOR_IDLE_S, except those in use or with `noCursorTimeout`."""
         oldest, idle = self._clock() - limits.CURSOR_IDLE_S, []
         for cursor_id, cursor in self._open.items():
             if cursor.used > oldest:

@@ -131,7 +131,10 @@ def _repetition(request: Request) -> Repetition:
 
 
 async def _planned_failure(fail_points: FailPoints, peer: Peer, request: Request) -> Mapping[str, Any]:
-    """Return how a fail point wants this command to fail, or nothing. Delays and disconnects happen here."""
+    """Return the fields of the fail point that makes this command fail, or an empty mapping if there is none.
+
+    For `blockConnection`, this sleeps first. For `closeConnection`, it raises CloseConnection.
+    """
     body = request.body
     write = (peer.login, body.get("lsid"), body["txnNumber"]) if _repetition(request) == Repetition.WRITE else None
     failure = fail_points.next_failure(request.name, peer.application, write=write)

@@ -44,7 +44,7 @@ class Placement(NamedTuple):
 
     @property
     def sharded(self) -> list[Collection]:
-        """The collections that `shardCollection` has spread, or that have outgrown a shard."""
+        """The collections that have a shard key from `shardCollection`, or whose key range overlaps several shards."""
         return [one for one in self.collections if one.shard_key is not None or len(self.chunks(one)) > 1]
 
 

@@ -18,7 +18,7 @@ class Stalls:
 
     @property
     def count(self) -> int:
-        """The number of stalls so far, including one that no `beat` has followed yet."""
+        """How often STALL_S has passed without a `beat`. A stall counts once, even if it has not ended yet."""
         return self._ended + (self._beat_s is not None and machine.monotonic_s() >= self._beat_s + limits.STALL_S)
 
     def beat(self) -> None:

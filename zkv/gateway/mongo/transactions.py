@@ -146,7 +146,7 @@ class Transactions:
         return retry in self._aborted
 
     def abort_idle(self) -> None:
-        """Abort the transactions that have had no command for TRANSACTION_IDLE_S."""
+        """Abort the transactions that run no command and have been unused for TRANSACTION_IDLE_S."""
         oldest, idle = self._clock() - limits.TRANSACTION_IDLE_S, []
         for transaction in self._open.values():
             if transaction.used > oldest:

@@ -38,7 +38,11 @@ def _is_count(value: Any) -> bool:
 
 
 async def concern_error(call: Call, wanted: Wanted) -> dict[str, Any]:
-    """Return a `writeConcernError` for an unknown mode, for tags or for more replicas than exist, and else nothing."""
+    """Return the reply field `writeConcernError` if the `w` in `wanted` cannot be confirmed, and else an empty dict.
+
+    That is so for an unknown mode, for tags, for more replicas than exist, and if the number of replicas cannot be
+    read.
+    """
     if isinstance(wanted, str) and wanted != "majority":
         error = DocumentError(f"No write concern mode named '{wanted}' found", Code.UnknownReplWriteConcern)
     elif isinstance(wanted, Mapping):

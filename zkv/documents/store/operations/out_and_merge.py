@@ -223,7 +223,7 @@ class _MergedResult(NamedTuple):
         return merged
 
     def targets(self, document: Document, position: int | None) -> Targets | None:
-        """Return the paths written, for the change event: the result's fields in the mode `merge`, or else None."""
+        """If `whenMatched` is `merge`, return the result's fields as the paths for the change event, and else None."""
         if self.output.when_matched != "merge":
             return None
         return Targets(dict.fromkeys(ordered(self.result, order_of_fields), Modifier(lambda value, *_: value)))

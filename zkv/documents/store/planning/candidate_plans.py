@@ -87,7 +87,11 @@ def make_plans(
 
 
 def _with_sorted_entries(plan: Plan, sort: Spec, collation: Collation | None) -> Plan:
-    """If later fields of the plan's index have the order of `sort`, sort the entries instead of the documents."""
+    """If later fields of the plan's index have the order of `sort`, return a plan that sorts entries, not documents.
+
+    Otherwise the plan is returned unchanged, as it is for a multikey index, a special kind of index, or another
+    collation.
+    """
     [scan] = plan.scans
     paths = [path for path, _ in scan.by.fields]
     count = paths.index(first) if (first := next(iter(sort))) in paths else len(paths)
@@ -378,7 +382,10 @@ def _by_index(found: IndexUse, ids: KeyRange = _ALL_IDS) -> Plan:
 
 
 def _by_id(found: Sequence[Interval] | None, sort: Spec, *, has_filter: bool) -> Plan:
-    """Build the plan that reads the documents whose `_id` is in the intervals `found`, or all if that is None."""
+    """Build a plan that reads at least the documents whose `_id` is in the intervals `found`, or all for None.
+
+    If each interval is one value, the plan reads just these. Otherwise it scans from the first interval to the last.
+    """
     is_sorted = next(iter(sort), None) == "_id"
     reverse = is_sorted and sort["_id"] == -1
     if found is None or (found and type(found[0].low) is MinKey and type(found[-1].high) is MaxKey):

@@ -88,7 +88,10 @@ def location_key(collection: Collection) -> str:
 
 
 def _narrowness(reader: NearReader) -> int:
-    """Rate a reader by the length of the known values before its location. Unknown values need a full index scan."""
+    """Rate a reader by the bytes of index values that the filter fixes before the location. Higher is better.
+
+    If these values can be any, the reader must scan the whole index, and the result is -1.
+    """
     return -1 if reader.prefixes is None else max(map(len, reader.prefixes), default=VALUES_BYTES_MAX)
 
 

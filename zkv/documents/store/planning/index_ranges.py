@@ -148,7 +148,11 @@ def order_of(index: Index, sort: Mapping[str, Any], single: set[str]) -> int:
 
 
 def _ranges_in(index: Index, spec: Mapping[str, Any], without_arrays: Ranges) -> Ranges:
-    """Return the intervals that the filter allows, by path. Conditions are combined only on fields without arrays."""
+    """Return the intervals that the filter allows in this index, by path.
+
+    `without_arrays` has the intervals that hold if no field is an array. They are used for the fields in which the
+    index has no arrays.
+    """
     ranges, first = without_arrays, index.fields[0][0]
     if index.is_multikey:
         single = [
@@ -296,7 +300,10 @@ def _is_exact(index: Index, spec: Mapping[str, Any], used: Sequence[str]) -> boo
 
 
 def _is_exact_otherwise(index: Index, path: str, condition: Any) -> bool:
-    """Whether the entries alone decide a condition with negations, with `$exists`, or with `$all` of one value."""
+    """Whether index entries alone decide a condition with negations, with `$exists`, or with `$all` of one value.
+
+    In a multikey index, only `$all` can qualify. `$exists` must be true, and needs a sparse index of one field.
+    """
     if not isinstance(condition, Mapping) or not condition:
         return False
     if list(condition) == ["$all"]:
@@ -370,7 +377,10 @@ def _key_ranges(
 
 
 def _shortened(low: bytes, high: bytes) -> KeyRange:
-    """Widen a range whose ends are too long. Long entries end with a hash, so only their beginning is in order."""
+    """Return the range from `low` to `high`, widened if an end has more than KEPT_BYTES.
+
+    Long index entries end with a hash, so only their beginning is in order.
+    """
     if len(low) <= KEPT_BYTES and len(high) <= KEPT_BYTES:
         return KeyRange(low, high)
     return KeyRange(low[:KEPT_BYTES], high[:KEPT_BYTES] + _AFTER * (HASH_BYTES + 1))

@@ -52,7 +52,11 @@ class NaturalOrder(NamedTuple):
         return ()
 
     def source(self, opened: OpenCollection, run_all: RunAll) -> Source:
-        """Chain three sources: the `_id`s below strings, those ordered by last write, and those from ObjectIds on."""
+        """Create a source of all documents in `$natural` order, or in its reverse.
+
+        Documents are ordered by `_id`. Those whose `_id` sorts from strings to below ObjectIds are ordered among
+        themselves by their last writes.
+        """
         by_id = compile_sort({"_id": -1 if self.reverse else 1})
         below, above = (
             Plan(of_ids=ids, reverse=self.reverse, is_sorted=True).source(opened, by_id, run_all, None)

@@ -74,7 +74,7 @@ class Plan(NamedTuple):
 
     @property
     def indexes(self) -> Sequence[Index]:
-        """The indexes that the plan reads, beside that of `_id`."""
+        """The indexes that the plan reads, not counting that of `_id`."""
         if self.reader is not None:
             return self.reader.indexes
         scans = [scan for plan in (self, *self.parts) for scan in plan.scans]
@@ -92,7 +92,7 @@ class Plan(NamedTuple):
 
     @property
     def is_by_id(self) -> bool:
-        """Whether the plan is limited to a list or a range of `_id` values."""
+        """Whether the plan is limited to a range of `_id` values, or to a list of them that is not empty."""
         return bool(self.ids) or self.of_ids != KeyRange()
 
     def source(

@@ -74,12 +74,12 @@ class Contest:
 
     @property
     def is_due(self) -> bool:
-        """Whether the leader has read so much without getting results that it needs a `review`."""
+        """Whether the running plan has read so much without getting results that it needs a `review`."""
         return self._waste >= self._next_waste and 3 * self._waste >= self._spent
 
     @property
     def page_rows(self) -> int:
-        """How many documents the leader may read in its next page, before the contest looks at it again."""
+        """How many documents the running plan may read in its next page, before the contest looks at it again."""
         until_due = min(self._next_waste - self._waste, limits.PAGE_ROWS)
         return int(max(until_due, self._found, self._spent // 4, 0 if self._spent else limits.TRIAL_ROWS, 1))
 
@@ -110,7 +110,7 @@ class Contest:
             self._state.plans.learn(self._shape, None)
 
     def review(self) -> Steps[bool]:
-        """Probe all plans again, make a cheaper one the leader, and return whether the leader has changed."""
+        """Probe all plans again. If one is cheaper than the running plan, make it the `leader` and return True."""
         before, depth = self._leader, limits.PROBE_FACTOR * self._waste
         self._next_waste = 3 * self._waste // 2 + 1 if self._waste < limits.CONTEST_ROWS_MAX else inf
         yield from self._decide(depth, self._spent)

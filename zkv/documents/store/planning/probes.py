@@ -64,7 +64,7 @@ class Probe:
 
     @property
     def has_more(self) -> bool:
-        """Whether the probe can read on. It keeps a bounded number of steps."""
+        """Whether the probe can read on: it has reached neither the end of its plan nor CONTEST_ROWS_MAX steps."""
         return not self.is_complete and len(self.steps) < limits.CONTEST_ROWS_MAX
 
     @property

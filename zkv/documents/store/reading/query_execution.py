@@ -239,7 +239,11 @@ class Matches:
         return Goal(query.filter, query.sort, results, lambda stored: self.filter.matches(stored.seen_by(self.filter)))
 
     def _probing(self, steps: Steps[T]) -> Steps[T]:
-        """Run steps of the contest, with their requests marked so that no consistency check includes them."""
+        """Run steps of the contest, and count the documents that they read.
+
+        If a transaction or a consistency check would record their requests, these are wrapped in `Probing` to exempt
+        them.
+        """
         state = self._state
         is_checked = state.is_in_transaction or (self._is_repeatable and not state.is_on_snapshot)
         probed = self._contest.documents if self._contest is not None else 0
@@ -414,7 +418,7 @@ class Matches:
         return self._opened.needs_moment and not (self._found and self._wants_one and self._sorted is None)
 
     def _needed(self, wanted: int | None) -> int:
-        """Return how many matches to read for `wanted` results, given the remaining skip and limit."""
+        """Return the remaining skip plus `wanted`, which is capped by the remaining limit. None means PAGE_ROWS."""
         wanted = wanted or limits.PAGE_ROWS
         return self._skip + (wanted if self._left is None else min(wanted, self._left))
 

@@ -190,7 +190,10 @@ class _Record:
         return cost_of(self._scanned + self._read, self._bytes)
 
     def answer(self, batch: Sequence[Request[Any]]) -> Steps[list[Any]]:
-        """Send the requests, record their answers for the later check, and return the answers."""
+        """Return the answers to the requests, and record them for `is_one_moment`.
+
+        If the check of the previous attempt has already read an answer, that answer is used once instead of a request.
+        """
         wanted = [_wanted(request) for request in batch]
         is_full = max(self._scanned, self._read) > limits.MOMENT_ROWS or self._bytes > limits.MOMENT_BYTES
         if is_full and not self.is_large and any(wanted):
@@ -216,7 +219,7 @@ class _Record:
         return answers
 
     def remember_size(self) -> None:
-        """Tell the next read with the same first request whether this one was large."""
+        """Record whether this read was large, for later reads that begin with the same scan."""
         if self._first is not None and (self.is_large or self._first_markers is not None):
             self._state.large_reads.learn(self._first, is_large=self.is_large)
 

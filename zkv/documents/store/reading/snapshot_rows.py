@@ -62,7 +62,7 @@ class _Shard:
         self.last = b""
 
     def has_reached(self, key: bytes) -> bool:
-        """Whether all rows up to this key were sent."""
+        """Whether the shard's rows up to this key have all been loaded from the snapshot."""
         return self.last >= key or self.reader.next_request() is None
 
     def places(self, low: bytes, high: bytes) -> range:

@@ -43,7 +43,10 @@ _READERS: Final[Mapping[int, Mapping[int, Callable[[bytes, int], tuple[Any, ...]
 
 
 def raw_test(spec: Mapping[str, Any]) -> RawTest | None:
-    """Build a prefilter for a valid filter that compares strings by bytes, or return None if there is no cheap one."""
+    """Build a test of undecoded BSON that each match of the filter passes, or return None if there is no cheap one.
+
+    Other documents can pass too. The filter must be valid, and must compare strings by their bytes.
+    """
     found = [_of_path(path, ranges) for path, ranges in each(intervals(spec).items())]
     tests = [test for test in found if test is not None][:_TESTS_MAX]
     if len(tests) > 1:
@@ -77,7 +80,10 @@ def _of_path(path: str, ranges: Sequence[Interval]) -> RawTest | None:
 
 
 def _ends(rank: int, low: order.SortKey, high: order.SortKey) -> tuple[Any, Any]:
-    """The least and the greatest value of the type with this `rank` that lie between the sort keys `low` and `high`."""
+    """Return bounds for the values of the type with this `rank` between the sort keys `low` and `high`.
+
+    The bounds of strings are UTF-8, shortened to _TEXT_BYTES.
+    """
     if rank == order.STRING:
         least, greatest = _utf8(low[1]) if low[0] == rank else b"", _utf8(high[1]) if high[0] == rank else b"\xff"
         return least[:_TEXT_BYTES], greatest[:_TEXT_BYTES]
@@ -100,7 +106,10 @@ def _containing(parts: Sequence[bytes]) -> RawTest:
 
 
 def _with_field(name: bytes, checks: Mapping[int, _Check | None]) -> RawTest:
-    """Build a test for a field with this name whose type is in `checks`, and whose value is within that check."""
+    """Build a test of whether undecoded BSON may have a field `name` with a type and a value that `checks` allows.
+
+    The test searches the bytes, so a nested field or a longer name with the same ending can also pass.
+    """
     size = len(name)
 
     def test(content: bytes) -> bool:

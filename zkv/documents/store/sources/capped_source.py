@@ -106,7 +106,10 @@ class _InOrder:
         self._has_returned = False
 
     def next_page(self, limit: int) -> Steps[list[Stored]]:
-        """Return the next documents in the order of insertion. Raises DocumentError if some were missed."""
+        """Return the next documents in the order of insertion, or in its reverse.
+
+        If a forward read has returned documents, and the next ones were evicted meanwhile, this raises DocumentError.
+        """
         page = yield from read_in_order(self._opened, self._passed, limit, reverse=self._reverse)
         if self._has_returned and not self._reverse and page.evicted > self._passed:
             raise position_lost(self._opened)

@@ -91,7 +91,10 @@ class OpenCollection:
             yield from self.confirm(bucket, rows[key])
 
     def check_page(self, bucket: int) -> Steps[None]:
-        """Check a page that was read without its index row: now, or at the end of `checked_once`."""
+        """After a page was read without the bucket's index row, check that row. Raises ChangedCollection.
+
+        Inside `checked_once`, if the collection was already confirmed, the check is deferred to the end of that call.
+        """
         if self._unchecked is None or not self.is_confirmed:
             yield from self.check([bucket])
         else:

@@ -206,7 +206,7 @@ class _NearSource:
         self._hold = Hold()
 
     def next_page(self, limit: int) -> Steps[list[Stored]]:
-        """Read further documents, and return the waiting ones by distance, as far as no unread one can be nearer."""
+        """Read further documents, and return, nearest first, those that no unread document can precede."""
         if self._documents is None or self._documents.is_finished:
             self._bounds = yield from self._entries.take(min(limit, self._most))
             self._most = min(2 * self._most, limits.PAGE_ROWS)

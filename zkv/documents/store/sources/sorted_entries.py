@@ -26,7 +26,10 @@ class SortedEntries(IndexSource):
         return not self._ranges and not self._waiting and not self._unread
 
     def next_ids(self, limit: int) -> Steps[list[bytes]]:
-        """Read a further page of entries and return nothing, or once all are read, return the next `_id`s in order."""
+        """Return up to `limit` further `_id`s in sorted order, or an empty list while entries remain unread.
+
+        Until all entries are read, each call reads one page of them.
+        """
         assert self._entries is not None
         if self._ranges:
             for encoded in (yield from super().next_ids(limits.PAGE_ROWS)):

@@ -299,7 +299,11 @@ class LookupSource:
         return self._source.is_finished
 
     def next_page(self, limit: int) -> Steps[list[Stored]]:
-        """Return the next documents. The first page reads the guessed ones together with the index."""
+        """Return the next documents.
+
+        The first call reads the documents that this lookup found last time, together with the index. If the index names
+        other documents, it reads those instead.
+        """
         if not self._is_first:
             return (yield from self._source.next_page(limit))
         self._is_first = False

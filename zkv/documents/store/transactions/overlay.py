@@ -95,7 +95,10 @@ class Overlay:
         return chain(self._increments, self._written)
 
     def content(self, key: bytes) -> bytes:
-        """The value of a row as it was read, or else as it was written. It is empty if neither has a value."""
+        """The value of a row as it was read from the table, even if the transaction has overwritten it since.
+
+        If no stored row was read, this is the written value, or else empty.
+        """
         row = self._read.get(key) or self._written.get(key)
         return b"" if row is None else row.value
 

@@ -157,7 +157,11 @@ class DocumentTransaction:
         return document_name(namespace, content) if content else f"the collection {namespace}"
 
     def _before_commit(self, request: CommitRequest[Any]) -> Steps[None]:
-        """Decide how the commit treats reservations. A first attempt fails at once; its repetition joins the queue."""
+        """Prepare the commit for the reservations of other transactions.
+
+        In a first attempt, the commit is marked to fail instead of waiting for one. A repeated attempt with writes
+        passes it to `repeated.before_commit`.
+        """
         if self.repeated is None:
             request.gives_way = True
         elif self.has_writes:

@@ -273,7 +273,7 @@ def without_match(
 
 
 def confirm(collection: Collection) -> Steps[None]:
-    """Raise ChangedCollection unless the cached indexes and validator are current, before they refuse a write."""
+    """Raise ChangedCollection if the cached indexes or validator are outdated. Call it before refusing a write."""
     key = collection.roots[0] + INDEXES
     if not is_current(collection, 0, (yield requests.read_rows([key]))[key]):
         raise ChangedCollection

@@ -180,7 +180,11 @@ class _Entry:
         self._size = 0
 
     def add(self, collection: Collection, document: NewDocument, *, validates: bool) -> Outcome | None:
-        """Add a document to the plan, and return its outcome, or None if the log entry is full. Raises NewMultikey."""
+        """Plan the insert of a document, and return its outcome. Raises NewMultikey.
+
+        An invalid or duplicate document is not added, and its error is returned. If the document does not fit into the
+        log entry, it is not added either, and the result is None.
+        """
         try:
             change = change_of(collection, Effect(None, document, True), validates=validates)
         except DocumentError as error:

@@ -346,7 +346,7 @@ def _recorded(prefix: bytes, jobs: Sequence[Job], outcomes: Sequence[Outcome]) -
 
 
 def _interrupt(jobs: Sequence[Job]) -> None:
-    """Fail the jobs that are not retryable, after a commit with an unknown outcome. Only the others can run again."""
+    """After a commit with an unknown outcome, fail the jobs that are not retryable. Retryable jobs can run again."""
     for job in jobs:
         if job.retry is None:
             job.outcome = Unavailable("the write of another caller with this one was interrupted", effect="unknown")

@@ -57,7 +57,7 @@ async def _watch(call: Call, pipeline: Sequence[Mapping[str, Any]], options: Map
 
 
 def _source(call: Call) -> Namespace:
-    """Return the collection that the pipeline reads. With `aggregate: 1`, its first stage supplies the documents."""
+    """Return the namespace that the pipeline reads. With `aggregate: 1`, its collection is NO_COLLECTION."""
     is_on_database = call.command["aggregate"] == 1
     return Namespace(call.database, NO_COLLECTION) if is_on_database else call.namespace
 

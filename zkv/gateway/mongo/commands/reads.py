@@ -108,7 +108,10 @@ async def _find_by_id(call: Call) -> Reply | None:
 
 
 async def first_batch(call: Call, found: Steps[Cursor], options: Mapping[str, Any], source: Namespace) -> Reply:
-    """Open a cursor and reply with its first batch, of the `batchSize` in `options`. Keep the cursor if it has more."""
+    """Open a cursor and reply with its first batch, of the `batchSize` in `options`.
+
+    The cursor is kept for `getMore` unless it is exhausted or `options` has `singleBatch`.
+    """
     wanted = options.get("batchSize")
     if wanted is not None and wanted < 0:
         raise DocumentError(f"the field '{call.name}.batchSize' must be at least 0", Code.BadValue)

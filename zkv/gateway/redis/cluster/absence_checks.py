@@ -33,7 +33,10 @@ class AbsentRows:
         self._last: dict[RowAddress, _Check] = {}  # for each row, the latest check that has not ended
 
     async def require(self, addresses: Collection[RowAddress]) -> None:
-        """Return if none of the rows existed at one moment of this call. Raises the error of the shared transaction."""
+        """Check that all the rows are absent at one moment during this call, or raise the error of the check.
+
+        Calls with a row in common can share one transaction. A call can then also fail because of another call's rows.
+        """
         others = [self._last[one] for one in addresses if one in self._last]
         waiting = [one for one in dict.fromkeys(others) if one.sent_s is None]
         fitting = (one for one in waiting if len(one.addresses.keys() | addresses) <= limits.CHECKED_ROWS_MAX)

@@ -54,7 +54,7 @@ class Channels:
 
     @property
     def has_counts(self) -> bool:
-        """Whether there is a present or an expected subscription."""
+        """Whether this gateway has a subscriber, or one that `expecting` has announced."""
         return self.has_subscribers or bool(self._expected)
 
     def require_room(self, kind: str, names: Sequence[bytes]) -> None:
@@ -148,7 +148,10 @@ class Channels:
         self._subscribers[kind].setdefault(name, {})[receive] = None
 
     def add_patterns(self, patterns: Mapping[bytes, Glob]) -> None:
-        """Add all patterns, or none above the limit: each message is tested against each pattern. Raises RedisError."""
+        """Add the patterns. If the total cost would exceed GATEWAY_PATTERNS_MAX, add none and raise RedisError.
+
+        The limit exists because each message is tested against each pattern.
+        """
         cost = self._cost + sum([glob.cost for name, glob in patterns.items() if name not in self._patterns])
         if cost > limits.GATEWAY_PATTERNS_MAX:
             raise above_limit("the set of subscriptions of the gateway", limits.GATEWAY_PATTERNS_MAX, "patterns")

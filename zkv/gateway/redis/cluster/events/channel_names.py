@@ -26,7 +26,7 @@ def databases_of(kind: str, name: bytes) -> list[int]:
 
 
 def messages_of(database: int, event: Event, flags: str) -> Iterator[Message]:
-    """Yield the messages for an event: one for K and one for E, as far as `flags` has these and the event's class."""
+    """If `flags` has the event's class, yield its keyspace message for the flag K and its keyevent message for E."""
     keyspace, keyevent = _PREFIXES[database]
     if event.flag in flags and "K" in flags:
         yield Message(keyspace + event.key, event.name.encode())

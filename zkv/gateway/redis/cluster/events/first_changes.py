@@ -30,7 +30,10 @@ def _feed(database: int, after: str | None, *, causes: bool = True) -> Changefee
 
 
 async def begin_feed(client: AsyncClient, database: int, *, creates: bool, causes: bool = True) -> Changefeed | None:
-    """Begin a changefeed from now on. Returns None if there is no table and `creates` is not set. Raises ZkvError."""
+    """Begin a changefeed of a Redis database from now on. Raises ZkvError.
+
+    If the database has no table, this creates it with `creates`, and otherwise returns None.
+    """
     feed = _feed(database, None, causes=causes)
     try:
         await client.ask(feed.start_request(), timeout_s=limits.REQUEST_S)
@@ -49,7 +52,10 @@ async def look_at(client: AsyncClient, database: int) -> DatabaseLook:
 
 
 async def feed_of_new_table(client: AsyncClient, database: int, before: DatabaseLook) -> Changefeed:
-    """Wait for the first table after `before`, and return a changefeed with all its changes. Raises ZkvError."""
+    """Wait until the database has a table, and return a changefeed from that table's first change. Raises ZkvError.
+
+    If a table of the database may have been dropped since the check `before`, the error is HistoryGone.
+    """
     while (now := await look_at(client, database)).drops == before.drops:
         if now.table:
             return _feed(database, encode_cursor(now.table, [_FIRST]))

@@ -91,7 +91,7 @@ class StoredSetting:
                     await self._is_read.wait()
 
     async def change(self, flags: str) -> None:
-        """Store these flags, and return when each later write through any gateway has their events."""
+        """Store the flags of `notify-keyspace-events`. If they add events, wait until all gateways must apply them."""
         client, old = self._client, await self.read()
         if old == flags:
             return

@@ -24,7 +24,7 @@ class LocalCluster:
 
     @property
     def coordinators(self) -> Mapping[str, int]:
-        """The port of each coordinator. It publishes on the next one."""
+        """The port on which each coordinator listens. A coordinator publishes on that port plus one."""
         return (
             {f"c{number}": self.port + 2 * number - 2 for number in (1, 2, 3)}
             if self.ha

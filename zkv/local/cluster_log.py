@@ -52,7 +52,7 @@ class ClusterLog:
                 (self._show if self._held is None else self._held.append)(shown_label + line)
 
     def show_warnings(self) -> None:
-        """Show the warnings that have waited, and from now on each at once."""
+        """Show the warnings that were held back during the start, and stop holding back further ones."""
         with self._lock:
             held, self._held = self._held, None
             for line in held or ():

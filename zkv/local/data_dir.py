@@ -49,7 +49,7 @@ def is_locked(data: Path) -> bool:
 
 
 def _is_of_cluster(path: Path) -> bool:
-    """Whether `zkv up` or one of its processes has made the file or directory."""
+    """Whether the name or contents of `path` show that it belongs to `zkv up` or one of its processes."""
     marks = ("identity.json", "up.lock")
     is_own = path.name in ("up.lock", "up.nodes", LOG_FILE, OLDER_LOG_FILE) or path.suffix == ".keys"
     return is_own or any(os.access(path / name, os.F_OK) for name in marks)

@@ -324,7 +324,10 @@ def heartbeat_ages(coordinators: Iterable[CoordinatorStatus], nodes: Iterable[No
 
 
 def range_text(partitioner: Partitioner, shard: ShardDescriptor) -> str:
-    """Return the range of the shard as text: slots of a hash table, or keys of a range table without the end key."""
+    """Return the shard's range as text: `slots FIRST-LAST` for a hash table, or `START .. END` for a range table.
+
+    The key END is not in the range. A side without a bound is empty.
+    """
     if partitioner == Partitioner.HASH:
         slots = slots_of(shard)
         return f"slots {slots.start}-{slots.stop - 1}"
@@ -337,7 +340,7 @@ def short_range(text: str, characters: int) -> str:
 
 
 def ring_share(partitioner: Partitioner, shard: ShardDescriptor) -> float | None:
-    """Return the part of the hash slots that the shard owns, or None for a shard of a range table."""
+    """Return the fraction of its hash table's 65,536 slots that the shard owns, or None for a range table."""
     if partitioner != Partitioner.HASH:
         return None
     return len(slots_of(shard)) / HASH_SLOTS

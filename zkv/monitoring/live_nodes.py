@@ -33,7 +33,11 @@ class LiveNodes:
     _leaders: dict[ShardId, NodeId | None] = field(default_factory=dict, init=False, compare=False)  # that are known
 
     def state(self, node: NodeId) -> str:
-        """Return `up`, `down`, or `silent` for a node that does not answer while no coordinator leads."""
+        """Return the node's state: `up`, `down` or `silent`.
+
+        While a coordinator leads, the shard map says `up` or `down`. Otherwise a node is `up` if it has answered, and
+        `silent` if not. A node that is not in the map is always `down`.
+        """
         info = self.map.nodes.get(node)
         if info is None:  # removed from the cluster
             return "down"
@@ -114,7 +118,10 @@ class LiveNodes:
         return info.state == NodeState.UP if self.is_map_current else member.node in self.statuses
 
     def _may_lead(self, shard: ShardDescriptor, member: Member) -> bool:
-        """Return whether the map's leader may still lead: it has not answered that it no longer does in this term."""
+        """Return whether `member`, the shard's leader in the map, may still lead.
+
+        It is False only if the replica reports another role, in the map's term or a later one.
+        """
         status = self._replica(shard, member)
         return status is None or status.role == "leader" or status.term < shard.term
 

@@ -16,7 +16,10 @@ def is_outstanding(state: ClusterState) -> bool:
 
 
 def reminder(state: ClusterState) -> str | None:
-    """Return a line about an upgrade that is not complete, or None. Such an upgrade makes no cluster unhealthy."""
+    """Return a line of advice if the releases are mixed or `zkv upgrade finish` is still needed, and otherwise None.
+
+    Neither case makes the cluster unhealthy.
+    """
     releases = _releases(state)
     newest = max(releases.values(), key=_number, default="")
     if older := _older(releases, newest):

@@ -43,7 +43,10 @@ def ask_directly(address: str, request: Message, timeout_s: float) -> Message | 
 
 
 def _ask(socket: zmq.Socket[bytes], request: bytes, end_s: float) -> bytes | None:
-    """Send the request until a reply arrives, and return it; None at `end_s`, or without a connection soon."""
+    """Send the request every half second until a reply arrives, and return the reply.
+
+    Returns None at the monotonic time `end_s`, or if the socket has not accepted the request within _CONNECT_S.
+    """
     connect_by_s, send_at_s = time.monotonic() + _CONNECT_S, 0.0
     while (now_s := time.monotonic()) < end_s and (send_at_s or now_s < connect_by_s):
         if now_s >= send_at_s and socket_io.send_nowait(socket, request):

@@ -78,7 +78,7 @@ class Resolver:
 
 
 def is_numeric_address(host: str) -> bool:
-    """Whether `host` is a numeric address. An IPv6 address is in brackets."""
+    """Whether `host` is a numeric address and not a name. Any text that begins with `[` counts as an IPv6 address."""
     return host.startswith("[") or (host.replace(".", "").isdigit() and not is_numeric_name(host))
 
 

@@ -55,7 +55,7 @@ class SendBuffer:
         return True
 
     def send(self, dealer: zmq.Socket[bytes], body: bytes) -> bool:
-        """Send on the DEALER of this buffer. False: the message is not admitted, or not queued."""
+        """Send `body` on `dealer` without waiting. Returns False if this buffer is full or ZeroMQ does not queue it."""
         if self.take_untracked(len(body)):
             return socket_io.send_nowait(dealer, body)
         if not self.admits(len(body)) or not socket_io.send_nowait(dealer, frame := self.frame(body)):
@@ -64,7 +64,10 @@ class SendBuffer:
         return True
 
     def frame(self, body: bytes) -> bytes | zmq.Frame:
-        """Return `body` itself, or a tracked Frame of it once SEND_BUFFER_TRACKED_BYTES have gone untracked."""
+        """Return what to send for `body`: the bytes themselves, or a Frame for which ZeroMQ reports when it has left.
+
+        It is a Frame if the bytes since the last tracked message, with `body`, reach SEND_BUFFER_TRACKED_BYTES.
+        """
         if self._untracked_bytes + len(body) < limits.SEND_BUFFER_TRACKED_BYTES:
             return body
         return zmq.Frame(body, track=True, copy=False, copy_threshold=0)

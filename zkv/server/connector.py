@@ -30,7 +30,10 @@ class Connector:
         self._events: list[str] = []
 
     def connect(self, factory: SocketFactory, address: str) -> Source | None:
-        """Return a new socket to the address from `factory`. None: that has failed, now or within RETRY_MS."""
+        """Return a new socket that `factory` connects to the address, or None if that fails.
+
+        For RETRY_MS after a failure, it returns None for that address without another attempt.
+        """
         retry_at_ms, last_reason = self._failed.get(address, (0, ""))
         if last_reason and now_ms() < retry_at_ms:
             return None

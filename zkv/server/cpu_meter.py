@@ -50,7 +50,10 @@ class CpuMeter:
         return CpuTimes(int.from_bytes(machine), float(cores), self._busy_s, time.process_time(), self._waited_s())
 
     def _groups(self) -> Iterator[Path]:
-        """Yield the directories of the process's control group and its parents. A container may see only the last."""
+        """Yield the directory of the process's CPU control group, and then those of its parents up to the root.
+
+        In a container, only the root's directory may exist.
+        """
         for line in _text(self._root / "proc/self/cgroup").splitlines():
             _, controllers, name = line.split(":", 2)
             if not controllers or "cpu" in controllers.split(","):

@@ -72,7 +72,7 @@ def end_logging() -> None:
 
 
 def dropped_log_lines() -> int:
-    """The number of lines that stderr has not taken."""
+    """The number of log lines that were dropped because stderr was not read in time or could not be written."""
     return _stderr.dropped if _stderr is not None else 0
 
 

@@ -28,7 +28,7 @@ class RunQueueDelay:
         self._file = os.open(_SCHEDSTAT, os.O_RDONLY | os.O_CLOEXEC) if _SCHEDSTAT.exists() else None
 
     def total_s(self) -> float:
-        """Return the total delay in seconds, counted from an arbitrary start."""
+        """Return the seconds for which the thread has waited for a processor, counted from an arbitrary start."""
         if self._file is None:
             return time.perf_counter() - time.thread_time()
         return int(os.pread(self._file, 100, 0).split()[1]) / 1e9
@@ -49,7 +49,7 @@ class SnapshotThrottle:
         self._turn_started_s = self._delay_before_s = 0.0
 
     def begin(self) -> bool:
-        """Begin a turn. Returns whether snapshots must pause in it."""
+        """Note that a turn begins, and return whether the work on snapshots must pause in it."""
         self._turn_started_s = 0.0
         if not self._snapshots.busy:
             return False
@@ -57,7 +57,7 @@ class SnapshotThrottle:
         return self._turn_started_s < self._paused_until_s
 
     def end(self) -> None:
-        """End the turn. If it handled snapshots, start a pause."""
+        """Note that the turn has ended. If it has worked on snapshots, that work pauses for at most PAUSE_S_MAX."""
         if self._snapshots.worked and self._turn_started_s:
             now_s = time.perf_counter()
             delay_s = self._run_queue.total_s() - self._delay_before_s
@@ -65,7 +65,7 @@ class SnapshotThrottle:
         self._snapshots.worked = False
 
     def poll_timeout_ms(self, limit_ms: int) -> int:
-        """Return the longest wait for the next message: until the pause ends, but at most `limit_ms`."""
+        """Return the longest wait for the next message: `limit_ms`, or less if a pause of snapshots ends sooner."""
         if not self._snapshots.busy:
             return limit_ms
         left_ms = math.ceil((self._paused_until_s - time.perf_counter()) * 1_000)

@@ -122,7 +122,7 @@ class Store:
         return self.engine.write_stalled
 
     def writes_at_once(self, now_ms: int) -> bool:
-        """Whether a batch can be flushed now. It is held back while a due checkpoint needs an idle log."""
+        """Whether `write` would start to flush a log batch now, and not hold it back for a checkpoint that is due."""
         if self._checkpointing:
             return True
         if self._engine_flush is not None:
@@ -289,7 +289,7 @@ def _threshold_scale(incarnation: int) -> float:
 
 
 def _with_memtable(engine: Engine, kind: Kind, executor: Executor, unflushed_bytes: int) -> Memtable:
-    """Put a memtable before the engine. SQLite commits each generation, so its generations are small and complete."""
+    """Wrap the engine in a Memtable. SQLite commits each write, so it gets small memtables, each in one write."""
     if kind == "rocksdb":
         return Memtable(engine, executor, unflushed_bytes=unflushed_bytes)
     return Memtable(engine, executor, generation_rows=_SQLITE_ROWS, piece_rows=0)

@@ -230,7 +230,7 @@ class Memtable:
 
     @property
     def write_stalled(self) -> bool:
-        """Whether _STALL_BACKLOG memtables have piled up during a flush, so that client writes must be refused."""
+        """Whether a flush runs and the memtable has _STALL_BACKLOG times its limit, so writes must be refused."""
         return self._flushing is not None and self._backlog() >= _STALL_BACKLOG
 
     def run_background_work(self, *, idle: bool = False) -> bool:
@@ -400,7 +400,7 @@ class _MemtableRows:
         self._keys += sorted(islice(reversed(self.rows), self.unordered))
 
     def in_order(self) -> list[bytes]:
-        """All keys, sorted. The list belongs to the memtable."""
+        """Return all keys, sorted. The list is not a copy, so the caller must not change it."""
         if self.unordered:
             self.add_run()
         if not self._is_whole:

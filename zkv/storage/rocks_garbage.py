@@ -103,7 +103,7 @@ def _distance(first: bytes, second: bytes) -> int:
 
 
 def _by_files(spans: list[Span], files: list[Span]) -> list[tuple[list[Span], int]]:
-    """Collect sorted spans that share a file into sets. Returns each set with the size of its files."""
+    """Group the sorted spans that overlap the same RocksDB files. Returns each group with the bytes of its files."""
     ends = [file.end for file in files]
     groups: list[tuple[list[Span], int]] = []
     reached = -1  # the last file of the last group

@@ -29,7 +29,7 @@ def admitted_frame(frame: bytes, *, must_log_in: bool) -> bytes | None:
 
 
 def _tag_of(frame: bytes) -> int:
-    """Return the tag of the message in a frame, or -1 if zkv would not have encoded a message like this."""
+    """Return the tag of the message in a frame, or -1 if its first bytes are not as zkv encodes them."""
     if len(frame) < 2 or frame[0] & 0xF0 != _ARRAY:
         return -1
     if frame[1] < _SMALL:

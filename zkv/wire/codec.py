@@ -60,7 +60,11 @@ encode = _encoder.encode
 
 
 def decode_to_node(frame: bytes) -> ToNode:
-    """Return the message in a frame that arrived at a node's ROUTER. Raises BadFrame."""
+    """Return the message in a frame that arrived at a node's ROUTER. Raises BadFrame.
+
+    An undecodable handshake message that states an incompatible version is still returned, with placeholders in most
+    fields.
+    """
     try:
         return _to_node.decode(frame)
     except (ValueError, RecursionError) as error:
@@ -71,7 +75,11 @@ def decode_to_node(frame: bytes) -> ToNode:
 
 
 def decode_to_coordinator(frame: bytes) -> ToCoordinator:
-    """Return the message in a frame that arrived at a coordinator's ROUTER. Raises BadFrame."""
+    """Return the message in a frame that arrived at a coordinator's ROUTER. Raises BadFrame.
+
+    An undecodable handshake message that states an incompatible version is still returned, with placeholders in most
+    fields.
+    """
     try:
         return _to_coordinator.decode(frame)
     except (ValueError, RecursionError) as error:
@@ -98,7 +106,11 @@ def decode_from_coordinator(frame: bytes) -> FromCoordinator:
 
 
 def decode_to_client(frame: bytes) -> ToClient:
-    """Return the message in a frame that arrived at a client's DEALER. Raises BadFrame."""
+    """Return the message in a frame that arrived at a client's DEALER. Raises BadFrame.
+
+    An undecodable handshake message that states an incompatible version is still returned, with placeholders in most
+    fields.
+    """
     try:
         return _to_client.decode(frame)
     except (ValueError, RecursionError) as error:

@@ -106,7 +106,10 @@ class PipelinesByShard(Pipelines):
         return dict.fromkeys([f"{tag}:a", f"parts:{self.unique()}", f"{tag}:b", f"parts:{self.unique()}"], 0)
 
     def _pipeline_of(self, writer: int, keys: Sequence[str]) -> list[Words]:
-        """Build a pipeline that sometimes also writes its first key twice, or reads the writer's own keys."""
+        """Build a pipeline that sets those of `keys` that belong to the writer, and reads the others.
+
+        Sometimes it uses the first key twice, and sometimes it also reads keys of the writer.
+        """
         commands = super()._pipeline_of(writer, [*keys, keys[0]] if self.rng.random() < 0.3 else keys)
         for key in self.rng.sample([*self._keys[writer]], self.rng.choice((0, 0, 1, 2))):
             commands.insert(self.rng.randint(0, len(commands)), ("GET", key))

@@ -22,7 +22,10 @@ class _Cache:
     replies: dict[_Read, Any] = field(default_factory=dict)
 
     def takes(self, message: Any) -> bool:
-        """Return whether the message is an invalidation. If so, drop the replies for its keys, or all replies."""
+        """Return whether the message is an invalidation, and if so, drop the cached replies for its keys.
+
+        An invalidation with None in place of its keys drops all cached replies.
+        """
         if not isinstance(message, list):
             return False
         names = message[1]

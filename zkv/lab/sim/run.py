@@ -343,7 +343,7 @@ class Run:
         return self._testbed.has_recovered() and not self._unfinished_changes()
 
     def _unfinished_changes(self) -> list[str]:
-        """Describe the cluster changes that are not complete."""
+        """Describe the cluster changes that are not complete. Unless the plan is `elastic`, the list is empty."""
         return unconverged(self.cluster) if self._plan.elastic else []
 
     def _report_unrecovered(self, since_us: int) -> None:

@@ -91,5 +91,5 @@ def _others(items: Sequence[T], kept: Sequence[T]) -> tuple[T, ...]:
 
 
 def _kind_of(report: Report) -> str:
-    """The kind of a failure: the start of its text, with numbers masked; empty if there is none."""
+    """Return the start of the report's first failure, with its numbers masked, or "" if the run has no failure."""
     return re.sub("[0-9]+", "N", report.failures[0])[:_COMPARED_CHARACTERS] if report.failures else ""

@@ -61,7 +61,11 @@ class Findings(msgspec.Struct):
 
     @property
     def passed(self) -> bool:
-        """Whether no request failed, no row was lost or duplicated, and the hot spot was spread."""
+        """Whether the tour has passed all its checks.
+
+        No request failed, all rows and the counter were correct, the range scan was in key order, and the hot spot was
+        spread.
+        """
         return not (self.failed or self.wrong_rows or self.counter_off) and self.in_order and self.spread.passed
 
 

@@ -83,7 +83,10 @@ class MongoMove:
         run.add_existing(list(map(str, earlier + self._copies.foreign(wanted))))
 
     def begin(self) -> None:
-        """Take over from an earlier run, and drop the copies that cannot be continued."""
+        """Make the unfinished writes of an earlier run fail, and drop the copies in zkv that cannot be continued.
+
+        If this run continues the import, those are the partly copied capped collections. Otherwise they are all copies.
+        """
         self._copies.forget_lost()
         self._copies.take_over()
         if self._continues:

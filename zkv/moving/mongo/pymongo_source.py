@@ -141,7 +141,10 @@ class Server:
             self._seen = max(self._seen, self._goal)
 
     def changes(self, position: Document) -> Changes:
-        """Read the next batch of events after `position`. The batch ends early once it has passed the goal."""
+        """Read the next batch of change events after `position`.
+
+        The batch ends early with the first event that is later than the cluster time that `set_goal` has taken.
+        """
         with _translated():
             if self._stream is None or not self._stream.alive or position != self._position:
                 self._close_stream()

@@ -152,7 +152,10 @@ class ServerMove:
             self._run.report.copied = 0
 
     def advance(self) -> bool:
-        """Copy one batch of a pass, or else one batch of changed keys. Returns whether all planned work is done."""
+        """Copy one batch of keys, and return whether all planned work is done.
+
+        The passes, each of which copies a whole database, come first. The keys that have changed in the source follow.
+        """
         report = self._run.report
         self._source.collect()
         if self._passes:
@@ -182,7 +185,11 @@ class ServerMove:
             yield [key for key, kind in zip(keys, self._source.types(database, keys), strict=True) if kind == b"none"]
 
     def _dumps(self, database: int, keys: Sequence[bytes]) -> Iterator[list[Dump]]:
-        """Read keys in batches, which are sized by the values of the last batch: the source holds a batch in memory."""
+        """Yield the dumps of the source's keys in batches.
+
+        The source holds a batch in memory, so the size of the last batch's values decides how many keys the next one
+        has.
+        """
         start = 0
         while start < len(keys):
             dumps = self._source.dumps(database, keys[start : start + self._batch_keys])

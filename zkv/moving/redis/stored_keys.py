@@ -38,7 +38,10 @@ class _Pages:
 
 
 def _record(database: int, key: bytes, row: bytes, load: Callable[[bytes], Mapping[bytes, bytes]]) -> Record:
-    """Decode the key whose metadata row has the row key `key`. If a page is missing, the content is a reason."""
+    """Decode a Redis key from its metadata `row`, whose row key is `key`. `load` reads its pages.
+
+    If a page is missing or outdated, the record's content is the text "a page is missing".
+    """
     name = key[r.SLOT_BYTES + 1 :]
     if r.is_string(row):
         return Record(database, name, row[r.HEADER_BYTES :], r.expiry_of(row))

@@ -132,7 +132,7 @@ class Target:
         return self._rows.is_upgraded
 
     def checked(self, record: Record) -> Record:
-        """Return the record, with a reason as its content if it has field TTLs and the cluster allows none."""
+        """Return the record. If it has field TTLs and the cluster allows none, a refusal text replaces its content."""
         is_refused = not self.allows_field_ttls and has_field_ttls(record.content)
         return record._replace(content=NO_FIELD_TTLS) if is_refused else record
 

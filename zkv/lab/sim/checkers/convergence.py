@@ -159,7 +159,7 @@ def contents(hosted: LocalReplica[ShardStateMachine], process: SimNode) -> dict[
 
 
 def replica_differences(nodes: Iterable[SimNode]) -> list[str]:
-    """Describe the replicas that have no state yet, or differ from another in their applied index or contents."""
+    """Describe each replica without state, or whose applied index or contents differ from its shard's first replica."""
     first: dict[ShardId, tuple[str, int, dict[bytes, bytes]]] = {}
     found = []
     for process in nodes:

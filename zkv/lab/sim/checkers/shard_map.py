@@ -99,7 +99,7 @@ class MapChecker:
 
 
 def _check_ranges(shard_map: ShardMap) -> None:
-    """Raise InvariantViolation if the shards of a table overlap or leave a gap, or if a hash slot is split."""
+    """Raise InvariantViolation if the shards of a table overlap, leave a gap, or divide a slot of a hash table."""
     for table in shard_map.tables.values():
         shards = shard_map.shards_of(table.table)
         ends = [info.end for info in shards]
@@ -136,6 +136,6 @@ def _is_kept(info: ShardDescriptor, shard_map: ShardMap) -> bool:
 
 
 def _is_newer(info: ShardDescriptor, published: ShardMap) -> bool:
-    """Whether the shard is published, or has replaced a part of another one by a split."""
+    """Whether `published` has the shard, or has a shard with a lower range version at the shard's start key."""
     parent = published.locate(info.table, info.start)
     return info.shard in published.shards or (parent is not None and parent.range_version < info.range_version)

@@ -24,7 +24,7 @@ class Shard(NamedTuple):
     info: ShardDescriptor
 
     def has(self, place: Place) -> bool:
-        """Whether this shard owns the place's row. For a place without a key, whether it belongs to that table."""
+        """Whether this shard owns the place's row. Without a key, whether the shard is in the place's table."""
         if place.table != self.table:
             return False
         return place.key is None or self.info.owns(partition_key(Partitioner(self.info.partitioner), place.key))

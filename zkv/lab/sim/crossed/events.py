@@ -136,7 +136,7 @@ def refuse_writes(scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
 
 
 def evict(scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
-    """Put the table of the shard above a quota that evicts rows, for a while."""
+    """Give the shard's table a quota so small that rows are evicted, and remove the quota after a while."""
     when_full = rng.choice([WhenFull.EVICT, WhenFull.EVICT, WhenFull.EVICT_TTL])
     loss = scene.begin_loss(shard.table, Cause.EVICTION if when_full is WhenFull.EVICT else Cause.EVICTION_OF_TTLS)
     yield from _limit(scene, shard.table, matrix.EVICTION, when_full, rng)

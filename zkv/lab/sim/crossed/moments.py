@@ -58,7 +58,10 @@ STEPS: Final[dict[Moment, Callable[[ShardStateMachine], list[PartitionKey]]]] = 
 
 
 def shards_at(moment: Moment, node: SimNode, shard_map: ShardMap) -> list[Shard]:
-    """Return the shards of an operation that is at this moment on a shard that the node leads, or an empty list."""
+    """Find a transaction, merge or drop at the step `moment` on a shard that the node leads, and return its shards.
+
+    For a transaction, the commit shard is first. If there is no such operation, the list is empty.
+    """
     for hosted in node.node.host.hosted.values():
         is_led = hosted.replica.role is Role.LEADER
         if is_led and hosted.machine is not None and (keys := STEPS[moment](hosted.machine)):

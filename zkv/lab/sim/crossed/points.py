@@ -107,7 +107,10 @@ class Points:
 
 
 def _unchanged(point: Point, snapshot: OpenSnapshot, later: State) -> Iterator[tuple[str, bytes]]:
-    """The rows of a later snapshot that were written before the point."""
+    """Yield the table and key of each row of `later` that was last written before the point.
+
+    `later` has the rows that were read from `snapshot` after the point.
+    """
     positions = dict(point.tables)
     for (table, key), row in later.items():
         info = snapshot.tables[table][0]

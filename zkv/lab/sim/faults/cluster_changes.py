@@ -253,7 +253,10 @@ class ClusterChangeFaults:
         return f"operator {plan.id}"
 
     def _cancel_change(self) -> str:
-        """Request a split or merge, and cancel it when it is planned or a little later."""
+        """Request a split or merge, and cancel it once the coordinator has planned it, or a little later.
+
+        Returns a description of the fault, or "" if nothing was requested.
+        """
         rng = self._rng
         description = self._split_shard() if rng.random() < 0.6 else self._merge_shards()
         delay_ms = rng.choice([0, 0, 2, 10, 50])
@@ -312,7 +315,7 @@ class ClusterChangeFaults:
             self._later(MS, lambda: self._await_snapshot(rng, delay_ms, back_ms, until_us))
 
     def _stream_ends(self, receiver: SimNode) -> list[SimNode]:
-        """Sender and receiver of each snapshot that has transferred rows to this node."""
+        """Return the sender and receiver of each unfinished snapshot of which `receiver` has already stored rows."""
         partial = receiver.host.lifecycle.partial_snapshots.items()
         receiving = set(receiver.node.snapshot_streams.receiving())
         shards = {

@@ -142,7 +142,11 @@ class FaultInjector:
         return dict(sorted(Counter(fault.rpartition(" ")[0] for fault in self.injected).items()))
 
     def _restart_processes(self, period: int) -> None:
-        """Start the processes that are down. Repeated for a while, because a stopping process exits later."""
+        """Resume the paused servers and start those that are down. A node with a damaged data directory gets a new one.
+
+        This repeats for a while, because a stopping process exits later. It ends with the next `start` or `stop`, which
+        makes `period` outdated.
+        """
         if period != self._period:
             return
         for process in self._cluster.servers():
@@ -286,7 +290,7 @@ class FaultInjector:
         return self._join().name if len(self._cluster.nodes) < _NODES_MAX and self._cluster.has_map else ""
 
     def _leave(self) -> str:
-        """Stop one node until `stop`, and return its name. Return "" without a fault if any node is down already."""
+        """Stop a random node until the faults end, and return its name. If any node is down already, only return ""."""
         if self._stopped or len(self._cluster.alive()) < len(self._cluster.nodes):
             return ""
         node = self._rng.choice(self._cluster.nodes)

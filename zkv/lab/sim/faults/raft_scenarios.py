@@ -86,7 +86,7 @@ class RaftFaultScenarios:
         return [other.name for other in self._cluster.nodes if other is not node]
 
     def _isolate_leader(self, node: SimNode, shard: ShardId) -> str:
-        """Isolate a leader from its peers, but not its clients, and perhaps pause it until another leader exists."""
+        """Cut a leader off from its peers, but not its clients, for a while. Usually also pause it for up to 1.5 s."""
         links = both_ways(node.name, self._peers(node))
         pause_ms = self._rng.choice([0, 450, 900, 1_500])
         self._network.cut(links, "drop")
@@ -279,7 +279,7 @@ class RaftFaultScenarios:
         return f"{node.name} is cut off while its disk is slow, and then reaches only the new leader"
 
     def _restart(self, node: SimNode, shard: ShardId) -> str:
-        """Kill all nodes, or one, and restart them at once."""
+        """Kill all running nodes, or a random one, and restart them within 60 ms. `node` and `shard` are not used."""
         nodes = self._cluster.alive() if self._rng.random() < 0.3 else [self._rng.choice(self._cluster.alive())]
         for other in nodes:
             self._crash_and_restart(other)

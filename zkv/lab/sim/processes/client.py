@@ -143,7 +143,7 @@ class SimClient(Process):
             self._finish(token, lost)
 
     def _deliver_late(self, arrival: ReceivedFrame) -> None:
-        """Deliver broadcasts. Replies to the ended process are lost."""
+        """Handle a frame for the client's identity before a crash: deliver a broadcast, and drop a reply."""
         if arrival.channel == BROADCAST:
             self.deliver(arrival)
 

@@ -114,7 +114,7 @@ class Cluster:
         return coordinator
 
     def start(self, *, alone_ms: int = 0) -> None:
-        """Start all processes, the first node `alone_ms` before the others."""
+        """Start the coordinators and the first node, run the world for `alone_ms`, and then start the other nodes."""
         for coordinator in self.coordinators:
             coordinator.start()
         for node in self.nodes:

@@ -241,7 +241,7 @@ class SimNode(StatefulProcess):
                 yield message
 
     def has_more(self) -> bool:
-        """Whether the turn continues with the next frames, as `receive` has drawn. If so, the process is woken."""
+        """Whether the turn continues with more frames, which `receive` decides at random. If so, wake the process."""
         if not self._has_more:
             self._continuations = 0
             return False

@@ -73,7 +73,10 @@ class Process:
         raise NotImplementedError
 
     def drain(self) -> list[ReceivedFrame]:
-        """Take all frames from the inbox. If the turn did this before a pause, only those that had arrived by then."""
+        """Take all frames from the inbox.
+
+        If `pause` has interrupted the turn after this step, take only the frames that had arrived before the pause.
+        """
         pause = self._step()
         self.drained_us = self.world.now_us if pause is None else pause.at_us
         count = len(self._inbox) if pause is None else pause.arrived
@@ -81,7 +84,10 @@ class Process:
         return arrivals
 
     def now_ms(self) -> int:
-        """Read the process's clock for a turn. If the turn did this before a pause, return the time of that pause."""
+        """Read the process's clock for a turn.
+
+        If `pause` has interrupted the turn after this step, return the time at which the pause began.
+        """
         pause = self._step()
         if pause is not None:
             self.read_us = pause.at_us
@@ -91,7 +97,11 @@ class Process:
         return self.clock.now_ms()
 
     def _step(self) -> _Pause | None:
-        """Count a step of a turn (`drain` or `now_ms`). Return the pause if the step ran before it, else None."""
+        """Count a step of a turn (`drain` or `now_ms`). Return the pause if the step counts as before it, else None.
+
+        A turn that `pause` interrupts runs only at `resume`, so its first steps must see the state at the start of the
+        pause.
+        """
         if self._steps_before_pause == 0:
             return None
         self._steps_before_pause -= 1

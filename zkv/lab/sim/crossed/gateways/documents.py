@@ -139,7 +139,7 @@ class Documents(Use, MongoLoad):
         await self._write((_PLAIN,))
 
     async def _write(self, collections: Sequence[str] = (_SHARDED, _SHARDED, _SHARDED, _PLAIN)) -> None:
-        """Change one document, without a transaction."""
+        """Upsert or delete one document without a transaction, and record the operation in the history."""
         family, collection = self.family(), self.rng.choice(collections)
         user, is_retryable = self._user(family), self.rng.random() < 0.5
         command, change = _deletion(collection, user) if self.rng.random() < 0.3 else _upsert(collection, user)

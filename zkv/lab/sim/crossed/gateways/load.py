@@ -134,7 +134,7 @@ class GatewayLoad:
             occurrence.took_effect = yield from _result(task)
 
     def _split(self, scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
-        """Split between slots or buckets, or cut within them, as a gateway does when they have outgrown a shard."""
+        """Choose at random between a split at the border of a slot or bucket, and cuts at rows of the shard's table."""
         if rng.random() >= _CUT_SHARE:
             return (yield from events.split(scene, shard, rng))
         before = scene.shards(Place(shard.table))

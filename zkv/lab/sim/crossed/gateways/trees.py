@@ -188,7 +188,10 @@ class Trees(Use, RedisLoad):
         await self.together([partial(read, family) for family in self.families])
 
     async def _wait_for_room(self, database: int, quota_bytes: int) -> None:
-        """Wait until the database takes a small key, and then counts no more than its quota."""
+        """Wait until the database accepts a small key and its size is above 0 and within `quota_bytes`.
+
+        Raises WrongReply if that has not happened after _EVICTION_S.
+        """
         loop = asyncio.get_running_loop()
         end_s, outcome = loop.time() + _EVICTION_S, ""
         while loop.time() < end_s:

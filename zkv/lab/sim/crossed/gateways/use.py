@@ -48,7 +48,11 @@ class Use(Load):
         self.flushes: dict[str, list[Operation]] = {}  # those of `shared` that can drop a table, by its name
 
     async def run(self, stopping: asyncio.Event) -> None:
-        """Run the clients until `stopping` is set. With lone callers, one more client sends the series."""
+        """Run the clients until `stopping` is set.
+
+        If the run has lone callers, one more client sends series of single requests. The other clients wait during most
+        of these series.
+        """
         if (callers := self.scene.shortcut_callers) is None:
             await super().run(stopping)
             return

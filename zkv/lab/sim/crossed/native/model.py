@@ -222,7 +222,7 @@ def _earliest_expiry_ns(row: Key, writer: Operation) -> int:
 
 
 def _history(changes: Sequence[_Change]) -> str:
-    """The last changes of a row, in words."""
+    """Describe the last four changes of a row, without its initial state and its expiries."""
     causes = [
         change.cause for change in sorted(changes[1:], key=lambda change: change.began_ns) if not change.expiring
     ][-4:]

@@ -25,11 +25,14 @@ def with_options(nonce: int, *, replicas_grow: bool, delimiter: bytes = b"") -> 
 
 
 def replicas_grow(nonce: int) -> bool:
-    """Whether the table gets more replicas as nodes join. The default table, without a nonce, does."""
+    """Whether the table that was created with this nonce gets more replicas as nodes join.
+
+    The nonce contains the table's options. The default table has the nonce 0, and does get more replicas.
+    """
     return nonce == 0 or (bool(nonce & _HAS_OPTIONS) and bool(nonce & _REPLICAS_GROW))
 
 
 def delimiter_of(nonce: int) -> bytes:
-    """Return the delimiter of the table's key groups, or b""."""
+    """Return the delimiter of key groups that a table's creation nonce contains, or b"" if it contains none."""
     number = nonce & _DELIMITER if nonce & _HAS_OPTIONS else 0
     return bytes([number - 1]) if 0 < number <= 256 else b""

@@ -19,7 +19,7 @@ def group_end(key: bytes, delimiter: bytes) -> bytes:
 
 
 def cut_groups(start: bytes, end: bytes, delimiter: bytes) -> tuple[bytes, ...]:
-    """Return the beginnings of the key groups that have a border of the shard [start, end) inside."""
+    """For each border of the shard [start, end) that cuts a key group, return the lowest key of that key group."""
     borders = (start, end) if delimiter else ()
     return tuple([group for border in borders if (group := group_start(border, delimiter)) != border])
 

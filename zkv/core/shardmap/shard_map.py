@@ -27,7 +27,7 @@ def descriptor_epoch(info: ShardDescriptor) -> DescriptorEpoch:
 
 
 def is_newer(info: ShardDescriptor, held: ShardDescriptor) -> bool:
-    """Return whether `info` is newer than `held`: a later epoch or term, or the first known leader of the same term."""
+    """Return whether `info` has a later epoch or term than `held`, or has the same ones and alone names a leader."""
     epoch, held_epoch = descriptor_epoch(info), descriptor_epoch(held)
     return epoch > held_epoch or (epoch == held_epoch and not held.leader and bool(info.leader))
 

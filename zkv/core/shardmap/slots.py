@@ -36,7 +36,10 @@ def key_in_slot(slot: int) -> bytes:
 
 
 def border_at(partitioner: Partitioner, key: bytes) -> bytes:
-    """Return the border that a split or merge at a user's key means: the key, or in a hash table its slot."""
+    """Return the shard border for a split or merge at a user's key.
+
+    In a range table it is the key itself. In a hash table it is the start of the key's slot.
+    """
     return slot_start(hash_slot(key)) if partitioner == Partitioner.HASH else key
 
 

@@ -234,7 +234,7 @@ def is_redis_string(key: bytes, first: bytes) -> bool:
 
 
 def redis_pages_of(key: bytes) -> bytes:
-    """The prefix of the pages to which a row of a Redis database belongs; b"": it is no dependent."""
+    """If this row of a Redis database is a page, return the key prefix of all pages of its value. Otherwise b""."""
     size = _REDIS_KIND_AT + 1 + _REDIS_GENERATION_BYTES
     return key[:size] if key.startswith(b"p", _REDIS_KIND_AT) else b""
 
@@ -260,6 +260,6 @@ def is_of_gateways(table: str) -> bool:
 
 
 def never_evicted(table: str, delimiter: bytes = b"") -> str:
-    """Return what the table holds that must not be evicted, as text for an error; "" if it may evict."""
+    """Return why rows of this table must not be evicted, as a phrase for an error, or "" if they may be."""
     can_have_queues = delimiter == b"/" and not is_redis_database(table)
     return _NEVER_EVICTED.get(table, 'the delimiter "/", and so can have work queues' if can_have_queues else "")

@@ -170,7 +170,10 @@ class SnapshotReceiver:
         return None
 
     def _receive_missing(self, compared: _Compared, chunk: SnapshotChunk, rows: KvReader) -> WriteBatch | None:
-        """Return the writes for the rows that were requested after a digest. None: a duplicate, or it is corrupt."""
+        """Accept the rows that were requested after a digest, and return the writes that store them.
+
+        Returns None for a duplicate chunk, and for a corrupt one, which also sets `is_corrupt`.
+        """
         if not compared.wanted:
             return None
         changes = apply_difference(rows, self.space, compared.digest, compared.wanted, chunk)
@@ -185,13 +188,16 @@ class SnapshotReceiver:
         return None if self.is_corrupt else changes
 
     def _advance_reached(self, chunk: SnapshotChunk) -> None:
-        """Advance `last_key` to the last key of the chunk."""
+        """Advance `last_key` to the highest key among the chunk's data rows, unless it is already higher."""
         last = max([key for kind, key, _ in chunk.rows if kind == DATA], default=self.last_key)
         if last is not None:
             self.last_key = max(last, self.last_key or b"")
 
     def _advance_digests(self) -> None:
-        """Count the next digests as received, as far as none of their rows is missing."""
+        """Count the next digests as received, in order, until one has not arrived or still lacks rows.
+
+        A digest with a wrong checksum or start sets `is_corrupt` instead.
+        """
         while (compared := self._compared.get(self._next)) is not None and not compared.wanted:
             digest = compared.digest
             checksum = chained_digests(self._checksum, digest.digests)

@@ -110,7 +110,10 @@ class SnapshotSender:
         return wanted + self._send_allowed()
 
     def _requested_rows(self, message: ResumeCredit) -> list[SnapshotChunk | SnapshotDigest]:
-        """Return the rows that the member requested after a digest. They may overdraw the rate limit."""
+        """Return a chunk with the rows that the member requested after a digest, or [] if there is no such request.
+
+        The rows are deducted from the rate limit, and may overdraw it.
+        """
         pending = self._pending_chunks.get(message.number)
         if pending is None or pending.digest is None or not message.requested:
             return []

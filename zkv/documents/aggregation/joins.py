@@ -229,7 +229,10 @@ class Joined:
         return table
 
     def stream(self, values: Values) -> Iterator[Item]:
-        """Query the other collection, and yield each document that matches one of the values, without storing it."""
+        """Yield each document of the other collection that matches one of the values, and a `Wait` for each read.
+
+        The documents are not stored.
+        """
         return (item if isinstance(item, Wait) else item[0] for item in self._read(values, _Asked()))
 
     def _read(self, values: Values, asked: _Asked) -> Iterator[tuple[Document, Collection[Any]] | Wait]:

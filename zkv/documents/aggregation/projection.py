@@ -43,7 +43,10 @@ def compile_project(spec: Any, compile_value: Compile) -> Shape:
 
 
 def _check_kind(path: str, value: Any, part: Fate | Evaluate, is_inclusion: bool | None) -> bool:
-    """Return whether this field makes the projection an inclusion. Mixing inclusion and exclusion is refused."""
+    """Return False if this field is excluded, and True if it is kept or computed.
+
+    `is_inclusion` is the result for the earlier fields, or None. Raises DocumentError if this field contradicts it.
+    """
     if part is Fate.LEFT_OUT:
         if is_inclusion:
             raise DocumentError(f"Cannot do exclusion on field {path} in inclusion projection", 31254)

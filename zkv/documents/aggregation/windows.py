@@ -85,7 +85,10 @@ class Bounds(NamedTuple):
         return places
 
     def _moved(self, point: Any, distance: Number) -> SortKey:
-        """Return the sort key of `point + distance`. As in MongoDB, the sum is a double only if the point is one."""
+        """Return the sort key of `point + distance`. With a `unit`, the point is a date and the distance counts units.
+
+        As in MongoDB, a sum of numbers is a double only if the point is one.
+        """
         if self.unit is not None:
             return sort_key(add_units(point, self.unit, to_integer(distance) or 0, datetime.UTC))
         if isinstance(point, float):

@@ -19,7 +19,10 @@ _UPPER: Final = chr(ord(COMMON) + 1)
 
 
 def order_of(locale: str) -> str | None:
-    """Return the name of the built-in order of a locale; None: it needs ICU. A region has the order of its language."""
+    """Return the name of the built-in order of a locale, or None if the locale needs ICU.
+
+    A locale with a region has the order of its language, except `fr_CA`, which needs ICU.
+    """
     if locale in _TAILORINGS:
         return locale
     found = _WITH_REGION.fullmatch(locale)
@@ -29,7 +32,7 @@ def order_of(locale: str) -> str | None:
 
 
 def tailored(order: str, root: Weights) -> Weights:
-    """Return the weights that an order has in place of those of the root order."""
+    """Return only the weights in which this order differs from the root order, whose weights are `root`."""
     return {} if order == ROOT else _TAILORINGS[order](root)
 
 

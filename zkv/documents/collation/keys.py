@@ -69,7 +69,10 @@ class _Order:
         return ["".join(level) for level in parts]
 
     def _parts(self, text: str, special: re.Pattern[str]) -> Iterator[Iterable[str]]:
-        """Yield the levels of each contraction, each number, and the characters between them."""
+        """Yield the weights of each part of the text, as one string for each level.
+
+        A part is a contraction or number that `special` finds, or the characters between them.
+        """
         start = 0
         while found := special.search(text, start):
             tick()

@@ -114,7 +114,7 @@ def _to_long(value: Any) -> Any:
 
 
 def _fits(text: str, number: float | Decimal) -> bool:
-    """Whether the number in the text is neither too large nor too small for the type of its conversion."""
+    """Whether `number`, which was converted from `text`, has neither overflowed to infinity nor underflowed to 0."""
     return (number != 0 and number not in (math.inf, -math.inf)) or not _NOT_ZERO.match(text)
 
 

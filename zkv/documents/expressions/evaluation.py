@@ -135,7 +135,7 @@ def compile_named(name: str, function: Named, argument: Any, scope: Scope) -> Ev
 
 
 def named_operand(argument: Mapping[str, Any], name: str, scope: Scope) -> Evaluate:
-    """Compile the operand `name`. It evaluates to MISSING if it is absent, and to null if it names a missing field."""
+    """Compile `argument[name]`. The result gives MISSING if `name` is absent, and null if it reads a missing field."""
     return _or_null(scope.compile(argument[name])) if name in argument else Constant(MISSING)
 
 

@@ -52,7 +52,10 @@ class Near(NamedTuple):
         return self.nearest([value])[0]
 
     def bound(self, box: Box) -> float | None:
-        """Return a lower bound for the distance of the box's points, or None if all are too near or too far."""
+        """Return a lower bound for the distance from `center` to the box.
+
+        Returns None if all points of the box are surely nearer than `low` or farther than `high`.
+        """
         if self.is_spherical:
             least = box.least_angle(self.center) * self._unit
             most = (pi - box.least_angle(opposite(self.center))) * self._unit if self.low else inf

@@ -34,7 +34,10 @@ def too_complex(what: str) -> DocumentError:
 
 
 def crowds_of(rings: Rings) -> Crowds:
-    """Return the edge counts of the places where the rings have many edges of about one length, by level and cube."""
+    """Count the rings' edges by level and cube, and return only the counts above `_FEW_EDGES`.
+
+    The level of an edge is its length as a power of two. Its cube is the region of space that has its midpoint.
+    """
     crowds: Crowds = {}
     counts = Counter((level, _cube(middle, level)) for level, middle in _edges(rings))
     for (level, cube), count in each(counts.items()):

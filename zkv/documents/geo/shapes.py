@@ -54,7 +54,7 @@ def stored_parts(value: Any) -> list[Part]:
 
 
 def stored_point(value: Any) -> Point | None:
-    """Return a value in a document as a point in the plane; None if it is no point."""
+    """Return the coordinates of a coordinate pair or a valid GeoJSON point, or None for any other value."""
     try:
         if is_pair(value):
             return pair_of(value, allows_more=True)

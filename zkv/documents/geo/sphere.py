@@ -64,7 +64,7 @@ class Shape:
 
     @cached_property
     def region(self) -> Any:
-        """The object of S2. Raises InvalidGeometry, or DocumentError if the shape exceeds a limit."""
+        """The shape as an object of the library S2. Raises InvalidGeometry, or DocumentError above a limit."""
         if self.excess:
             raise too_complex(self.excess)
         return self._build()
@@ -99,7 +99,7 @@ class Line(Shape):
         return region
 
     def pieces(self, edges: int) -> Iterator[Any]:
-        """Yield the line as consecutive polylines of S2, each with at most `edges` edges, but at least one."""
+        """Yield the line as consecutive polylines of S2, each with at most `max(edges, 1)` edges."""
         if self.vertices <= edges + 1 or self.excess:
             yield self.region
             return
@@ -160,7 +160,7 @@ class Polygon(Shape):
         return region
 
     def region_beside(self, other: "Polygon") -> Any:
-        """Return `region`, for a comparison with the other polygon. Raises DocumentError if that takes too long."""
+        """Return `region`. Raises DocumentError if a comparison with the other polygon would take too long."""
         region = self.region
         if self._is_slow_with(other) or other._is_slow_with(self):
             raise too_complex("two polygons have too many long edges side by side (EDGE_PAIRS_MAX)")

@@ -108,7 +108,10 @@ def _never(_: object) -> bool:
 
 
 def one_of(operands: Iterable[object]) -> Predicate:
-    """Return the condition that a value equals one of the operands or matches one of the regular expressions."""
+    """Return the predicate of `$in`: a value equals an operand, or matches one that is a regular expression.
+
+    An operand of null also matches a missing field.
+    """
     operands = list(operands)
     keys = frozenset(map(sort_key, each(operands)))
     strings = frozenset(key for rank, key in keys if rank == STRING)

@@ -104,7 +104,7 @@ def _operator(path: str, name: str, value: Any, operators: Mapping[str, Any], ma
 
 
 def _near(near: Any) -> list[Part]:
-    """Compile `$near` as a filter: some location must be near enough, and none too near. The plan does the ordering."""
+    """Compile `$near` as a filter, without its order: some location must be near enough, and none too near."""
     if not isinstance(near, Near):
         raise misplaced_near()
 

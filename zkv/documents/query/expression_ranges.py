@@ -51,7 +51,11 @@ def without_variables(spec: Mapping[str, Any], variables: Mapping[str, Any]) -> 
 
 
 def expression_intervals(expression: Any) -> dict[str, list[Interval]]:
-    """Return for each restricted path the intervals in which an index has all documents that satisfy `$expr`."""
+    """Return, by path, the intervals in which an index has all documents that satisfy `$expr`.
+
+    A path is left out unless it is compared with constants. Except for `_id`, it is also left out if an array could
+    satisfy these comparisons.
+    """
     found: dict[str, list[Interval]] = {}
     for one in filter(None, _required(expression, {})):
         found[one.path] = intersection(found[one.path], _values(one)) if one.path in found else _values(one)

@@ -47,7 +47,10 @@ def _plain(value: Any) -> Any:
 
 
 def modulo(operand: Any) -> Predicate:
-    """Return the condition $mod: [divisor, remainder]. The remainder has the sign of the value."""
+    """Return the predicate of `$mod: [divisor, remainder]`.
+
+    The tested number first loses its fraction, and its remainder has its sign. A number beyond int64 never matches.
+    """
     divisor, remainder = _divisor_and_remainder(operand)
 
     def holds(value: object) -> bool:

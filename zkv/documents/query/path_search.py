@@ -62,7 +62,7 @@ def locate(path: str, condition: Condition) -> Locate:
     last = condition.holds if condition.spreads else condition.element
 
     def find(value: object, depth: int) -> int | None:
-        """Search a value that is reached by the first `depth` parts."""
+        """Return the matching array position below a value that the first `depth` parts reach, or None."""
         is_end = depth == len(parts)
         if not isinstance(value, list):
             document = as_document(value)

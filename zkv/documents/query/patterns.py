@@ -24,7 +24,7 @@ def pattern_of(pattern: str, options: str) -> Regex[str]:
 
 
 def pattern_matches(regex: Regex[Any]) -> Predicate:
-    """Return the condition that a string matches the regular expression, or that a value is the same one."""
+    """Return a predicate that holds for a string that matches `regex`, and for an equal regular expression."""
     options = "".join(letter for letter, flag in _FLAGS if regex.flags & flag)
     matches = compile_pattern(regex.pattern, options).searcher()
     key = sort_key(regex)

@@ -147,7 +147,7 @@ def _is_number(value: object) -> bool:
 
 
 def _is_slice_expression(value: Any) -> bool:
-    """Whether this is the $slice of aggregations, whose first argument gives the array."""
+    """Whether this operand of `$slice` has the form of aggregations, `[array, ...]`, and not that of `find`."""
     return isinstance(value, list) and len(value) in (2, 3) and isinstance(value[0], str | list | Mapping)
 
 

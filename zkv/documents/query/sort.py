@@ -87,7 +87,10 @@ def _single_field(name: str, directed: Direction) -> Key:
 
 
 def _smallest(document: Mapping[str, Any], paths: list[str], directions: list[Direction]) -> tuple[Any, ...]:
-    """Return the sort key of a document with arrays: its smallest entry in an index of this order."""
+    """Return the sort key of a document with arrays: that of its first entry in an index with these directions.
+
+    Raises DocumentError if the paths lead into parallel arrays.
+    """
     try:
         entries = index_entries(document, paths)
     except DocumentError as error:

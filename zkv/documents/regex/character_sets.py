@@ -68,7 +68,10 @@ def escaped_character(pattern: str, position: int) -> tuple[str, int]:
 
 
 def escaped_set(pattern: str, position: int) -> tuple[Ranges, int] | None:
-    r"""Return the set that an escape such as \d or \p{Lu} means, and the position after it. None: it is no set."""
+    r"""Return the set that an escape such as \d or \p{Lu} means, and the position after it.
+
+    `position` is at the backslash. Returns None if no such escape begins there.
+    """
     letter = pattern[position + 1 : position + 2] if pattern[position] == "\\" else ""
     if letter.isascii() and letter.lower() in SETS:
         ranges = SETS[letter.lower()]

@@ -166,7 +166,10 @@ class _Parser:
         raise unsupported(rest[:3])
 
     def _content(self, opening: int) -> Node:
-        """Skip the `opening` characters that begin a group, parse its content, and consume the closing parenthesis."""
+        """Parse a group whose opening, such as `(?:`, is `opening` characters long, and return its content.
+
+        The position moves past the closing parenthesis.
+        """
         self.position += opening
         item = self.alternatives()
         self._close(self.position if self.pattern.startswith(")", self.position) else -1)
@@ -219,7 +222,10 @@ class _Parser:
 
 
 def _look(opening: str, item: Node) -> str:
-    """Return the source of a lookaround or an atomic group. For `re`, each lookbehind must have one length."""
+    """Return a lookaround or an atomic group in the syntax of `re`.
+
+    A lookbehind with alternatives becomes one lookbehind for each, because `re` requires a fixed length.
+    """
     if not opening.startswith("(?<") or not isinstance(item, Choice):
         return f"{opening}{python_source(item)})"
     parts = [f"{opening}{python_source(branch)})" for branch in item.items]

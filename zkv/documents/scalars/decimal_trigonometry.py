@@ -58,7 +58,7 @@ def _context() -> Any:
 
 
 def _to_binary(value: Decimal) -> Any:
-    """Convert an operand. All digits before the point are kept, because each of them changes a sine."""
+    """Convert a Decimal to a number of mpmath. All digits before the point are kept, because each changes a sine."""
     tick()  # a function of a huge operand takes milliseconds
     if value.is_infinite():
         return _context().mpf(float(value))

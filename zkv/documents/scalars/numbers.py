@@ -84,7 +84,7 @@ def to_double(value: Number) -> float:
 
 
 def comparable(value: Number) -> Decimal | float:
-    """Return the number in a form that compares exactly with 0 and 1. A double cannot hold each decimal."""
+    """Return a finite Decimal128 as a Decimal, and any other number as a double, to compare it exactly with 0 or 1."""
     if isinstance(value, Decimal128) and (exact := decimal_of(value)).is_finite():
         return exact
     return to_double(value)

@@ -112,7 +112,10 @@ def _parts(value: Any) -> Any:
 
 
 def check_result(document: T) -> T:
-    """Return a computed document unchanged. Raises DocumentError if its BSON would exceed RESULT_BYTES_MAX."""
+    """Return a computed document unchanged. Raises DocumentError if it is too deeply nested or too large.
+
+    It is too large if a lower bound of its BSON size exceeds RESULT_BYTES_MAX.
+    """
     if size_of(document, most=limits.RESULT_BYTES_MAX).encoded > limits.RESULT_BYTES_MAX:
         what = f"the resulting document is larger than {limits.RESULT_BYTES_MAX} bytes"
         raise DocumentError(what, Code.BSONObjectTooLarge)

@@ -133,7 +133,7 @@ class Sorter(Generic[T]):
 
     @property
     def _used(self) -> float:
-        """The part of the permitted memory that the entries use."""
+        """The fraction of the permitted memory that the entries use. It is above 1 if they exceed the limit."""
         return self._encoded / limits.STAGE_BYTES_MAX if self._disk is None else self._hold.size / limits.SPILL_BYTES
 
     def _make_room(self) -> None:

@@ -34,7 +34,10 @@ class Table:
         return self._file is None
 
     def add(self, value: Any, keys: Collection[Any]) -> bool:
-        """Store a value under each of its distinct keys. Return False if memory is exceeded and there is no disk."""
+        """Store a value under each of its distinct keys, and return whether the table is still within its limit.
+
+        The value is stored in either case. With a disk, the table spills instead, so the result is always True.
+        """
         if self._file is not None:
             self._write(self._file, value, keys)
             return True
@@ -74,7 +77,7 @@ class Table:
 
 
 def key_bytes(key: Any) -> int:
-    """Return the memory for a sort key in a dictionary."""
+    """Estimate the bytes of memory that a sort key uses as a key of a dictionary."""
     size, parts = _KEY_BYTES, [key[1]]
     while parts:
         part = parts.pop()

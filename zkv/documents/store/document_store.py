@@ -445,7 +445,10 @@ class DocumentStore:
             yield from builds.finish_builds(self._state, found)
 
     def collect_garbage(self) -> Steps[None]:
-        """Finish or roll back what stopped clients have left of drops and `$out`, and delete all dropped rows."""
+        """Finish abandoned drops, roll back abandoned `$out` stages and writes, and delete all dropped rows.
+
+        In a transaction, this does nothing.
+        """
         if not self._state.is_in_transaction:
             yield from housekeeping.collect_garbage(self._in_background())
 

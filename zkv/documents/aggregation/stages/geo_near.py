@@ -115,7 +115,10 @@ def with_distances(stages: ParsedStages) -> ParsedStages:
 
 
 def leading_near(stages: ParsedStages, scope: Scope, variables: Variables) -> Find:
-    """Return the store's query for a valid pipeline that begins with `$geoNear`. All stages must still run."""
+    """Return the store's query for a valid pipeline that begins with `$geoNear`.
+
+    The query replaces no stage, so the caller must still run all stages on its results.
+    """
     (_, spec), *rest = stages
     stage = parse_geo_near(spec, scope)
     is_limited = stage.test is None and bool(rest) and rest[0][0] == "$limit"

@@ -174,7 +174,7 @@ def _compile_sort_by_count(spec: Any, scope: Scope) -> Stage:
 
 
 def _is_expression(spec: Any) -> bool:
-    """Return whether the specification is a field path or an operator, as a stage may demand it."""
+    """Return whether `spec` is a string that begins with `$`, or an object whose first field name does."""
     return next(iter(spec), "").startswith("$") if (is_string(spec) or isinstance(spec, Mapping)) else False
 
 

@@ -132,7 +132,11 @@ def _compile_moving_average(argument: Any, scope: Scope) -> Results:
 
 
 def _moving_averages(values: list[Any], weight: Decimal) -> Iterator[Any]:
-    """Yield the average after each value. It is computed as a decimal, but shown as a double before the first one."""
+    """Yield the exponential moving average after each value. `weight` is the weight of the newest number.
+
+    A value that is not a number repeats the last result, which is None at first. The results are doubles until a value
+    is a Decimal128, and Decimal128 from then on.
+    """
     add, multiply, rest = DECIMAL_CONTEXT.add, DECIMAL_CONTEXT.multiply, DECIMAL_CONTEXT.subtract(1, weight)
     average, result, has_decimal = None, None, False
     for value in each(values):

@@ -83,7 +83,10 @@ def read_totals(collection: Collection) -> Steps[Totals]:
 def read_places(
     collection: Collection, after: int, upto: int, limit: int, *, reverse: bool = False
 ) -> Steps[list[Place]]:
-    """Read up to `limit` places with after < number <= upto. The result is empty only if there are none."""
+    """Read up to `limit` places in the insertion order of a capped collection, with after < number <= upto.
+
+    The result can be shorter although there are more. It is empty only if there are none.
+    """
     start, end, position = order_key(collection, after + 1), order_key(collection, upto + 1), None
     while after < upto:
         page = yield requests.scan_page(start, end, limit=limit, reverse=reverse, position=position)

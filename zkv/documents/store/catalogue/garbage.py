@@ -82,5 +82,8 @@ def _delete_rows(prefix: bytes, requests_max: int) -> Steps[int]:
 
 
 def _expires(key: bytes) -> bool:
-    """Whether to leave the row to its TTL. Repeated writes need the session rows, and change streams the others."""
+    """Whether this row of a dropped collection is left to its TTL instead of being deleted.
+
+    Repeated writes still need session rows. Change streams need the marks of a rename and of a bucket root.
+    """
     return is_of_session(key) or kind_of(key) in (RENAMED, HAS_ROOT)

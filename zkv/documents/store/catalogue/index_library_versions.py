@@ -39,7 +39,10 @@ def needs_table(index: Index) -> bool:
 
 
 def for_legacy_gateways(index: Index) -> Index:
-    """Return a new index in a form that release 0.3.0 can maintain: approximate if it needs the built-in table."""
+    """Return the definition of an index that is being created, in a form that release 0.3.0 can maintain.
+
+    If the index needs the built-in collation table, it gets approximate keys instead. Any other index is unchanged.
+    """
     return index._replace(library="") if needs_table(index) else index
 
 

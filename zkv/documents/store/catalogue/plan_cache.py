@@ -27,7 +27,10 @@ class RecentPlans:
         return self._winners.get(hash(shape))
 
     def learn(self, shape: Hashable, winner: Winner | None) -> None:
-        """Cache the winner of a shape, or remove it if `winner` is None. A full cache drops its oldest decision."""
+        """Cache the winning plan for queries of this shape, or remove it if `winner` is None.
+
+        A full cache drops its oldest decision.
+        """
         self._winners.pop(hash(shape), None)
         if winner is not None:
             self._winners[hash(shape)] = winner

@@ -57,7 +57,7 @@ class StoreState(NamedTuple):
 
     @property
     def is_at_one_moment(self) -> bool:
-        """Whether the caller makes all requests show one moment, so that a read needs no check of its own."""
+        """Whether the operation runs in a transaction or on a snapshot, so that its reads already show one moment."""
         return self.is_in_transaction or self.is_on_snapshot
 
     @property

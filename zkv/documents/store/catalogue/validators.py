@@ -47,7 +47,11 @@ def check_options(command: str, options: Mapping[str, Any]) -> None:
 
 
 def validation_of(options: Mapping[str, Any]) -> bytes:
-    """Encode the options that each write needs, for the index row. The result is empty if there are none."""
+    """Encode a collection's validator and its option for pre-images, for the index row.
+
+    A validator that is off or only warns is left out. If no validator remains and pre-images are off, the result is
+    b"".
+    """
     level, action = options.get("validationLevel", "strict"), options.get("validationAction", "error")
     validator = {} if level == "off" or action == "warn" else options.get("validator") or {}
     keeps_before = bool(options.get(IMAGES, {}).get("enabled"))

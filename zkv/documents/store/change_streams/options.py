@@ -34,7 +34,7 @@ class Scope(NamedTuple):
     collection: str
 
     def has(self, namespace: Namespace) -> bool:
-        """Whether the stream has the changes of this collection."""
+        """Whether this collection is among those that the stream watches."""
         return self.database in ("", namespace.database) and self.collection in ("", namespace.collection)
 
     def ends_with(self, event_type: str) -> bool:

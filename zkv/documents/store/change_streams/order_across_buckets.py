@@ -112,7 +112,10 @@ class Detour(ChangeQueue):
         return bool(self._renamed) and stamp_in(change.key, change.stored) == self._renamed
 
     def _before_renaming(self, end: str) -> Steps[set[bytes]]:
-        """The buckets in which the change of the name lies between the detour's cursor and `end`."""
+        """Find the buckets whose row for the change of the name lies between the detour's cursor and `end`.
+
+        The search stops once it has found all buckets that the detour still reads.
+        """
         feed, found = RowFeed(self._prefix, self._cursor), set[bytes]()
         while not found >= self._open and (batch := (yield from feed.batch_before(end))) is not None:
             found.update([bucket_prefix_of(one.key) for one in each(batch.changes) if self._is_renaming(one)])

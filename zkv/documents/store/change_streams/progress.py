@@ -40,7 +40,10 @@ class Progress:
         return not self._returned or position_at(self._returned, change.key) <= position_of(change.version, change.key)
 
     def new_events(self, change: Change, events: Sequence[Event]) -> Sequence[Event]:
-        """Return the events of a change, without those that the stream had returned before it was resumed."""
+        """Return the events of a change. If the resume token lies within them, leave out those before the token.
+
+        They are left out only once, because this call then clears that part of `token`.
+        """
         if not self.token.part or change.key != self.token.key or not self.is_new(change):
             return events
         part, self.token = self.token.part, self.token._replace(key=b"", part=0)

@@ -93,7 +93,10 @@ def store_checkpoint(state: StoreState, scope: Scope, prefix: bytes, cursor: str
 
 
 def learn_of_streams(state: StoreState) -> Steps[None]:
-    """Read whether any process has a checkpoint that has not expired. If so, compare clocks and stamp writes."""
+    """Read whether any process has stored a checkpoint of a change stream that has not expired.
+
+    If so, compare the gateways' clocks, and turn on stamps for this process's later writes.
+    """
     clock, before_ms = state.catalogue.clock, state.environment().now_ms
     row = (yield from read_rows([CATALOGUE_CHECKPOINTS]))[CATALOGUE_CHECKPOINTS]
     if row is None:
@@ -197,7 +200,10 @@ class _Search:
         return stamp > 0 and key_group not in self._resumed and is_before(stamp, self._stamp, _COMMIT_MS_MAX)
 
     def _repeat_resumed(self) -> None:
-        """Move the start of each bucket in `_resumed` back before its first event at the time less one increment."""
+        """Make the stream repeat the events whose stamp is one increment before the start time.
+
+        Each bucket in `_resumed` then starts before its first such event.
+        """
         for key_group, start in self._resumed.items():
             self._reached.add(key_group)
             self.skipped.pop(key_group, None)

@@ -71,7 +71,10 @@ class Commits:
         self._met: dict[bytes, int] = {}  # by key group, the version of the last step that has begun a detour
 
     def detour_at(self, change: Change, step: Step, queue: ChangeQueue) -> "CommitDetour | None":
-        """Return the detour that must run before `queue` passes this step, or None if none is needed any more."""
+        """Create the detour that must run before `queue` passes this step of a transaction.
+
+        Returns None if the step has already begun a detour, or if the steps that the stream follows are in one bucket.
+        """
         first, key_group = step.own_first if self.is_own else step.first, key_group_of(change.key)
         if not first or change.version <= self._met.get(key_group, 0):
             return None
@@ -120,7 +123,11 @@ class CommitDetour(ChangeQueue):
         return True
 
     def takes(self, change: Change, gate: Gate | None) -> bool:
-        """Whether the detour takes the next change. It ends at a `gate` that is not earlier than its own `stamp`."""
+        """Return whether the detour is still running, and so takes the next change.
+
+        If that change has a `gate` whose stamp is not earlier than the detour's `stamp`, this call first ends the
+        detour.
+        """
         if gate is not None and gate.stamp >= self.stamp:
             self.end()
         return bool(self._awaited)

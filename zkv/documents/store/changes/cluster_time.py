@@ -138,7 +138,10 @@ class Clock:
         return time_of_read(self.plain_tag(), 0, self.last - _TICK, now_ms)
 
     def follow(self, seen: int, now_ms: int) -> bool:
-        """Make further stamps later than `seen`, a time of another process. Return False if it is too far ahead."""
+        """Make further stamps later than `seen`, a time of another process, and return True.
+
+        If `seen` is more than SKEW_MS_MAX ahead of this clock, change nothing and return False.
+        """
         seen_ms = wall_ms(seen)
         if seen_ms > max(now_ms, self.highest_ms) + SKEW_MS_MAX:
             return False
@@ -229,7 +232,7 @@ def is_time_of_read(time: int) -> bool:
 
 
 def gateway_of(time: int) -> int:
-    """Return the plain tag of the gateway that gave out this time, or 0 if the time names none."""
+    """Return the tag of the gateway that gave out this time, without the bit `_ALONE`, or 0 if the time names none."""
     tag = time // _KINDS % _ALONE
     return tag if tag in _GATEWAY_TAGS and time % 2**32 >= _FIRST_INCREMENT else _NO_TAG
 

@@ -84,7 +84,7 @@ def sharding_note(collection: Collection) -> Note:
 
 
 def modification_note(before: Collection, command: Mapping[str, Any], indexes: Sequence[Index]) -> Note:
-    """Build the note of a `collMod` command, after which the collection has these indexes."""
+    """Build the note of a `collMod` command. `indexes` has the indexes of `before` as the command leaves them."""
     state: Document = {"collectionOptions": {"uuid": before.uuid_value, **before.options}}
     given = dict(command)
     for old, new in zip(before.indexes, indexes, strict=True):

@@ -212,7 +212,10 @@ class _Bucket:
         self.copies.value += copy
 
     def end_copies(self) -> None:
-        """Move the last copies to the fixed key with which each write in a bucket root ends: see `copies`."""
+        """Give the last row of copies the fixed key with which each write in a bucket root ends: see `copies`.
+
+        If no row of copies is open, add an empty one.
+        """
         row = self.copies or self._new_row(COPIES, is_further=True)
         row.key, row.is_further = self._root + COPIES, False
 

@@ -28,7 +28,7 @@ _TTL_MS: Final = round(KEEP_CHANGES_S * 1_000)
 
 
 def loss_row(collection: Collection, stamp: int, *, is_rename: bool = False) -> PutWithTtl:
-    """Build the row that tells the next collection with this name that this collection has lost the name."""
+    """Build the row that records the drop or rename of a collection, for the next collection that gets its name."""
     value = encode({"heads": list(collection.roots), "at": Int64(stamp), "renamed": stamp if is_rename else 0})
     return PutWithTtl(_loss_key(collection.namespace), value, _TTL_MS)
 

@@ -180,7 +180,11 @@ class Backfill:
         return outcome.failed is None
 
     def _parts(self, page: Sequence[Stored], *, checks_each: bool) -> Steps[Sequence[Sequence[AtomicOperation]]]:
-        """Build the operations for each of the page's first documents. An empty result means: read the page again."""
+        """Build the operations that index the page's first documents, as one list for each document.
+
+        With `checks_each`, each list also requires its document's version. If the result is empty, the caller must read
+        the page again. Raises CannotBuild if the first document is a duplicate in a unique index.
+        """
         entries = yield from self._entries(page, checks=int(checks_each))
         if self._index.is_unique:
             entries = yield from self._without_taken(page, entries)

@@ -175,7 +175,11 @@ class _Build:
         yield from self._run(is_own=False)
 
     def _run(self, *, is_own: bool) -> Steps[DocumentError | None]:
-        """Work until the build has ended. If this client has rolled it back, return the error that caused that."""
+        """Work until the build has ended. If this client has rolled it back, return the error that caused that.
+
+        `is_own` says that the caller is the command that began the build. Otherwise the error is also stored for that
+        command.
+        """
         catalogue = self._state.catalogue
         error: DocumentError | None = None
         while error is None and (collection := (yield from catalogue.follow(self._collection))) is not None:
@@ -216,7 +220,7 @@ class _Build:
         return [index for index in collection.indexes if not index.is_ready and index.build == self._number]
 
     def _report(self, error: DocumentError) -> Steps[None]:
-        """Store the error of the build for a short time, so that the command that began it can report it."""
+        """Outside a transaction, store the build's error for a short time, so that its command can report it."""
         failure = {"what": error.what[:1_000], "code": error.code}
         value = encode({**failure, "details": dict(error.details)})
         if len(value) > _FAILURE_BYTES_MAX:

@@ -56,7 +56,7 @@ class Differences:
             self.missing[entry] = encoded_id
 
     def add_stored(self, entry: Entry) -> None:
-        """Record that the entry is stored in its index."""
+        """Record that the pass has found this entry in its index, to compare it with the needed entries."""
         self.stored[entry.number] += 1
         if self._add(entry, -1) and self.missing.pop(entry, None) is None:
             self.extra[entry] = None

@@ -178,7 +178,11 @@ def shortened(values: bytes) -> bytes:
 
 
 def key_value(index: Index, document: Mapping[str, Any], taken: bytes) -> Document:
-    """Find the field values of the document whose encoding is `taken`, for the message of a duplicate key."""
+    """Return the document's values, by path, in the index entry whose encoded values are `taken`.
+
+    They are for the message of a duplicate key. For a special kind of index, or if no entry fits, each path gets its
+    first value.
+    """
     paths, collation = [path for path, _ in index.fields], index.collation
     for values in each(() if index.kind else index_entries(document, paths)):
         compared = values if collation is None else on_indexed_texts(fold, list(values), collation)

@@ -100,7 +100,10 @@ def _entries(
 
 
 def _written_entries(index: Index, document: Document, replaced: Document) -> Sequence[tuple[Any, ...]]:
-    """Compute the entries for a write, which may keep a shape above the limits, but may not add one."""
+    """Compute the `2dsphere` entries of a written document. `replaced` is the document that was stored before.
+
+    A shape above the limits raises DocumentError, unless `replaced` already has it.
+    """
     kept = [value for path in location_paths(index) for value in values_at(replaced, path)] if replaced else []
     return _entries(index, document, partial(_sphere_cells, kept=kept))
 

@@ -115,7 +115,7 @@ class Index(NamedTuple):
 
     @property
     def key_pattern(self) -> Document:
-        """The fields as `createIndexes` was given them."""
+        """The `key` of the index specification: each path with 1, -1, or a kind such as "2dsphere"."""
         given = self.options.get("key")
         return dict(given) if given else {path: -1 if descending else 1 for path, descending in self.fields}
 

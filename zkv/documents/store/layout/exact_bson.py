@@ -177,7 +177,10 @@ def documents_in(content: bytes, field: str) -> list[bytes] | None:
 
 
 def _literals(spec: Any) -> Any:
-    """Convert a part of an exact pipeline for its stages: drop repeated names, and decode the values in filters."""
+    """Convert a part of a pipeline that was decoded without loss to the form that its stages expect.
+
+    Repeated field names are dropped, and filters get ordinary decoded values. The operand of `$literal` is unchanged.
+    """
     if isinstance(spec, list):
         return list(map(_literals, each(spec)))
     if not isinstance(spec, dict):

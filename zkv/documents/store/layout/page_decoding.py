@@ -83,7 +83,10 @@ def _exact(part: Page, paths: Paths) -> Iterable[Document]:
 
 
 def _can_change(contents: bytes, path: str) -> bool:
-    """Whether decoding can change a value at the path. It searches bytes, so a false alarm is possible."""
+    """Whether this BSON may have a value at the path that ordinary decoding changes.
+
+    It only searches the bytes, so it can return True without such a value.
+    """
     _, dot, last = path.rpartition(".")
     if len(last) > _FIELD_BYTES or (dot and b"$ref\0" in contents):  # a long pattern is slow to compile
         return True

@@ -22,7 +22,7 @@ def header_of(name: bytes, size: int) -> bytes:
 
 
 def as_bytes(value: StoredValue) -> bytes:
-    """Return the value of a row as bytes. A `LargeValue` of zkv becomes a header."""
+    """Return bytes unchanged. For a `LargeValue`, return a header that stands for it, without reading its content."""
     return header_of(bytes(NAME_BYTES), value.size) + encode(value) if isinstance(value, LargeValue) else value
 
 

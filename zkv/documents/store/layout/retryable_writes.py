@@ -176,7 +176,7 @@ class Sessions:
         return max(self._numbers.get(retry.owned_session, 0), retry.number)
 
     def require_newest(self, retry: RetryId) -> None:
-        """Raise OutdatedNumber if this client has seen a higher number of the session."""
+        """Raise OutdatedNumber if this client has seen a higher `txnNumber` of the session than that of `retry`."""
         newest = self.newest(retry)
         if newest > retry.number:
             raise OutdatedNumber(retry.number, newest)
@@ -247,7 +247,11 @@ class RetryableWrite:
         return row.outcome(self.id.number, statement)
 
     def knows_former(self, collection: Collection) -> bool:
-        """Whether this attempt already knows its outcomes in the collections that had this collection's name before."""
+        """Whether this attempt can skip reading the session's rows in earlier collections with this name.
+
+        It can if there is no such collection, if it has read those rows, or if they are known to have only older
+        writes.
+        """
         if collection.former is None:
             return True
         name, number = self._former_id(collection), self.id.number

@@ -120,7 +120,7 @@ def list_databases(state: StoreState) -> Steps[list[str]]:
 
 
 def list_indexes(state: StoreState, namespace: Namespace) -> Steps[list[Document]]:
-    """List the index of `_id` and the ready indexes for `listIndexes`. Raises DocumentError without a collection."""
+    """List the index of `_id` and the ready indexes. Raises DocumentError if the collection does not exist."""
     collection = yield from state.catalogue.current(namespace)
     if collection is None:
         raise DocumentError(f"ns does not exist: {namespace}", Code.NamespaceNotFound)

@@ -65,7 +65,10 @@ class SavedCatalogue:
                 self._indexes[key[: k.COLLECTION_ID_BYTES]] = value
 
     def find(self, namespace: Namespace) -> SavedCollection:
-        """Return the saved collection with this name. Raises InvalidRequest if the backup does not have it."""
+        """Return the collection with this name in the backup.
+
+        Raises InvalidRequest if the backup lacks the name or its index row, or if the name is that of a view.
+        """
         value = self._names.get(k.name_key(*namespace))
         if value is None:
             names = sorted(key.removeprefix(k.CATALOGUE_NAMES).replace(b"\0", b".").decode() for key in self._names)

@@ -90,7 +90,10 @@ def _count_matches(matches: Matches) -> Steps[int]:
 
 
 def _count_entries(state: StoreState, matches: Matches, most: int | None, opened: OpenCollection) -> Steps[int | None]:
-    """Count by the entries of indexes alone, at least up to `most`; None if they do not express the whole filter."""
+    """Count the matching documents by index entries alone. The count may stop once it has reached `most`.
+
+    Returns None if the entries do not express the whole filter.
+    """
     plan = yield from matches.covered_plan(opened.collection)
     if plan is None:
         return None

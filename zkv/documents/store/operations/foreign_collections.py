@@ -52,7 +52,7 @@ class Foreign:
         return self._has_different_plans(name, queries)
 
     def count(self, name: str) -> Steps[int]:
-        """The number of documents in the named collection. For a view, it is the number in the view's collection."""
+        """Count the documents of a collection. For a view, count its source collection, without the view's pipeline."""
         found = yield from self._unless_view(name, count(self._state, Namespace(self._database, name), Query()))
         if found is not None:
             return found
@@ -82,7 +82,7 @@ class Foreign:
         return None
 
     def location_key(self, name: str) -> Steps[str]:
-        """The field that `$geoNear` uses if it has no `key`. For an absent collection, any field will do."""
+        """The indexed field that `$geoNear` uses if it has no `key`, or `_id` if the collection does not exist."""
         collection = yield from self._state.catalogue.current(Namespace(self._database, name))
         return "_id" if collection is None else location_key(collection)
 

@@ -122,7 +122,10 @@ class AccessRules:
         return self.policy.had_users
 
     def permits(self, user: str, right: Right, table: str) -> bool:
-        """Whether the user has the right on the table. An unknown user has none. `table` CLUSTER: on the cluster."""
+        """Whether the user has this right, or a higher one, on the table. An unknown user has none.
+
+        To ask for a right on the cluster itself, pass CLUSTER as `table`.
+        """
         asked = (user, right, table)
         decision = self._decisions.get(asked)
         if decision is None:
@@ -175,7 +178,7 @@ class AccessRules:
         return 0 if token in self._tokens else int.from_bytes(token[:_END_BYTES], "big")
 
     def is_before(self, end_s: int) -> bool:
-        """Whether the time of day is before `end_s`, in seconds since 1970. Always False without `wall_s`."""
+        """Whether the clock `self.wall_s` is before `end_s`, in seconds since 1970. False if no clock is set."""
         return self.wall_s is not None and self.wall_s() < end_s
 
     def _login_until(self, token: bytes) -> tuple[str, Verifier] | None:

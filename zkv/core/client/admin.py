@@ -106,7 +106,10 @@ def merge_shards(name: str, at: Bytes) -> AdminRequest[None]:
 def set_quota(
     names: Iterable[str], max_bytes: int | None, when_full: WhenFull | None, label: str = ""
 ) -> AdminRequest[None]:
-    """Change the quota of each of these tables, all at once. None: keep the current value. `label`: see Quota."""
+    """Return the request that changes the quotas of these tables together. A None keeps the current value.
+
+    `label` is a gateway's name for `when_full`, and is stored only if `when_full` is given.
+    """
     limit = None if max_bytes is None else _number(max_bytes, "the bytes of a quota")
     return AdminRequest(SetQuota(0, tuple(map(_table_name, names)), limit, when_full, label))
 

@@ -140,7 +140,7 @@ class AdminCalls:
             self._outbox.add_message(address, hello)
 
     def greeted(self, now_ms: int) -> None:
-        """A process has stated its cluster: continue the commands that waited for a coordinator."""
+        """If a coordinator is connected now, let the next `tick` continue the commands that lacked one."""
         for call in self._calls.values():
             if call.lacks_coordinator and self._endpoints.coordinator() is not None:
                 call.next_ms = now_ms
@@ -262,7 +262,10 @@ class AdminCalls:
         return True
 
     def _await_removal(self, call: _Call, now_ms: int) -> None:
-        """The table is gone. The drop ends when the map of this client shows that."""
+        """Stop sending a drop that an earlier attempt has done, and let it end once the client's map lacks the table.
+
+        If the map still has the table, this requests a new map.
+        """
         call.version, call.next_ms = 0, NEVER
         if self._map_cache.map is not None and call.table in self._map_cache.map.tables:
             self._map_cache.request_refresh(now_ms, call.coordinator)

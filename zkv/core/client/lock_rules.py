@@ -151,7 +151,10 @@ class LockState(Renewable):
         return self.extend(self.ttl_ms)
 
     def extend(self, ttl_ms: int) -> Steps[None]:
-        """Let the lock expire `ttl_ms` from now, even if that is earlier. Raises ConditionFailed if it was lost."""
+        """Let the lock expire `ttl_ms` from now, even if that is earlier than before.
+
+        Raises ConditionFailed if the lock was lost, and InvalidRequest if this object does not hold it.
+        """
         token, began_ms = self._held(), self._clock()
         if token == self._lost_token and token:
             raise lost_lock(self.name)

@@ -155,7 +155,10 @@ class ReplyHandler:
         return True
 
     def _wait_again(self, attempt: Attempt, now_ms: int) -> bool:
-        """Send a wait again whose reply shows no change. Returns False if it has ended or its deadline is near."""
+        """Queue a wait for a change again after its reply showed no change, unless a later attempt has replaced it.
+
+        If the wait has ended or its deadline is near, this does nothing and returns False.
+        """
         live = attempt.live_parts()
         if not live or live[0].request.deadline_ms - now_ms < _LAST_WAIT_MS:
             return False
@@ -274,7 +277,7 @@ class ReplyHandler:
                 self._results.part_done(part, rejection_error(part, rejection.effect, rule))
 
     def _redirect(self, part: SubRequest, now_ms: int) -> None:
-        """Send the part again: at once, or after a pause if it was redirected REDIRECTS_MAX times."""
+        """Queue the part again: at once, or after a pause if this makes more than REDIRECTS_MAX redirects."""
         part.redirects += 1
         if part.redirects > REDIRECTS_MAX:
             self._backoff.back_off(part, now_ms)

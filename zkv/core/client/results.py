@@ -62,7 +62,10 @@ class Results:
             self._add(part.request, part, [result] * len(part.items))
 
     def items_done(self, part: SubRequest, results: Sequence[object]) -> None:
-        """End a read with the caller's result for each of its items."""
+        """End one part of a read with `results`, which are already converted for the caller, one for each item.
+
+        A single or atomic request has only one result.
+        """
         if part.request.single or part.request.is_atomic:
             self.part_done(part, results[0])
         elif not part.done:

@@ -111,7 +111,11 @@ class Router:
     # Requests -------------------------------------------------------------------------------------------------------
 
     def submit(self, request: Request[object], token: object, deadline_ms: int, now_ms: int) -> None:
-        """Start a request. By its deadline, or that of its last step, `finished` returns (token, result or error)."""
+        """Start a request. When it has ended, `finished` returns `token` with its result or error.
+
+        It ends by `deadline_ms`, or by the deadline of its last step if it has several. A request object that was
+        submitted before ends with InvalidRequest.
+        """
         self._results.awaited += 1
         if request.deadline_ms:
             self._results.complete(token, InvalidRequest("this request was submitted before: create a new one"))
@@ -403,7 +407,7 @@ class Router:
             self._published.routes = Routes(self.map_cache.map, self.endpoints, token)
 
     def _login_ms(self) -> int:
-        """When a login is due. An idle client does not log in again."""
+        """Return when the next login is due. NEVER if none is needed, or if no request is in progress."""
         return self.user.next_ms() if self.user is not None and self._results.awaited else NEVER
 
     def _log_in(self, user: UserSession, now_ms: int) -> None:

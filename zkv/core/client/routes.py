@@ -52,7 +52,10 @@ class Routes:
         self._forwarder: Final = None if endpoints.direct else _forwarder(endpoints)
 
     def route_of(self, info: ShardDescriptor) -> Route | None:
-        """Where the requests for the leader of this shard go; None: the router must find a way."""
+        """Return the route for requests to this shard's leader: the forwarding node if one is set, or else the leader.
+
+        None means that no route is known, so the router must handle the request.
+        """
         leader = info.leader_member()
         return self._forwarder or (self._nodes.get(leader.node) if leader is not None else None)
 

@@ -248,7 +248,7 @@ class ShardRouting:
 
 
 def restart(part: SubRequest) -> None:
-    """If the part is a step of a transaction, mark that the transaction must begin again."""
+    """If the part is a step of another request, such as a transaction, set `must_restart` on its token."""
     if isinstance(part.request.token, InnerToken):
         part.request.token.must_restart = True
 
@@ -262,7 +262,7 @@ def extent(operation: AtomicOperation, partitioner: Partitioner) -> tuple[bytes,
 
 
 def level_reject_reason(part: SubRequest, voters: int) -> str:
-    """Why the write cannot have its write level on this shard; "" if it can (rule 18)."""
+    """Return why a shard with this many voters does not allow the write's `w`, or "" if it does (rule 18)."""
     copies = part.request.level
     if copies > voters:
         return f"w={copies} is more than the shard's {voters} replicas"
@@ -272,7 +272,7 @@ def level_reject_reason(part: SubRequest, voters: int) -> str:
 
 
 def append_reject_reason(operation: Append, table: TableInfo) -> str:
-    """Why the table does not keep all keys with the prefix in one shard, or ""."""
+    """Return why the append is refused, or "". Its prefix must contain the table's delimiter, to name one key group."""
     delimiter = table.delimiter
     if not delimiter:
         example = "zkv table create NAME --partitioner range --delimiter /"

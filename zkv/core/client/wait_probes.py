@@ -67,7 +67,10 @@ class WaitProbes:
         return timers[0][0] if timers else NEVER
 
     def due(self, now_ms: int) -> list[SubRequest]:
-        """What to send now: forwarded waits again, and one probe for each shard with waits that need one."""
+        """Remove the timers that are due, and return the parts to send for their waits.
+
+        A wait that was forwarded long before its deadline is sent again. The other waits get one probe for each shard.
+        """
         if not self._timers or self._timers[0][0] > now_ms:
             return []
         by_shard: dict[ShardId, _Unchanged] = {}

@@ -293,7 +293,11 @@ class Coordinator:
         self._group_messages += self.peers.hellos(now_ms, replica, self.state.coordinators)
 
     def _hello_received(self, hello: CoordinatorHello) -> None:
-        """Record another coordinator. Invite it to the new coordinator group, or tell it that it was removed."""
+        """Record another coordinator's hello, unless it is refused.
+
+        Without a local replica, this tries to create the coordinator group. With one, it invites a founding member that
+        lacks its replica, or tells a former member that it was removed.
+        """
         if self.peers.refuses(hello, self.state.protocol_needed):
             return
         hosted = self.hosted

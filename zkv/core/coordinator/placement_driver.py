@@ -245,7 +245,7 @@ class PlacementDriver:
         self._transfer_leaders(now_ms)
 
     def _transfer_leaders(self, now_ms: int) -> None:
-        """Order the transfers that gather or balance leaders."""
+        """Queue the commands that transfer shard leadership to gather or balance leaders, if any are due."""
         homes, scheduler, balance = self.gathering.homes, self.leader_scheduler, self.replica_scheduler.range_balance
         scheduler.homes = balance.homes = self.split_scheduler.homes = homes
         is_gathering = self._home_transfers.is_due(homes)

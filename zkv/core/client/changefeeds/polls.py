@@ -54,7 +54,7 @@ class ChangefeedPolls:
         self._requests: dict[Changefeed, ChangesRequest] = {}
 
     def submit(self, request: ChangesRequest, now_ms: int) -> None:
-        """Start to wait for the changes of a feed. A second request for the same feed ends with InvalidRequest."""
+        """Start to wait for a feed's changes. If the feed has an open request, end this one with InvalidRequest."""
         feed = request.feed
         if feed in self._requests:
             self._results.complete(request.token, InvalidRequest("another request of this changefeed is in progress"))

@@ -60,7 +60,10 @@ def read_range(
     table: str = "default",
     r: str = "linearizable",
 ) -> Steps[bytes]:
-    """Read the bytes [start, end) of the value, as far as it has them. Raises ValueReplaced."""
+    """Read the bytes [start, end) of a row's `value`, as far as it has them. Only a large value needs requests.
+
+    Raises ValueReplaced if the large value was replaced or deleted, so that a needed piece is gone.
+    """
     if not isinstance(value, LargeValue):
         return value[start:end]
     end = value.size if end is None else min(end, value.size)

@@ -122,7 +122,10 @@ def _request(table: str, operation: PutPiece | EndUpload, size: int, copies: int
 
 
 def put_operation(key: bytes, value: StoredValue, *, version: int = ANY_VERSION, ttl_ms: int = 0) -> AtomicOperation:
-    """The operation that stores a value or a header. `version` 0: only if there is no row. `ttl_ms` 0: no TTL."""
+    """Return the operation that stores a value, or the header of a large value. A `ttl_ms` of 0 means no TTL.
+
+    Unless `version` is ANY_VERSION, the row must have that version. 0 requires that there is no row.
+    """
     if isinstance(value, LargeValue):
         return PutLarge(key, value, ttl_ms, version)
     if ttl_ms:

@@ -65,7 +65,7 @@ class Claims:
         self._first_due = (b"", inf)  # the key of the first delayed job, and when to read the clock for it
 
     def claim(self, timeout_s: float | None) -> Steps[HeldJob | None]:
-        """Claim a job. Returns None if there is none within `timeout_s`; None: wait without a limit."""
+        """Claim a job, or return None if there is none within `timeout_s`. If that is None, wait without a limit."""
         end_ms = inf if timeout_s is None else self._now_ms() + timeout_s * 1_000
         place: Place | None = None
         was_woken = False
@@ -108,7 +108,11 @@ class Claims:
         return survey
 
     def _survey(self, wanted: int) -> Steps[Survey]:
-        """Read all held jobs and the first ready and delayed ones. Their keys are adjacent, in this order."""
+        """Read all held jobs and the first ready and delayed ones, whose keys are adjacent in this order.
+
+        `wanted` is the number of ready jobs for which the first page leaves room. Of the held jobs, the result lists
+        only those without a lease row, as expired.
+        """
         rows, found, conditions = self._rows, list[ScanRow](), list[CheckRange]()
         start: bytes | None = rows.held.start
         rows_max = min(self._held_rows + wanted + _SPARE_ROWS, self._around.page_rows)

@@ -89,7 +89,7 @@ class WorkQueue(Generic[T]):
         return record.id
 
     def claim(self, timeout_s: Duration | None) -> Steps[HeldJob | None]:
-        """Claim a job. Returns None if there is none within `timeout_s`; None: wait without a limit."""
+        """Claim a job, or return None if there is none within `timeout_s`. If that is None, wait without a limit."""
         limit_s = optional_seconds(timeout_s, "timeout_s")
         if limit_s is not None and limit_s < 0:
             raise InvalidRequest(f"timeout_s must be at least 0, not {timeout_s!r}")
@@ -97,7 +97,10 @@ class WorkQueue(Generic[T]):
         return (yield from self._claims.claim(limit_s))
 
     def next_job(self, timeout_s: Duration | None, report: Callable[[str, ZkvError], None]) -> Steps[HeldJob | None]:
-        """Claim a job as `claim` does. After a temporary error, call `report` with the queue's name, and try again."""
+        """Claim a job as `claim` does, but try again after each temporary error, with the whole `timeout_s`.
+
+        Before each pause, `report` gets the queue's name and the error.
+        """
         while True:
             try:
                 return (yield from self.claim(timeout_s))

@@ -199,7 +199,7 @@ def name_of(key: bytes) -> bytes:
 
 
 def is_appended_job(key: bytes) -> bool:
-    """Whether this is the key of a ready job that ends with a version, and lacks the id of the job."""
+    """Whether this is the key of a ready job that was appended: it ends with a version, not with the job's id."""
     rest = key.partition(DELIMITER)[2]
     return rest.startswith(_READY) and len(rest) == len(_READY) + _TIME_BYTES
 

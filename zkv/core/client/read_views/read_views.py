@@ -226,7 +226,10 @@ class ReadViews:
         return None
 
     def _existing(self, tables: Iterable[TableId]) -> list[TableId]:
-        """Return the tables that the map still has. While a prepared write names a missing one, no attempt succeeds."""
+        """Return those of these tables that the map still has.
+
+        While a prepared write has its commit shard in a missing table, no attempt to take the snapshot succeeds.
+        """
         shard_map = self._map_cache.map
         return [table for table in tables if shard_map is not None and table in shard_map.tables]
 

@@ -61,7 +61,7 @@ class ViewReading(Generic[Pending]):
 
     @property
     def contents(self) -> OpenSnapshot:
-        """The tables and shards of the snapshot. Raises InvalidRequest outside the block."""
+        """The tables and shards of the snapshot. Raises InvalidRequest outside the snapshot's `with` block."""
         if self._open is None:
             raise InvalidRequest("the snapshot is not open", advice="use it inside `with client.snapshot(...) as view`")
         return self._open

@@ -160,7 +160,7 @@ class Batcher:
             self._outbox.add_group(target, release, release_bytes(release))
 
     def _ask_protocol(self, endpoint: Endpoint, now_ms: int) -> None:
-        """Ask the node for its protocol again if it has not replied: the question or the reply was lost."""
+        """If the node has not stated its protocol within _GREET_AGAIN_MS of the last Hello, queue another Hello."""
         if not endpoint.protocol and now_ms - endpoint.greeted_ms >= _GREET_AGAIN_MS:
             endpoint.greeted_ms = now_ms
             self._outbox.add_message(endpoint.address, Hello(0, PROTOCOL_VERSION, 0))

@@ -96,7 +96,7 @@ class BackoffQueue:
         return taken
 
     def wake(self) -> list[SubRequest]:
-        """Remove and return every wakeable part, in the order in which they were queued."""
+        """Remove and return the parts whose pause may end early, in the order in which they were queued."""
         woken = [entry for entry in self._heap if entry[3]]
         if woken:
             self._heap = [entry for entry in self._heap if not entry[3]]

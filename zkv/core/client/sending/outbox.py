@@ -25,7 +25,7 @@ class Outbox:
         self._messages.append((address, message))
 
     def add_group(self, target: RequestTarget, group: Group, size: int) -> None:
-        """Send a request group of about `size` bytes in the next frame that has room for it."""
+        """Add a request group of about `size` bytes to the target's last unsent frame, or begin a new one if needed."""
         groups = self._groups.get(target)
         if groups is None:
             groups = self._groups[target] = []

@@ -32,7 +32,7 @@ class HotRows:
         self.by_code: dict[object, _HotRow] = {}
 
     def note(self, code: object, failed: TransactionBuffer, now_s: float) -> None:
-        """After a conflict, mark a row as hot for the function `code` if the attempt read only it, and wrote it."""
+        """After a conflict, mark a row as hot for the function `code` if `failed` checked only it, and wrote it."""
         if code is None or len(failed.checks) != 1:
             return
         table, check = failed.checks[0]

@@ -193,7 +193,10 @@ class LargeCommits:
                 attempt.results[place] = result
 
     def _cut(self, part: LargePart, *, is_home: bool) -> bool:
-        """Replace a part without an effect by one for each of its shards. False: that does not help."""
+        """Replace a part that had no effect by one part for each shard that now has its keys.
+
+        If the part cannot be divided, this changes nothing and returns False.
+        """
         pieces = self._by_shards(part.planned)
         if len(pieces) < 2:
             return False

@@ -165,7 +165,10 @@ class _Obstacles:
         self._has_written = False
 
     def of(self, operation: AtomicOperation) -> str:
-        """Say why this operation cannot be in a transaction with parts, or return ""."""
+        """Return why this operation keeps its transaction from being cut into parts, or "".
+
+        The result depends on earlier calls: a range check is an obstacle only after a write.
+        """
         if isinstance(operation, CheckRange):
             return "checks a range after a write" if self._has_written else ""
         self._has_written = self._has_written or not isinstance(operation, CheckVersion)

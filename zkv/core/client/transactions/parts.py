@@ -127,7 +127,7 @@ class _Span:
         self.is_checked = True  # no operation needs a further check of its keys
 
     def add(self, place: int, start: bytes, end: bytes) -> None:
-        """Add an operation on these partition keys."""
+        """Add the operation at position `place` of the transaction, and widen the range to cover its [start, end)."""
         self.places.append(place)
         if start < self.start:
             self.start = start

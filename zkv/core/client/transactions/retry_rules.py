@@ -60,7 +60,7 @@ class Attempts:
                 pause_s = min(2 * pause_s, _PAUSE_S_MAX)
 
     def reservation(self) -> Reservation | None:
-        """A new reservation for the attempt that begins now. None: it is the first one."""
+        """Return a new reservation for the attempt that begins now, or None for the first attempt."""
         self._reserves = True
         if self._repetitions:
             self._reservation = self.new_reservation()

@@ -127,7 +127,10 @@ class ShardCalls:
         call.lost += 1
 
     def _target(self, info: ShardDescriptor, node: NodeId, now_ms: int) -> RequestTarget | str:
-        """The destination, or why there is none."""
+        """Return where to send a request for `node`, or a text that says why it cannot be sent.
+
+        An empty `node` means the shard's leader. If `node` is not usable, another node forwards the request.
+        """
         shard_map = self._map_cache.map
         nodes = shard_map.nodes if shard_map is not None else {}
         if not node:

@@ -49,7 +49,7 @@ class Appended:
 
     @property
     def key(self) -> bytes:
-        """The prefix and the version of the row. Raises InvalidRequest unless the commit has succeeded."""
+        """The appended row's key: its prefix and its version. Raises InvalidRequest unless the commit has succeeded."""
         if self._key is None:
             raise InvalidRequest("an appended row gets its key at the commit", advice="read `key` after the commit")
         return self._key
@@ -324,7 +324,7 @@ class TransactionBuffer:
         self._consistent = len(checks)
 
     def _was_validated(self) -> bool:
-        """Whether the transaction has only read rows that are known to show one moment."""
+        """Whether the transaction has no writes, and all its checked reads were validated as being of one moment."""
         return self.validated is not None and not self._writes and self.validated.issuperset(self.checks)
 
     def _add(self, items: list[tuple[str, AtomicOperation]], table: str, operation: AtomicOperation) -> None:
@@ -340,7 +340,7 @@ class TransactionBuffer:
         return error
 
     def _writes_by_key(self) -> dict[RowKey, list[Operation | PutWithTtl | PutLarge]]:
-        """The writes of each row. Only reads need it, so it is not kept up to date."""
+        """Return the buffered writes of each row, without checks and appends. This first indexes the new writes."""
         for table, operation in self._writes[self._indexed :]:
             if not isinstance(operation, CheckVersion | Append):
                 write = cast(Operation | PutWithTtl, operation)

@@ -78,7 +78,7 @@ class Validation:
 
 
 def can_validate(items: Sequence[tuple[str, AtomicOperation]]) -> bool:
-    """Whether a transaction only relies on versions of rows that exist."""
+    """Whether all items are version checks of existing rows: there is no write, range check or check for absence."""
     if type(items[-1][1]) is not CheckVersion:  # the usual case: writes come last
         return False
     return all(type(operation) is CheckVersion and operation.version > 0 for _, operation in items)

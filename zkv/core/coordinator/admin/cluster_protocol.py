@@ -28,7 +28,7 @@ class ClusterProtocol:
 
     @property
     def can_begin(self) -> bool:
-        """Whether the state has no protocol, and all processes have stated one that can record it."""
+        """Whether the state records no protocol yet, and all nodes and coordinators have stated protocol 5 or later."""
         return not self._state.protocol and bool(self._wanted(self._state.map.nodes))
 
     def apply_to(self, changeset: Changeset) -> None:

@@ -96,6 +96,9 @@ class FirstVersions:
         return self._state.counters.table >= IDS_PER_RECOVERY
 
     def _may_have_existed(self, name: str) -> bool:
-        """Whether a dropped table had this name, or the names of some dropped tables are forgotten."""
+        """Whether a dropped table may have had this name.
+
+        That is so for every name if the list of dropped names is full, or if the map was ever recovered.
+        """
         dropped = [settings.name for settings in self._state.settings.values() if settings.dropped]
         return name in dropped or len(dropped) >= DROPPED_SETTINGS_MAX or self._was_recovered

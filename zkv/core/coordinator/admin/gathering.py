@@ -27,7 +27,7 @@ class GatheringRequests(PendingRequests[SetGathering]):
         self.protocols: Callable[[], Mapping[str, int]] = dict
 
     def apply_to(self, changeset: Changeset) -> None:
-        """Write the setting of the oldest pending request into the changeset."""
+        """If the state has a version floor, write the oldest pending request's setting into the changeset."""
         request = next((pending.request for pending in self._pending.values()), None)
         if request is not None and self._state.version_floor is not None:
             changeset.put_gathers(is_on=request.is_on)

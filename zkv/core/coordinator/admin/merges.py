@@ -94,7 +94,7 @@ def neighbours(shards: list[ShardDescriptor], table: TableId, at: bytes) -> _Pai
 
 
 def _reject_reason(state: CoordinatorState, table: TableInfo, pair: _Pair | None) -> str:
-    """Return why the table allows no merge, or none of the shards in `pair`. Empty: a merge is allowed."""
+    """Return why the table allows no merge at all, or why the two shards in `pair` must stay apart. Empty: neither."""
     if is_being_dropped(state, table.table):
         return f"table {table.name} is being dropped"
     if table.partitioner != Partitioner.HASH or pair is None:

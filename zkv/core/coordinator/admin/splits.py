@@ -80,7 +80,10 @@ class SplitRequests(PendingRequests[SplitTable | SetSplitThresholds]):
         return None
 
     def _was_aborted(self, plan: int) -> bool:
-        """Whether the plan was committed and has ended. The map shows a successful split, which is checked first."""
+        """Whether the split plan with this id was committed and has ended, with or without success.
+
+        The caller must first check whether the map shows the split.
+        """
         return 0 < plan < self._state.counters.operator and plan not in self._state.splits
 
 

@@ -75,7 +75,7 @@ def dropping_tables(shard_map: IndexedMap) -> set[TableId]:
 
 
 def is_being_dropped(state: CoordinatorState, table: TableId) -> bool:
-    """Whether the table is in either step of a drop."""
+    """Whether a drop of the table is in progress: the table is closed, or its replicas are being deleted."""
     return table in state.closed_tables or table in dropping_tables(state.map)
 
 

@@ -97,7 +97,7 @@ class CoordinatorPeers:
         return [(other, hello) for other in self.addresses(wanted)]
 
     def next_ms(self) -> int:
-        """Return when the next hello is due. A single coordinator sends none."""
+        """Return when the next hello is due. A single coordinator sends none, and gets a time in the far future."""
         return self._hello_at_ms if len(self._given) > 1 or self.known else self._hello_at_ms + 10**12
 
     def addresses(self, wanted: Mapping[NodeId, CoordinatorInfo]) -> dict[NodeId, tuple[str, int]]:
@@ -168,7 +168,7 @@ class CoordinatorPeers:
         return rows
 
     def drain_events(self) -> list[str]:
-        """Return the log lines since the last call, without repeating the last line of a coordinator."""
+        """Remove and return the latest log line about each coordinator, unless it equals the one returned before."""
         if not self._log_lines:
             return []
         lines = [line for name, line in self._log_lines.items() if self._logged_lines.get(name) != line]

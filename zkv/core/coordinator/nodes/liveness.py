@@ -73,7 +73,11 @@ class Liveness:
         self.listening_since_ms = self.now_ms + shards // 1_000 * REGISTRATION_MS
 
     def tick(self, now_ms: int) -> None:
-        """Advance the clock. After a pause of this process silence counts from now: messages may still be queued."""
+        """Advance the clock to `now_ms`.
+
+        If more than TICK_GAP_MS has passed, this process was paused and messages may still be queued. The silence of
+        each node then counts from now.
+        """
         if now_ms - self.now_ms > TICK_GAP_MS:
             self.listening_since_ms = max(self.listening_since_ms, now_ms)
         self.now_ms = max(self.now_ms, now_ms)
@@ -149,7 +153,7 @@ class Liveness:
         return current.state == NodeState.UP and self.now_ms - self.listening_since_ms <= limits.NODE_DOWN_MS
 
     def add_conflict(self, source: bytes, register: Register) -> None:
-        """Keep a registration waiting whose id may be in use. Its retry succeeds once the current node is silent."""
+        """Record a registration whose node id may be in use. A retry of it succeeds once the current node is silent."""
         current = self.conflicts.get(register.node)
         same = current is not None and current.register.incarnation == register.incarnation
         since = current.since_ms if current is not None and same else self.now_ms

@@ -76,7 +76,7 @@ class NodeEligibility:
         return info.admin_state == NodeAdminState.SERVING and not self._is_declared_dead(info)
 
     def _is_declared_dead(self, info: NodeInfo) -> bool:
-        """Whether the grace period has passed. A node that has returned since the last check is not dead."""
+        """Whether the node is down, and the last check found it down for longer than the grace period."""
         return info.node in self._dead and info.state == NodeState.DOWN
 
     def receives(self, node: NodeId) -> bool:

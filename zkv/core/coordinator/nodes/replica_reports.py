@@ -227,7 +227,7 @@ class ReplicaReports:
 
 
 def _is_superseded(info: ShardDescriptor, shard_map: ShardMap, dropped: Collection[TableId]) -> bool:
-    """Whether the map shows what has become of a shard that it lacks: a drop, or a merge into later shards."""
+    """Whether a shard that the map lacks is obsolete: its table was dropped, or only newer shards own its keys."""
     if info.table not in shard_map.tables:
         return info.table in dropped
     shards = shard_map.shards_of(info.table)

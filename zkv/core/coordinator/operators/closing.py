@@ -145,7 +145,11 @@ class TableClosings:
         return any(info.state != ShardState.DROPPING for info in shards)
 
     def _is_finished(self, info: ShardDescriptor) -> bool:
-        """Whether the shard is closed without commit records, or has lost its majority and all records with it."""
+        """Whether the drop need not wait for this shard: it has reported that it is closed and has no commit records.
+
+        A shard that has lost its majority is finished once all remaining voters report no records. So is a shard whose
+        members are all lost.
+        """
         report = self._report_of(info)
         if report is not None and not report.commits:
             return True

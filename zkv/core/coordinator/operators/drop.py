@@ -135,7 +135,11 @@ class TableDrops:
         return now_ms - since_ms >= LEASE_WAIT_MS and all(map(self._is_unreachable, remaining))
 
     def _has_majority(self, info: ShardDescriptor, is_counted: Callable[[Member], bool]) -> bool:
-        """Whether the counted members are a majority, also after a change of one member that the map lacks."""
+        """Whether the members for which `is_counted` holds may be a majority of the shard's voters.
+
+        The map may lack one membership change. So a majority after one voter's removal or one learner's promotion also
+        counts.
+        """
         voters, learners = info.membership.voters, info.membership.learners
         counted = sum(map(is_counted, voters))
         may_shrink = len(voters) > min(self._state.map.tables[info.table].replicas, 2)

@@ -42,7 +42,10 @@ def plan_merge(
 
 
 def _is_stable(changeset: Changeset, info: ShardDescriptor) -> bool:
-    """Whether the shard has its full replica count and no other change in progress."""
+    """Whether the shard is active, has exactly its wanted voters and no learner, and is in no split, merge or move.
+
+    A planned move that has not begun counts only if it is a repair.
+    """
     members = info.membership
     if info.state != ShardState.ACTIVE or members.learners or len(members.voters) != changeset.replicas_of(info):
         return False

@@ -164,7 +164,7 @@ class ClusterSearch:
         return [(source, m.AdminError(message.id, "NotPossible", what, EFFECT_NONE))]
 
     def problems(self, cluster: int, now_ms: int) -> list[str]:
-        """Return why the map of this cluster cannot be recovered without an operator. Empty: it can."""
+        """Return why the map of this cluster cannot be recovered automatically. Empty: it can."""
         rebuilt = self._rebuild(cluster, now_ms)
         found = [f"nodes of cluster {other:x} have registered, too" for other in self._clusters(now_ms) - {cluster}]
         known, own = rebuilt.map.coordinators, {info.address for info in self.group}
@@ -203,7 +203,7 @@ class ClusterSearch:
             self._requests.append((source, message))
 
     def _reject_reason(self, cluster: int, now_ms: int) -> str:
-        """Return why the map of the cluster cannot be recovered even if an operator wants it. "": it can."""
+        """If no node of the cluster has registered, return the refusal for `zkv recover map`. Otherwise return ""."""
         if cluster not in self._clusters(now_ms):
             return f"no node of cluster {cluster:x} has registered with coordinator {self.name}"
         return ""
@@ -271,7 +271,7 @@ class ClusterSearch:
 
 
 def _newest(stored: list[Versioned | None], version: int) -> Versioned | None:
-    """Return the newest policy or quotas of the nodes, with the version of the recovered map."""
+    """Return the newest of the nodes' policies or quotas, with its version set to `version`. None: no node has any."""
     found = sorted([one for one in stored if one is not None], key=lambda one: one.version)
     return structs.replace(found[-1], version=version) if found else None
 

@@ -114,7 +114,10 @@ def _transfers(shard_map: ShardMap, by_requests: Collection[ShardId], homes: Hom
 
 
 def _first_leaders(shard_map: ShardMap) -> Steps[list[Transfer]]:
-    """Return transfers to nodes that lead nothing although their fair share is a shard or more, the best first."""
+    """Return transfers to nodes that lead nothing although their fair share is a shard or more, the best first.
+
+    While a shard that can have a leader has none, the result is empty, because an election may give a node that shard.
+    """
 
     def leaders_of(part: Sequence[ShardDescriptor]) -> list[NodeId]:
         return [leader for info in part if (leader := leader_of(info)) or _can_be_led(shard_map, info)]
@@ -213,7 +216,10 @@ def excess_leaders(shard_map: ShardMap, by_requests: Collection[ShardId] = ()) -
 
 
 def _balanced_by_count(shard_map: ShardMap, by_requests: Collection[ShardId]) -> list[ShardDescriptor]:
-    """Return the shards with leaders that are balanced by count."""
+    """Return the shards whose leaders are balanced by their number: those of hash tables, except `by_requests`.
+
+    If the setting `balance` is off, this returns all shards.
+    """
     if not shard_map.tuning.balance:
         return list(shard_map.shards.values())
     hashed = {table.table for table in shard_map.tables.values() if table.partitioner == Partitioner.HASH}

@@ -30,12 +30,12 @@ _KeepsBorder = Callable[[ShardDescriptor, ShardDescriptor], object]
 
 
 def bytes_together_max(merge_bytes: int, split_bytes: int) -> int:
-    """Return the largest size of two shards together for an automatic merge. 0: none."""
+    """Return the most bytes that two shards may have together for an automatic merge. 0: no shards are merged."""
     return min(merge_bytes, split_bytes // PARTS) if split_bytes else merge_bytes
 
 
 def requests_together_max(split_requests: int) -> float:
-    """Return the request rate of two shards together from which on they are not idle."""
+    """Return the request rate that two shards together must stay below for an automatic merge."""
     return min(COLD_REQUESTS, split_requests / PARTS) if split_requests else COLD_REQUESTS
 
 

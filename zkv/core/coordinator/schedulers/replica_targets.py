@@ -99,7 +99,7 @@ class _Planner:
         return moves
 
     def _spreads(self, replicas: int) -> bool:
-        """Whether a shard with two replicas in one zone must move one of them to another zone."""
+        """Whether this many replicas of a shard must be in different zones: balancing is on, and the zones suffice."""
         return self._balance and len(self._ring.zone_nodes) >= replicas
 
     def _irregular_shards(self) -> list[ShardId]:

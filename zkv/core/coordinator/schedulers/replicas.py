@@ -167,7 +167,11 @@ class ReplicaScheduler:
         return wanted_moves(self._index, eligibility, balance=True, pinned=waiting.union(self._pinned_until_ms))
 
     def cancel(self, changeset: Changeset, plan: ReplacePlan) -> None:
-        """Cancel a plan, undo its changes and exclude its shard for EXCLUDE_MS. See `cancel_reject_reason`."""
+        """Cancel a plan, and keep the schedulers from changing its shard for EXCLUDE_MS.
+
+        If the plan has begun and an old replica is still a voter, it becomes a plan that rolls back. Otherwise it ends.
+        The caller checks `cancel_reject_reason` first.
+        """
         info = changeset.shard(plan.shard)
         rolled_back = (
             roll_back(plan, info.membership) if info is not None and has_begun(plan, info.membership) else None
@@ -260,7 +264,7 @@ def _remaining(until_ms: dict[ShardId, int], now_ms: int) -> dict[ShardId, int]:
 
 
 def _is_short(changeset: Changeset) -> bool:
-    """Whether a shard has fewer replicas than its table wants, although there are enough nodes."""
+    """Whether an active shard has fewer voters than its table wants, and fewer than the nodes that accept replicas."""
     nodes = sum(node.accepts_replicas for node in changeset.nodes())
     return any(
         info.state == ShardState.ACTIVE and len(info.membership.voters) < min(changeset.replicas_of(info), nodes)

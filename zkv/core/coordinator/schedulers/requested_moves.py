@@ -20,7 +20,7 @@ def voter_on(info: ShardDescriptor | None, node: NodeId) -> Member | None:
 
 
 def has_moved(info: ShardDescriptor | None, request: MoveReplica) -> bool:
-    """Whether the target has a replica of the shard, and the source has none."""
+    """Whether the target has a voter of the shard, and the source has none."""
     return voter_on(info, request.target) is not None and voter_on(info, request.source) is None
 
 

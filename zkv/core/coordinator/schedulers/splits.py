@@ -224,7 +224,7 @@ class SplitScheduler:
         return 0 < above < min(size.bytes, self._split_size)
 
     def _is_outdated(self, size: ShardStats) -> bool:
-        """Whether a former leader sent the statistics before it applied a change of the range."""
+        """Whether these statistics have an older range version than the latest ones of their shard."""
         last = self.latest.get(size.shard)
         return last is not None and last.range_version > size.range_version
 
